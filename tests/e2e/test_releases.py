@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -17,6 +18,7 @@ from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, Process
 from simulations.testbeds.hosts.relay import Relay
 from support.releases import LATE_0_1, PREVIOUS, check_out
+from weaveipam import AsyncClient, Client, IncompleteError
 from weaveipam.daemon.main import STORE_NAME
 from weaveipam.daemon.store import Store
 
@@ -177,6 +179,55 @@ def test_a_daemon_goes_back_to_0_2(make_hosts: MakeHosts, previous: Path) -> Non
         assert names == {name: a.use(name) for name in names} == {name: b.use(name) for name in names}
     remove(a, b, [a])
     assert {f"name/{name}": address for name, address in names.items()} == a.held()
+
+
+def test_the_history_outlasts_a_time_with_0_2(make_hosts: MakeHosts, previous: Path) -> None:
+    """The stored order of free addresses gives out none that 0.2.0 has allocated meanwhile."""
+    a, _, _ = make_hosts("a")
+    run({a: None})
+    a.ask("POST", "/v1/pools", {"name": "quick", "ranges": ["10.6.0.0/29"], "cooldown": 1})
+    with Client(a.socket) as client:
+        address = client.allocate("first", pool="quick").addresses[0].address
+        client.release("first")
+        a.wait(lambda: not any(usage.cooling for usage in client.usage()), "without cooldowns")
+        assert a.terminate() == 0
+        assert "Cooled" in a.stored()
+        run({a: previous})
+        client.claim("second", address)
+
+        run({a: None})
+
+        assert ["second", "first"] == [entry.allocation.key for entry in client.history(address).entries]
+        assert address not in {client.allocate(key, pool="quick").addresses[0].address for key in "wxyz"}
+
+
+def test_exactly_the_given_allocation_is_released_with_0_2(make_hosts: MakeHosts, previous: Path) -> None:
+    """That release can have the allocation, get the request, or both."""
+    a, b, _ = make_hosts("ab")
+    run({a: None, b: previous})
+    new, old = Client(a.socket), Client(b.socket)
+    for key, holder, asked in (("x", new, old), ("y", old, new), ("z", old, old)):
+        asked.allocate(key)
+        first = holder.allocate(key)
+        freed = asked.release(first, wait=20)
+        assert freed is not None
+        assert freed.addresses == first.addresses
+        holder.allocate(key)
+        assert asked.release(first, wait=20) is None
+
+    async def release_through_b() -> None:
+        async with AsyncClient(b.socket) as client:
+            await client.release(new.allocate("w"), wait=20)
+
+    asyncio.run(release_through_b())
+    assert ({"x", "y"}, {"x", "y", "z"}) == (set(a.held()), set(b.held()))
+
+    away = new.allocate("x")
+    a.kill()
+    with pytest.raises(IncompleteError):
+        old.release(away, wait=0.2)
+    assert old.release(old.allocate("x"))
+    assert old.release("y")
 
 
 def test_a_name_that_0_2_has_received_is_whole_after_the_upgrade(

@@ -79,13 +79,14 @@ class AsyncClient:
 
     async def _run(self, call: Call[T]) -> T:
         try:
-            return call.read(await self._answer(call))
+            result = call.read(await self._answer(call))
         except NotFoundError:
             if call.instead is not None:
                 return await self._run(call.instead)
             if call.not_found is None:
                 raise
             return call.not_found
+        return await self._run(result) if isinstance(result, Call) else result
 
     async def _answer(self, call: Call[T]) -> Any:
         retries = Retries(self._retry_s, call.wait_s)

@@ -47,7 +47,8 @@ class Call(NamedTuple, Generic[T]):
 
     method: str
     target: str
-    read: Callable[[Any], T]
+    read: Callable[[Any], T | Call[T]]
+    """Returns the result, or the next request."""
     body: object = None
     wait_s: float | None = None
     """How long the daemon may wait, if the request says so."""
@@ -204,15 +205,32 @@ def release(
     Raises:
         IncompleteError: `node`, or the daemon that may have the allocation, did not answer.
     """
-    at_node = release_at(key, network=network, node=node, wait=wait)
     if isinstance(key, Allocation):
         exactly = {"network": network or key.network, "address": key.addresses[0].address}
         anywhere = call(_released, "DELETE", "cluster", "keys", key.key, wait=wait, **exactly)
-    elif node:
+        return anywhere._replace(instead=_release_at_holder(key, network or key.network, wait))
+    at_node = release_at(key, network=network, node=node, wait=wait)
+    if node:
         return at_node
-    else:  # silence is no error: a daemon that is cut off must be able to repeat a release
-        anywhere = call(_first_released, "DELETE", "cluster", "keys", key, network=network, wait=wait)
+    # Silence is no error: a daemon that is cut off must be able to repeat a release.
+    anywhere = call(_first_released, "DELETE", "cluster", "keys", key, network=network, wait=wait)
     return anywhere._replace(instead=at_node)
+
+
+def _release_at_holder(allocation: Allocation, network: str, wait: float | None) -> Call[Allocation | None]:
+    """Looks up the address, and releases the key at the daemon where it still has it."""
+
+    def read(answer: Document) -> Call[Allocation | None] | None:
+        found = lookup_of(answer)
+        for held in found.allocations:
+            if held.key == allocation.key:
+                return release_at(held, wait=wait)
+        if found.unanswered:
+            raise IncompleteError([*found.unanswered])
+        return None
+
+    target = lookup(allocation.addresses[0].address, network=network, wait=wait).target
+    return Call("GET", target, read, wait_s=wait)
 
 
 def release_at(

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from simulations.testbeds.hosts.cluster import Cluster
 from weaveipam import Client, IncompleteError
+from weaveipam.integrations.docker.main import DriverClient
 
 pytestmark = pytest.mark.slow
 
@@ -53,3 +56,17 @@ def test_a_holder_that_is_off_is_an_error(trio: Cluster) -> None:
     assert a.lookup("away", partial=True, wait=0.2).unanswered
     assert a.lookup("own", wait=0.2).allocations
     assert (own, None, None) == (a.release(own), a.release(own), a.release("never", wait=0.2))
+
+
+def test_the_driver_for_docker_releases_without_other_members(trio: Cluster) -> None:
+    """It seeks no key elsewhere, so hosts that are off do not delay a repeated release."""
+    Client(trio.daemons["b"].socket).allocate("shared", cluster_key=True, wait=30)
+
+    async def release() -> object:
+        async with DriverClient(trio.daemons["a"].socket) as client:
+            return await asyncio.wait_for(client.release("shared", wait=600), 30)
+
+    assert asyncio.run(release()) is None
+    for name in "bc":
+        trio.daemons[name].kill()
+    assert asyncio.run(release()) is None

@@ -165,7 +165,7 @@ class Driver:
                 wait=wait_s,
             )
         except InUseError:
-            found = await self._client.lookup(address, network=subnet.network, wait=wait_s)
+            found = await self._client.lookup(address, network=subnet.network, partial=True, wait=wait_s)
             for holder in found.allocations:
                 if holder.key.startswith(PREFIX):
                     raise CallError(

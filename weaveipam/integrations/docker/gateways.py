@@ -59,7 +59,8 @@ class Gateways:
 
     async def _require_durable(self, pool: Pool, address: IPAddress) -> None:
         """Accepts the key of another host's driver, and one that an operator has made for a router."""
-        for holder in (await self._client.lookup(address, network=pool.network, wait=WAIT_S)).allocations:
+        found = await self._client.lookup(address, network=pool.network, partial=True, wait=WAIT_S)
+        for holder in found.allocations:
             if not holder.durable:
                 raise CallError(
                     f"{address} is in use by key {holder.key} at {holder.node}. "

@@ -13,8 +13,9 @@ from pathlib import Path
 
 from aiohttp import web
 
-from weaveipam.client.async_client import AsyncClient
+from weaveipam.client.async_client import AsyncClient, method_of
 from weaveipam.client.errors import DaemonError, NotReadyError, UnreachableError
+from weaveipam.client.operations import release_at
 from weaveipam.core.protocol.reports import Report
 from weaveipam.errors import ConfigError
 from weaveipam.integrations.docker.driver import DAEMON_S, Driver, Method
@@ -43,6 +44,12 @@ class DriverSettings:
     interval_s: float
 
 
+class DriverClient(AsyncClient):
+    """Releases only at its own daemon. Containers wait for releases, so these must not wait for a host."""
+
+    release = method_of(release_at)
+
+
 async def run(settings: DriverSettings, log: PlainLog, on_ready: Callable[[], None]) -> None:
     """
     Serves until it is cancelled. Neither the daemon nor dockerd has to run yet.
@@ -52,7 +59,7 @@ async def run(settings: DriverSettings, log: PlainLog, on_ready: Callable[[], No
     """
     async with AsyncExitStack() as stack:
         listener = stack.enter_context(_listen(settings.listen))
-        client = await stack.enter_async_context(AsyncClient(settings.daemon, retry_for=DAEMON_S))
+        client = await stack.enter_async_context(DriverClient(settings.daemon, retry_for=DAEMON_S))
         engine = Engine(settings.docker_socket, settings.docker_pidfile)
         await stack.enter_async_context(aclosing(engine))
         releases, gateways = Releases(client, engine, log), Gateways(client, log)

@@ -188,3 +188,11 @@ def test_a_key_keeps_its_hash_sign(heading: str, cell: str) -> None:
     found = read_list(f"{heading}10.0.0.1,{cell}\r\n10.0.0.2,web # old\r\n".encode(), "list")
 
     assert [cell.strip('"'), "web"] == [entry.holder for entry in found.entries]
+
+
+@pytest.mark.parametrize(
+    "line", ['10.0.0.1 "Printer #1"', '"Printer #1"\t10.0.0.1', '"10.0.0.1"  "Printer #1" # old']
+)
+def test_quotes_keep_a_key_together_between_blanks(line: str) -> None:
+    """A list needs no commas for that."""
+    assert ["Printer #1"] == [entry.holder for entry in read_list(line.encode(), "list").entries]

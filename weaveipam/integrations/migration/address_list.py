@@ -25,6 +25,7 @@ _FIELDS_MAX = 2
 _LENGTHS = tuple(map(str, range(Family.V6.bits + 1)))
 _CELLS = re.compile(r"""(?:"[^"]*"|[^\s,;"]*)\s*([,;])|"[^"]*"$""")
 """The first cell of a line in a spreadsheet's file, and the separator after it."""
+_WORDS = re.compile(r'"([^"]+)"(?!\S)|(\S+)')
 _SEPARATOR_LINE = re.compile(r'"?sep=.?"?\s*', re.IGNORECASE)
 """Excel's line about the separator."""
 _BLANKS = re.compile(r"\s+(?!\s*ad?dr)|(?<![pP46\s])\s+", re.IGNORECASE)
@@ -147,7 +148,7 @@ def _fields(line: str) -> list[str]:
     text = _without_comment(line, _COMMENT_OF_WORDS)
     cells = _CELLS.match(text)
     if cells is None:
-        return text.split()
+        return [quoted or plain for quoted, plain in _WORDS.findall(text)]
     text = _without_comment(line, _COMMENT_OF_CELLS)
     try:
         row = next(csv.reader([text], delimiter=cells[1] or ",", skipinitialspace=True))

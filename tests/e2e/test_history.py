@@ -57,6 +57,14 @@ def test_any_daemon_knows_who_had_an_address(trio: Cluster) -> None:
     assert "known since" in done.stdout
 
 
+def test_an_address_with_a_port_does_not_look_unused(trio: Cluster) -> None:
+    """The command says how to ask for the address."""
+    command = ("--socket", trio.daemons["a"].socket, "history")
+    for subject, address in (("10.0.0.9:80", "10.0.0.9"), ("10.0.0.9/24", "10.0.0.9"), ("[::9]:80", "::9")):
+        assert forks.run(*command, subject).stderr.endswith(f"weaveipam history {address}\n")
+    assert "taken as a key" not in forks.run(*command, "vm/7").stderr
+
+
 def test_it_says_why_an_allocation_ended(build_cluster: Callable[..., Cluster]) -> None:
     """An idle sticky name is no user of its address."""
     cluster = build_cluster("a")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
 from typing import Any
 
 import click
@@ -17,6 +18,7 @@ from weaveipam.client.blocking import path_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 _TIME = re.compile(r"(\d{4}-\d\d-\d\d)(?:[ T](\d\d?:\d\d)(:\d\d(?:[.,]\d+)?)?)? ?(Z|UTC|GMT|[+-][\d:]+)?")
+_WITH_SUFFIX = re.compile(r"([\d.]+):\d+|\[(.+)\](?::\d+)?|(.+)/\d+")
 
 
 def period(text: str) -> tuple[str, str]:
@@ -63,6 +65,17 @@ def history(subject: str, at: tuple[str, str] | None) -> None:
     emit(document, table, facts={**facts, "known since": _known_since(document["members"])})
     if document["more"]:
         note("older entries are left out. To see them, name their time with --at")
+    if not rows and (address := _address_in(subject)):
+        note(f"{subject} was taken as a key. For the address, use: weaveipam history {address}")
+
+
+def _address_in(subject: str) -> str | None:
+    """The address before a port or a prefix length, as logs write it."""
+    found = _WITH_SUFFIX.fullmatch(subject)
+    try:
+        return str(ip_address("".join(found.groups("")))) if found else None
+    except ValueError:
+        return None
 
 
 def _known_since(members: Sequence[Mapping[str, Any]]) -> str:

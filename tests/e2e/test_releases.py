@@ -157,6 +157,18 @@ def test_a_cluster_is_shared_with_0_2(make_hosts: MakeHosts, previous: Path, see
     assert names == {name: a.use(name) for name in names} == {name: b.use(name) for name in names}
 
 
+def test_0_2_is_asked_for_a_history(make_hosts: MakeHosts, previous: Path) -> None:
+    """It keeps running, and the answer says that it needs an upgrade."""
+    a, b, c = make_hosts("abc")
+    run({a: None, b: previous, c: None})
+
+    found = a.ask("GET", f"/v1/cluster/history/{c.allocate('web')}")
+
+    assert ["c"] == [entry["allocation"]["node"] for entry in found["entries"]]
+    assert [("b", True)] == [(member["name"], "Upgrade" in member["why"]) for member in found["unanswered"]]
+    assert b.allocate("alive")
+
+
 def test_a_daemon_goes_back_to_0_2(make_hosts: MakeHosts, previous: Path) -> None:
     """It keeps its identity, allocations and names, although its store has records that 0.2.0 lacks."""
     a, b, c = hosts = make_hosts("abc")

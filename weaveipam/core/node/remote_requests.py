@@ -148,8 +148,8 @@ class RemoteRequests:
             return []
         del inquiry.open[answer.request]
         content = answer.refused or answer.allocations or answer.released or answer.report or answer.history
-        if content is None:
-            content = Refused(Reason.INVALID, f"{sender.name} runs another release. Upgrade it.")
+        if content is None or (isinstance(inquiry.request, GetHistory) and answer.history is None):
+            content = Refused(Reason.INVALID.value, f"{sender.name} runs another release. Upgrade it.")
         return [*self._add(inquiry, sender, content, now), *self._finish(inquiry, now)]
 
     def cancel(self, request_id: int) -> None:
@@ -203,7 +203,9 @@ class RemoteRequests:
             return [self._read_history(message.history, message.request, header.endpoint)]
         request = message.allocations or message.release or message.report
         if request is None:
-            refused = Refused(Reason.INVALID, f"{self._local.me.name} has an earlier release. Upgrade it.")
+            refused = Refused(
+                Reason.INVALID.value, f"{self._local.me.name} has an earlier release. Upgrade it."
+            )
             return [Tell(header.endpoint, RemoteAnswer(message.request, refused))]
         steps, content = self._here(request, now)
         answer = _message(message.request, content)
@@ -311,7 +313,8 @@ class RemoteRequests:
             case GetHistory():
                 if peer == self._local.me:
                     return [self._read_history(request, number, None)]
-                message = RemoteRequest(number, history=request)
+                # 0.2.0 stops with an error if it knows no field of a request, so it gets one that it knows.
+                message = RemoteRequest(number, allocations=GetAllocations(key="-", limit=1), history=request)
         return [Tell(member.endpoint, message)]
 
     def _read_history(self, query: GetHistory, number: int, asker: Endpoint | None) -> ReadHistory:

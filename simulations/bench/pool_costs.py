@@ -126,7 +126,8 @@ WORK: Mapping[str, Callable[[Daemon, int], None]] = {
 
 
 @contextmanager
-def _cluster(directory: Path, members: int) -> Iterator[list[Daemon]]:
+def running_cluster(directory: Path, members: int) -> Iterator[list[Daemon]]:
+    """Daemons that are ready, with a pool for pods and an aggregate."""
     with ExitStack() as stack:
         daemons = [stack.enter_context(daemon) for daemon in together(directory, members, RANGE)]
         start_all(daemons)
@@ -138,7 +139,7 @@ def _cluster(directory: Path, members: int) -> Iterator[list[Daemon]]:
         yield daemons
 
 
-def _crowd(daemons: Sequence[Daemon], share: float) -> float:
+def with_many_pools(daemons: Sequence[Daemon], share: float) -> float:
     """
     Restart a cluster with a share of the most pools and networks, less those of a round. Returns its seconds.
 
@@ -207,10 +208,10 @@ def growth(bench: Bench, members: int) -> Table:
     """Measure the same requests in a new cluster and in a full one, in turn."""
     rounds = bench.rounds(ROUNDS)
     with (
-        _cluster(bench.directory / f"new{members}", members) as new,
-        _cluster(bench.directory / f"full{members}", members) as full,
+        running_cluster(bench.directory / f"new{members}", members) as new,
+        running_cluster(bench.directory / f"full{members}", members) as full,
     ):
-        restart_s = _crowd(full, min(1.0, bench.share))
+        restart_s = with_many_pools(full, min(1.0, bench.share))
         time.sleep(bench.rounds(CALM_S))
         idle = [
             _cost(each, partial(time.sleep, bench.rounds(IDLE_S)), bench.rounds(IDLE_S))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from typing import Any
 
 from weaveipam.core.decisions.acceptor import Known
 from weaveipam.core.decisions.ballot import Proposal
@@ -14,9 +15,9 @@ from weaveipam.core.rules import RULES, Rules
 class OldProposal(UnanimousProposal):
     """A unanimous ballot after which all members decide again."""
 
-    def with_command(self, rings: Known, rules: Rules = RULES, *, is_settled: bool = False) -> Proposal:
+    def with_command(self, rings: Known, rules: Rules = RULES, **known: Any) -> Proposal:
         """As in `Proposal`. A new command lacks the fields of 0.2.0."""
-        proposal = UnanimousProposal.with_command(self, rings, rules, is_settled=is_settled)
+        proposal = UnanimousProposal.with_command(self, rings, rules, **known)
         if proposal.command is None or self._vote(rules) is not None:
             return proposal
         return replace(proposal, command=replace(proposal.command, by_majority=False, all_promised=False))

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from typing import Literal, TypeAlias
 
-from weaveipam.core.protocol.codec import SINCE, WIRE_VERSION, Schema, Wire
+from weaveipam.core.protocol.codec import WIRE_VERSION, Schema, Wire
 from weaveipam.core.protocol.messages import Header, Message
+from weaveipam.core.protocol.versions import SINCE
 
 Release: TypeAlias = Literal["older", "newer"]
 

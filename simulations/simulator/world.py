@@ -57,6 +57,8 @@ FIRST_HOST = int(IPv4Address("172.16.0.1"))
 ZONE_LABEL = "topology.kubernetes.io/zone"
 WATCH_CLOSELY_MAX = 12
 """Up to this many machines, ownership and free space are checked with every change and request."""
+SMALL_PAGES = 0.4
+"""The share of runs with pages of two names. No run has enough names for pages of the real size."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -154,6 +156,8 @@ class World:
         if layout.probe_interval_s:
             self.gossip = replace(self.gossip, probe_interval_s=layout.probe_interval_s)
         self.allocation = AllocationSettings.preset(layout.preset)
+        if Random(f"{seed}/pages").random() < SMALL_PAGES:
+            self.allocation = replace(self.allocation, names_per_page=2)
         hear(Began(0.0, layout.pools))
 
     @property

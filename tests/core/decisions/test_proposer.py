@@ -15,6 +15,7 @@ from support.members import header
 from weaveipam.core.decisions.acceptor import Acceptor, AcceptorState, promise_reply
 from weaveipam.core.decisions.ballot import DecisionRequest
 from weaveipam.core.decisions.candidacies import Candidacies
+from weaveipam.core.decisions.name_lists import NameLists
 from weaveipam.core.decisions.proposer import REPEAT_DOUBLINGS_MAX, Proposer
 from weaveipam.core.gossip.members import Members
 from weaveipam.core.protocol.decisions import Ballot, Command, RingRanges, Vote
@@ -50,8 +51,9 @@ class Desk:
         local = LocalState(ME, SETTINGS)
         local.join_cluster(BIRTH)
         self.acceptor = Acceptor(ME, SETTINGS, local)
+        lists = NameLists(self.acceptor, local, members, Random(1))
         self.it = Proposer(
-            self.acceptor, SETTINGS, members, Candidacies(self.acceptor, local, members), Random(1)
+            self.acceptor, SETTINGS, members, Candidacies(self.acceptor, local, members), lists, Random(1)
         )
         self.acceptor.restore(BIRTH, ())
         self.it.housekeeping.look_later(0.0)

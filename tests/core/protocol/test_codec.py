@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
-from weaveipam.core.protocol import codec, decisions, fields, records
+from weaveipam.core.protocol import codec, decisions, fields, records, versions
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX
 from weaveipam.core.protocol.messages import (
     Header,
@@ -291,6 +291,9 @@ MESSAGES: dict[type, st.SearchStrategy[Message]] = {
     ),
     voting.Candidacy: st.builds(voting.Candidacy, st.text(max_size=8), st.booleans(), st.booleans()),
     voting.CandidacyQuery: st.builds(voting.CandidacyQuery, st.booleans()),
+    voting.NamePageQuery: st.builds(voting.NamePageQuery, U64, U64),
+    voting.NamePage: st.builds(voting.NamePage, U64, U64, st.just(()), st.just(()), st.booleans()),
+    voting.Listing: st.builds(voting.Listing, U64, st.builds(decisions.Ballot, U64, U64, PEER)),
     voting.ConfigSum: st.builds(voting.ConfigSum, U64, U64, st.booleans()),
     profiles.ProfileSum: st.builds(profiles.ProfileSum, U64),
     profiles.ProfileQuery: st.builds(profiles.ProfileQuery, st.lists(U64).map(tuple)),
@@ -747,8 +750,8 @@ class TestVersions:
         names = {message.__name__ for message in codec._MESSAGES.values()}
         names |= {f"{message.__name__}.{name}" for message in classes for name in get_type_hints(message)}
 
-        assert codec.NEEDED <= set(codec.SINCE) <= names
-        assert all(1 < version <= codec.WIRE_VERSION for version in codec.SINCE.values())
+        assert versions.NEEDED <= set(versions.SINCE) <= names
+        assert all(1 < version <= codec.WIRE_VERSION for version in versions.SINCE.values())
 
 
 class TestHostilePackets:

@@ -47,7 +47,7 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.rings import RingChange, combine
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.core.state.sticky_names import keep_names, names_to_keep, own_names
+from weaveipam.core.state.sticky_names import keep_names, names_to_keep
 from weaveipam.core.transfer.grant_contents import forget_departed
 
 HEARD_MAX = 20_000
@@ -476,7 +476,7 @@ class Acceptor:
     def _apply(
         self, state: AcceptorState, statements: Iterable[RingRuns], removed: Sequence[Peer], now: float
     ) -> list[Step]:
-        before = self.state
+        before, name_space = self.state, self._local.pools.name_space()
         writes: list[Persist | None] = [*self._local.grants.acknowledge_restated(self._local.rings)]
         writes.append(self._change_state(state, now))
         after: list[Step] = []
@@ -488,8 +488,7 @@ class Acceptor:
             after += [step for step in self._local.announce(change, now) if not isinstance(step, Publish)]
         kept = names_to_keep(self._local, state.config.kept, changes, frozenset(removed))
         if self._local.names:
-            ended = EndedNames(state.config, self._local.pools.name_space())
-            writes += self._local.names.drop(ended) if state.stores_names() else self._local.names.clear()
+            writes += self._forget_names(before.config, name_space)
         owned = self._local.rings.owned() if removed else ()
         donors = {run.author for _, run in owned}.union(self._local.departing)
         for peer in sorted(donors.intersection(removed)):
@@ -504,6 +503,15 @@ class Acceptor:
             *others,
             *([_report(before.config, state.config, removed)] if is_news else ()),
         ]
+
+    def _forget_names(self, before: ClusterConfig, space_before: Iterable[RingRanges]) -> list[Persist]:
+        """Delete the records that a decision has made obsolete."""
+        names, size = self._local.names, self._settings.names_per_page
+        if not self.state.stores_names():
+            return names.clear(size)
+        ended = EndedNames(self.state.config, self._local.pools.name_space())
+        is_due = names.size <= size or ended.exceeds(EndedNames(before, space_before))
+        return names.drop(ended) if is_due else []
 
     def digest(self, statement: RingRuns) -> int:
         """The sum of the digests of all runs."""
@@ -525,13 +533,10 @@ class Acceptor:
         return self._heard.get(peer, -math.inf)
 
     def answer(self, request: Prepare, now: float) -> Promise:
-        """The answer to a proposer after this member has promised."""
+        """The answer to a proposer after this member has promised. `NameLists` adds the names."""
         uses = self._local.uses(request.vacates)
         foreign_uses = self._local.foreign_uses(request.spans)
         reply = promise_reply(self.state, self.rings, request, self.digest, uses, foreign_uses)
-        if request.names:
-            names, ended, listed = self._local.names.as_list()
-            reply = replace(reply, names=(*names, *own_names(self._local)), ended=ended, listed=listed)
         heard = still_running(self.heard_lately(self.state.ignored, now), request)
         return replace(reply, owned=self._local.received(request.vacates), heard=heard)
 

@@ -214,6 +214,7 @@ class Proposal:
             tuple(sorted(self.request.forced)),
             self.vacates,
             self.asks_names,
+            fetches=self.asks_names,
         )
 
     def add_promise(self, member: Peer, promise: Promise) -> Proposal:
@@ -347,9 +348,20 @@ class Proposal:
             return False
         return not rules.owners_suffice(subtract_spans(self.vacates, self.withheld))
 
-    def with_command(self, rings: Known, rules: Rules = RULES, *, is_settled: bool = False) -> Proposal:
-        """Choose the command to propose.  `rings` are the proposer's, and `is_settled` is as in `begin`."""
-        vote, names = self._vote(rules), names_in_use(self.listed, rules)
+    def with_command(
+        self,
+        rings: Known,
+        rules: Rules = RULES,
+        *,
+        is_settled: bool = False,
+        names: tuple[NameRecord, ...] | None = None,
+    ) -> Proposal:
+        """
+        Choose the command to propose.  `rings` are the proposer's, and `is_settled` is as in `begin`.
+
+        `names` are those in use by `listed`, if the caller has merged them.
+        """
+        vote, names = self._vote(rules), names_in_use(self.listed, rules) if names is None else names
         command = (
             self._new_command(rings, names, rules, is_settled=is_settled) if vote is None else vote.command
         )
@@ -419,7 +431,7 @@ class Proposal:
         request, frees, skips = self.request, self._frees(rules), self._skips(rules)
         takes_nothing = is_settled and not self.ignored and not owned_by(self.gone, self.known)
         owners = self._owners(rings) if frees and not takes_nothing else {}
-        kept = orphaned(names, owners, self.gone)
+        kept = orphaned(names, owners, self.gone) if owners else ()
         takeover = Takeover(
             number=self.number + skips,
             removed=self.gone,
@@ -430,8 +442,7 @@ class Proposal:
         statements = [*self._freed(takeover, owners), *self._new_space(takeover)]
         if rules.restates_owners(all_promised=self.all_promised(rules)):
             statements += takeover.restated(self.owned)
-        if self.asks_names and not frees:
-            absent = request.names_of - self.promised
+        if self.asks_names and not frees and (absent := request.names_of - self.promised):
             unused = unused_names(request.name_space, rings, absent, names)
             statements += given_to(self.state.me, unused, takeover.number)
         return Command(

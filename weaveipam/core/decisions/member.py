@@ -9,12 +9,14 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Sequence
 from dataclasses import replace
+from functools import partial
 from random import Random
 
 from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import HEARD_MAX, Acceptor
 from weaveipam.core.decisions.admission import Admission
 from weaveipam.core.decisions.candidacies import Candidacies
+from weaveipam.core.decisions.name_lists import NameLists
 from weaveipam.core.decisions.proposer import Proposer
 from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.effects import Persist, Report, Step, TakeNewIdentity, Tell
@@ -30,7 +32,10 @@ from weaveipam.core.protocol.messages.voting import (
     Decided,
     DecisionMessage,
     Declined,
+    NamePage,
+    NamePageQuery,
     Objection,
+    PageMessage,
     Prepare,
     Promise,
     RemovalNotice,
@@ -73,7 +78,8 @@ class DecisionMember:
         self.acceptor = Acceptor(me, settings, local)
         self.admission = Admission(settings, neighbours)
         self.candidacies = Candidacies(self.acceptor, local, neighbours)
-        self.proposer = Proposer(self.acceptor, settings, neighbours, self.candidacies, rng)
+        self._lists = NameLists(self.acceptor, local, neighbours, rng)
+        self.proposer = Proposer(self.acceptor, settings, neighbours, self.candidacies, self._lists, rng)
         self._told_at = -math.inf
         """When the last `RemovalNotice` was sent."""
         self._promised_at = -math.inf
@@ -127,13 +133,19 @@ class DecisionMember:
     @property
     def wake_at(self) -> float:
         """Seconds on the monotonic clock: when `wake` has something to do."""
-        return min(self.proposer.wake_at, self.admission.wake_at) if self._readiness.voting else math.inf
+        if not self._readiness.voting:
+            return math.inf
+        return min(self.proposer.wake_at, self.admission.wake_at, self._lists.wake_at)
 
     def wake(self, now: float) -> list[Step]:
         """Repeat requests that have no answer yet."""
         if not self._readiness.voting:
             return []  # a new member does not know yet where the electors are
-        return [*self.admission.wake(self.acceptor.state, now), *self.proposer.wake(now)]
+        return [
+            *self.admission.wake(self.acceptor.state, now),
+            *self._lists.wake(now),
+            *self.proposer.wake(now),
+        ]
 
     def view(self, now: float) -> DecisionProgress:
         """The progress of the decision that this member proposes."""
@@ -213,7 +225,9 @@ class DecisionMember:
         self._told_at = now
         return [Tell(header.endpoint, RemovalNotice((header.sender,)))]
 
-    def receive(self, header: Header, message: DecisionMessage, now: float) -> list[Step]:
+    def receive(  # noqa: C901 - a case for each kind of message
+        self, header: Header, message: DecisionMessage, now: float
+    ) -> list[Step]:
         """Answer a message of another member."""
         match message:
             case Prepare() | Accept() | AdmissionRequest() if not self._readiness.voting:
@@ -235,8 +249,19 @@ class DecisionMember:
                 return self._receive_vote(header.sender, message, now)
             case Candidacy() | CandidacyQuery():
                 return self._hear_candidacy(header, message, now)
+            case _ if isinstance(message, PageMessage):
+                return self._hear_of_pages(header, message, now)
             case _:
                 return self._catch_up(header, message, now)
+
+    def _hear_of_pages(self, header: Header, message: PageMessage, now: float) -> list[Step]:
+        if isinstance(message, NamePageQuery):
+            return self._lists.pages.answer(header, message, now)
+        if isinstance(message, NamePage):
+            return self._lists.pages.receive(header.sender, message, now)
+        if (message.number, message.ballot) == (self.number + 1, self.acceptor.state.promised):
+            self._lists.pages.note_progress(now)
+        return []
 
     def _hear_candidacy(self, header: Header, message: Candidacy | CandidacyQuery, now: float) -> list[Step]:
         if isinstance(message, CandidacyQuery):
@@ -281,7 +306,7 @@ class DecisionMember:
         self._promised_at = now
         self.proposer.housekeeping.restart_count()
         steps += self.acceptor.save(after, now)
-        promise = replace(self.acceptor.answer(request, now), candidacy=self.candidacies.own(now))
+        promise = replace(self._lists.answer(request, now), candidacy=self.candidacies.own(now))
         return [*steps, Tell(header.endpoint, promise)]
 
     def _accept(self, header: Header, request: Accept, now: float) -> list[Step]:
@@ -295,6 +320,8 @@ class DecisionMember:
         after, declined = state.accept(request)
         if declined is not None:
             return self._decline(header, declined)
+        if request.offer:
+            return self._lists.store(request, partial(self._accept, header))
         return [*self.acceptor.save_vote(after, request, now), accepted]
 
     def _decline(self, header: Header, declined: Declined) -> list[Step]:
@@ -313,6 +340,7 @@ class DecisionMember:
         if request.earlier is not None and request.earlier.name == header.sender.name:
             self.proposer.housekeeping.replaced[header.sender.name] = request.earlier
         busy = state.promised is not None and now < self._promised_at + 2 * self._settings.inquiry_s
+        busy = busy or now < self._lists.pages.moves_until
         fresh = header.sender not in state.roster
         after, on_roster = state.add_to_roster(header.sender)
         if not on_roster or (busy and fresh):  # otherwise the ballot would have to begin again

@@ -110,6 +110,16 @@ class EndedNames:
         self._stated = {statement.ring: Ring.of(statement.runs) for statement in config.statements}
         self._kept = {allocation.ranges[-1] for allocation in config.kept}
 
+    def exceeds(self, earlier: EndedNames) -> bool:
+        """Whether it may be true of a record of which an earlier predicate was not."""
+        if any(self._space.get(ring) != ranges for ring, ranges in earlier._space.items()):
+            return True
+        return any(
+            (runs := tuple(stated.within(NAMES)))
+            and (runs, self._kept) != (tuple(earlier._stated.get(ring, EMPTY).within(NAMES)), earlier._kept)
+            for ring, stated in self._stated.items()
+        )
+
     def __call__(self, record: NameRecord) -> bool:
         """Whether its address is in no pool, or a later decision has taken it without its allocation."""
         if not any(part.covers(record.address) for part in self._space.get(record.ring, ())):

@@ -24,13 +24,22 @@ from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.core.decisions.candidacies import Candidacies
 from weaveipam.core.decisions.change_queue import CHANGES_MAX, ChangeQueue
 from weaveipam.core.decisions.housekeeping import Housekeeping
+from weaveipam.core.decisions.name_lists import NameLists
 from weaveipam.core.decisions.obstacles import has_heard, objection
 from weaveipam.core.decisions.progress import Progress, in_use, survivors_problem
 from weaveipam.core.decisions.unanimous import proposal_class
 from weaveipam.core.protocol.decisions import Ballot
 from weaveipam.core.protocol.effects import Reply, Step, Tell
 from weaveipam.core.protocol.messages import Header
-from weaveipam.core.protocol.messages.voting import Accepted, Decided, Declined, Objection, Promise
+from weaveipam.core.protocol.messages.voting import (
+    Accept,
+    Accepted,
+    Decided,
+    Declined,
+    Listing,
+    Objection,
+    Promise,
+)
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.pools import Change
 from weaveipam.core.rules import RULES
@@ -54,12 +63,14 @@ class Proposer:
         settings: AllocationSettings,
         neighbours: Neighbours,
         candidacies: Candidacies,
+        lists: NameLists,
         rng: Random,
     ) -> None:
         self._acceptor = acceptor
         self._settings = settings
         self._neighbours = neighbours
         self._candidacies = candidacies
+        self._lists = lists
         self._rng = rng
         self.request: DecisionRequest | None = None
         """A request that goes before the changes of clients, such as a removal; None if there is none."""
@@ -218,6 +229,9 @@ class Proposer:
     def _propose(self, now: float) -> list[Step]:
         """Begin a ballot that is higher than all that this member knows."""
         state = self._acceptor.state
+        if state.promised and state.promised.proposer != state.me and now < self._lists.pages.moves_until:
+            self.proposal, self._again_at = None, now + self._settings.repeat_s
+            return []  # otherwise a long list would never arrive
         ballot_round = max(self._round, _round_of(state.promised)) + 1
         request = self.request or self.changes.request(state.config)
         request = replace(request, away=self.housekeeping.away)
@@ -253,8 +267,12 @@ class Proposer:
         self._round = self.proposal.ballot.round
         self._tries, self._again_at = 0, now + self._settings.repeat_s
         self._patient_until = math.inf if self.proposal.needs_all() else now + self._settings.donor_timeout_s
-        steps = self._acceptor.save(state, now)
-        self._add_promise(self._acceptor.me, self._acceptor.answer(request, now))
+        steps: list[Step] = [*self._acceptor.save(state, now)]
+        own = self._lists.answer(request, now)
+        if own.offer:
+            steps += self._ask(self.proposal.awaited)
+            return [*steps, *self._lists.collect(self._acceptor.me, own, self._count, now)]
+        self._add_promise(self._acceptor.me, own)
         return [*steps, *self._ask(self.proposal.awaited), *self._go_on(now)]
 
     def _add_promise(self, member: Peer, promise: Promise) -> None:
@@ -285,7 +303,10 @@ class Proposer:
         if proposal.command is None:
             prepare = proposal.prepare(self._acceptor.digest)
             return [Tell(member.endpoint, prepare) for member in self._reached(members)]
-        return [Tell(member.endpoint, proposal.accept(member.peer)) for member in self._reached(members)]
+        return [
+            Tell(member.endpoint, self._lists.accept(proposal, member.peer))
+            for member in self._reached(members)
+        ]
 
     def _reached(self, members: Collection[Peer]) -> list[Neighbour]:
         found = (as_identity(member, self._neighbours) for member in sorted(members))
@@ -295,10 +316,15 @@ class Proposer:
         """Handle the `Promise` of a member."""
         if self.proposal is None:
             return []
-        before = self.proposal
-        if promise.ballot == before.ballot:
+        if promise.ballot == self.proposal.ballot:
             self._back_off.hear(now)
-        self._add_promise(header.sender, promise)
+        return self._lists.collect(header.sender, promise, self._count, now)
+
+    def _count(self, member: Peer, promise: Promise, now: float) -> list[Step]:
+        if self.proposal is None:
+            return []
+        before = self.proposal
+        self._add_promise(member, promise)
         return [*self._ask(self.proposal.quorum - before.quorum), *self._go_on(now)]
 
     def _waits_for_more(self, proposal: Proposal, now: float) -> bool:
@@ -333,7 +359,9 @@ class Proposer:
         proposal = self.proposal
         if proposal is None or not proposal.is_promised() or proposal.survivors_problem():
             return []
-        if self._waits_for_more(proposal, now):
+        if self._lists.is_dropped(proposal):
+            return self._later(now)
+        if self._lists.pages.is_busy or self._waits_for_more(proposal, now):
             return []
         self.attendance.note(proposal, now)
         more = proposal.with_next_question()
@@ -350,8 +378,12 @@ class Proposer:
         if (more := proposal.with_names_question()) is not None:
             self.proposal = more
             return self._ask_all(now)
-        proposal = proposal.with_command(self._acceptor.rings, is_settled=self._acceptor.is_settled)
-        request = proposal.accept(self._acceptor.me)
+        return self._lists.choose(proposal, self._vote, now)
+
+    def _vote(self, proposal: Proposal, request: Accept, now: float) -> list[Step]:
+        """Accept the command, and ask all others to."""
+        if self.proposal is None:
+            return []  # a member has objected meanwhile
         state, declined = self._acceptor.state.accept(request)
         if declined is not None:
             return self._later(now)
@@ -384,6 +416,8 @@ class Proposer:
             return []
         if proposal.is_overtaken(self._acceptor.state):
             return self._later(now)
+        if self._lists.is_awaited(proposal) and now < self._lists.pages.moves_until:
+            return []  # the decision would leave an elector without the names
         steps = [*self._acceptor.complete(now), *self.completed(now)]
         decided = Decided(self._acceptor.state.config.number, proposal.ballot)
         others = self._reached(proposal.quorum - {self._acceptor.me})
@@ -482,16 +516,27 @@ class Proposer:
     def _repeat(self, proposal: Proposal, now: float) -> list[Step]:
         """Repeat the messages that have no answer yet, or begin a new round or ballot if that is needed."""
         me, command = self._acceptor.me, proposal.command
-        if (proposal.is_blocked() and proposal.is_promised()) or (command is None and me in proposal.awaited):
+        if self._lists.is_dropped(proposal):
+            return self._later(now)
+        moves = now < self._lists.pages.moves_until
+        if self._lists.is_awaited(proposal) and not moves:
+            # An elector may have gone back to a release without pages, which only its next promise tells.
+            return self._finish(now) if proposal.is_decided() else self._propose(now)
+        may_change = (proposal.is_blocked() and proposal.is_promised()) or (
+            not command and me in proposal.awaited
+        )
+        if may_change and not self._lists.pages.is_busy:
             self.proposal = proposal.again()  # an answer may be another one by now
             return self._ask_all(now)
-        if command is not None and not proposal.needs_all():
+        if command is not None and not proposal.needs_all() and not moves:
             electors = proposal.awaited.intersection((*proposal.state.electors, *command.electors))
             if not all(map(self.attendance.is_present, electors)):
                 return self._propose(now)  # only electors that have promised can take their place
         self._tries = min(self._tries + 1, REPEAT_DOUBLINGS_MAX)
         self._again_at = now + self._settings.repeat_s * 2**self._tries
-        return [*self._ask(proposal.awaited), *self._go_on(now)]
+        waiting = self._reached(proposal.quorum - {me}) if moves else []
+        notes = [Tell(member.endpoint, Listing(proposal.number, proposal.ballot)) for member in waiting]
+        return [*notes, *self._ask(proposal.awaited), *self._go_on(now)]
 
     def _look(self, now: float) -> list[Step]:
         """Propose what `housekeeping` finds, and remove members that have left since the ballot began."""

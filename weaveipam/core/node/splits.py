@@ -13,7 +13,6 @@ from dataclasses import replace
 
 from weaveipam.core.decisions.member import DecisionMember
 from weaveipam.core.node.split_repair import SplitRepair, pools_in_use
-from weaveipam.core.protocol.codec import SINCE
 from weaveipam.core.protocol.config_digest import PoolSum, config_digest
 from weaveipam.core.protocol.decisions import ClusterConfig, differences
 from weaveipam.core.protocol.effects import Report, Step, Tell
@@ -28,6 +27,7 @@ from weaveipam.core.protocol.messages.voting import (
 )
 from weaveipam.core.protocol.name_pools import is_automatic_name
 from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.versions import SINCE
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import Neighbours

@@ -60,6 +60,7 @@ from weaveipam.core.protocol.messages.membership import Rumour
 from weaveipam.core.protocol.records import Record
 from weaveipam.core.protocol.requests.history import HistoryEntry
 from weaveipam.core.protocol.values import Birth, Endpoint, RingId
+from weaveipam.core.protocol.versions import NEEDED, SINCE
 from weaveipam.errors import OtherReleaseError, PeerError, StorageError
 
 WIRE_VERSION = 4
@@ -67,32 +68,6 @@ WIRE_VERSION = 4
 First byte of a packet's content, below 128 (see `gossip.seal`).
 
 Only this version and the one before are read.
-"""
-
-SINCE: Mapping[str, int] = {
-    "NameRecord.number": 4,
-    "NameReply.lost": 4,
-    "Promise.ended": 4,
-    "Promise.listed": 4,
-    "Accept.lists_names": 4,
-    "ConfigSum": 4,
-    "ConfigShare.history": 4,
-    "Prepare.follows": 4,
-    "Candidacy": 4,
-    "CandidacyQuery": 4,
-    "Promise.candidacy": 4,
-}
-"""
-The version that brought a message (`Grant`) or a field of any class (`Peer.name`).
-
-Both supported versions have all that is not listed.
-"""
-
-NEEDED = frozenset[str]()
-"""
-Fields of `SINCE` that change the meaning of a value, unless they have their defaults.
-
-Otherwise two members could accept different pools in one decision, because one of them got fewer fields.
 """
 
 _UNHASHED = frozenset(
@@ -160,6 +135,9 @@ _MESSAGES: Mapping[int, type] = {
     90: voting.ConfigSum,
     91: voting.Candidacy,
     92: voting.CandidacyQuery,
+    63: voting.NamePageQuery,
+    64: voting.NamePage,
+    65: voting.Listing,
     30: identity.WitnessRequest,
     31: identity.WitnessReply,
     32: identity.DuplicateNotice,

@@ -375,6 +375,8 @@ class ClientRequests:
         if allowed is None:
             return self._wait(waiting)
         place = None if own is None else name_place(request)
+        if place is not None and (refusal := self._names.refusal(place, name)):
+            return self._refuse(waiting, refusal)
         if place is not None and self._local.has_received(*place) and not self._names.may_use(place, now):
             return self._wait_for_electors(waiting)
         taken, steps = self._take_all(allowed, waiting, now)

@@ -29,6 +29,7 @@ from weaveipam.core.protocol.effects import Step, Tell
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.names import NameAction, NameEntry, NameMessage, NameReply, NameRequest
 from weaveipam.core.protocol.messages.voting import Decided
+from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import NAMES, Birth
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.rules import RULES
@@ -38,11 +39,13 @@ from weaveipam.core.state.neighbours import Neighbours, as_identity, display_nam
 from weaveipam.core.state.sticky_names import name_place, name_record
 from weaveipam.core.transfer.waiting_clients import WaitingClients
 
-UNDER_WAY_MAX = 1024
+UNDER_WAY_MAX = 128
 """Records that are sent at a time without a waiting client. After a start, all names are sent again."""
 REPEAT_DOUBLINGS_MAX = 4
 CHECKS_MAX = 16
 """Records that an elector shows to their owners at a time."""
+ROUND_MAX = 1024
+"""Records that it chooses for that at a time."""
 CHECK_PAUSE = 6
 """Times `member_check_s`: the pause between two such checks."""
 
@@ -53,6 +56,8 @@ class _UnderWay:
     answered: set[Peer] = field(default_factory=set)
     in_use: set[Peer] = field(default_factory=set)
     """For `LOOK`: those that have a record."""
+    has_room: bool = False
+    """Whether one of them has no more records than a cluster may have names."""
     is_sent: bool = False
     is_concluded: bool = False
 
@@ -85,6 +90,8 @@ class NameClaims:
         """The wanted names that clients only look up, each with the time until which they wait."""
         self._in_use: set[Place] = set()
         """The wanted names that the electors know to be in use."""
+        self._beyond_limit: set[Place] = set()
+        """The wanted names with which the electors have too many records."""
         self._not_owned: dict[Place, None] = {}
         """Names in use here whose own address another member owns. They are stored when it arrives."""
         self._ending: dict[Place, NameRecord] = {}
@@ -115,6 +122,25 @@ class NameClaims:
         if not is_stored and place not in self._ending:
             self._begin(NameAction.STORE, record)
         return False
+
+    def refusal(self, place: Place, name: str) -> Refusal | None:
+        """The refusal of a new name, if the electors have said that there are too many. Its record ends."""
+        if place not in self._beyond_limit:
+            return None
+        self._stored.pop(place, None)
+        self._end(place)
+        self._unwant(place)
+        detail = (
+            f"the cluster has {self._local.settings.names_max:,} sticky names and cluster-wide keys, which "
+            f"is the limit, and {name} would be a new one. Release those that you no longer need."
+        )
+        return Refusal(Reason.CONFLICT, detail)
+
+    def _unwant(self, place: Place) -> None:
+        del self._wanted[place]
+        self._in_use.discard(place)
+        self._beyond_limit.discard(place)
+        self._local.leases.changed_names[place] = None  # it may be stored, and have got no addresses
 
     def may_answer(self, place: Place, now: float) -> bool:
         """Whether a client may learn the addresses of a name here. If not, they are being stored."""
@@ -243,7 +269,7 @@ class NameClaims:
         writes, reply = self._local.names.answer(request.entries, request.number + 1)
         if writes:
             self._rollback.note_allocation(now)
-        return [*writes], reply
+        return [*writes], replace(reply, is_full=len(self._local.names) > self._local.settings.names_max)
 
     def _count(self, elector: Peer, reply: NameReply, now: float) -> list[Step]:
         losses = self._local.lost_names
@@ -258,6 +284,7 @@ class NameClaims:
             if (place := self._places.get(number)) is not None:
                 under_way = self._under_way[place]
                 under_way.answered.add(elector)
+                under_way.has_room |= not reply.is_full
                 if number in in_use:
                     under_way.in_use.add(elector)
                 self._follow_answers(under_way)
@@ -284,6 +311,12 @@ class NameClaims:
             self._has_progress = self._has_progress or record.place in self._wanted
             if action is NameAction.STORE:
                 self._stored[record.place] = record, self._state.config.number
+                if (
+                    not under_way.has_room
+                    and record.place in self._wanted
+                    and not self._is_used(record.place)
+                ):
+                    self._beyond_limit.add(record.place)
         elif under_way.in_use == under_way.answered:
             self._in_use.add(record.place)
         else:
@@ -337,7 +370,9 @@ class NameClaims:
         if names.needs_list:
             self._ask_for_decision(())
         if not self._unchecked:
-            self._unchecked = [record.place for record in names.all()]
+            records = names.snapshot().names
+            some = records if len(records) <= ROUND_MAX else self._rng.sample(records, ROUND_MAX)
+            self._unchecked = sorted(record.place for record in some)
             self._rng.shuffle(self._unchecked)  # so the electors share the work, also across restarts
         by_owner: dict[Peer | None, list[NameEntry]] = {}
         for record in filter(None, map(names.get, self._unchecked[-CHECKS_MAX:])):
@@ -357,9 +392,7 @@ class NameClaims:
         for place in [place for place, at in self._wanted.items() if at <= now]:
             self._wanted[place] = now + self._local.settings.donor_timeout_s
             if place not in wanted:
-                del self._wanted[place]
-                self._in_use.discard(place)
-                self._local.leases.changed_names[place] = None  # it may be stored, and have got no addresses
+                self._unwant(place)
             elif self._state.freezes_names:
                 self._ask_for_decision(())
             elif place in self._ending:

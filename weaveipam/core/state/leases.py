@@ -125,6 +125,13 @@ class Leases:
         found = {by_start[start].key: by_start[start] for start in others}
         return [*found.values()] if first is None else [*({first.key: first} | found).values()]
 
+    def each_in(self, ring: RingId, addresses: Range) -> Iterator[Allocation]:
+        """The allocations that begin in a range, in any order. Each is read when it is its turn."""
+        by_start = self._by_start.get(ring, {})
+        for start in list(by_start) if addresses.start < ring.family.size else ():
+            if start in addresses and (allocation := by_start.get(start)) is not None:
+                yield allocation
+
     def held_within(self, ring: RingId, addresses: Range) -> list[Loan]:
         """The allocated parts of a range with their keys, also of addresses that others own."""
         return [

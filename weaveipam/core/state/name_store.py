@@ -10,8 +10,9 @@ forget it when a ballot gives them the list of all names, which wins against all
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from itertools import chain, filterfalse, islice
 from typing import NamedTuple, TypeAlias
 
 from ring.address import Range
@@ -22,6 +23,7 @@ from weaveipam.core.protocol.messages.names import NameAction, NameEntry, NameRe
 from weaveipam.core.protocol.records import EndedName, NamesListed, Record, RecordKey, StoredName
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.rules import RULES, Rules
+from weaveipam.core.state.rings import combine
 
 Place: TypeAlias = tuple[RingId, Range]
 """The address of a name, with its ring."""
@@ -40,15 +42,17 @@ class NameList(NamedTuple):
 
 def names_in_use(lists: Sequence[NameList], rules: Rules = RULES) -> tuple[NameRecord, ...]:
     """The newest record of each name that has not ended, by the lists of a majority; sorted."""
-    latest = max((known.listed for known in lists), default=0)
-    records = [
-        record
-        for known in lists
-        for record in known.names
-        if known.listed == latest or not rules.is_outdated(record, latest)
-    ]
-    ended = (record for known in lists for record in known.ended)
-    return NameStore(records, rules, ended).all()
+    merged = NameStore(rules=rules)
+    for _ in merged.merge(lists, None):
+        pass
+    return merged.all()
+
+
+def in_pages(records: Iterable[NameRecord], size: int | None) -> Iterator[tuple[NameRecord, ...]]:
+    """Some records, `size` at a time. None: all at once."""
+    rest = iter(records)
+    while page := tuple(islice(rest, size)):
+        yield page
 
 
 class NameStore:
@@ -63,11 +67,27 @@ class NameStore:
     ) -> None:
         self._rules = rules
         self._records: dict[Place, NameRecord] = {}
-        self._ended = {record.place: record for record in sorted(ended, key=_age)}
+        self._ended: dict[Place, NameRecord] = {}
         self._listed = listed
-        for record in sorted(records, key=lambda record: (_age(record), record.number)):
-            if not self._has_ended(record):
-                self._records[record.place] = record
+        self._garbage: tuple[dict[Place, NameRecord], dict[Place, NameRecord]] = {}, {}
+        """The records and the ends that `clear` has left on disk."""
+        _keep_newest(self._ended, ended)
+        _keep_newest(self._records, filterfalse(self._has_ended, records))
+
+    def merge(self, lists: Sequence[NameList], size: int | None) -> Iterator[None]:
+        """Fill an empty store as `names_in_use`. Yields after `size` records."""
+        latest = max((known.listed for known in lists), default=0)
+        for page in in_pages(chain.from_iterable(known.ended for known in lists), size):
+            _keep_newest(self._ended, page)
+            yield
+        for known in lists:
+            is_latest = known.listed == latest
+            for page in in_pages(known.names, size):
+                valid = (
+                    record for record in page if is_latest or not self._rules.is_outdated(record, latest)
+                )
+                _keep_newest(self._records, filterfalse(self._has_ended, valid))
+                yield
 
     @classmethod
     def restore(cls, records: Sequence[Record]) -> NameStore:
@@ -81,6 +101,19 @@ class NameStore:
     def __bool__(self) -> bool:
         return bool(self._records or self._ended or self._listed)
 
+    def __len__(self) -> int:
+        return len(self._records)
+
+    @property
+    def size(self) -> int:
+        """The number of records and ends."""
+        return len(self._records) + len(self._ended)
+
+    @property
+    def has_garbage(self) -> bool:
+        """Whether `sweep` has something to do."""
+        return any(self._garbage)
+
     @property
     def needs_list(self) -> bool:
         """Whether so many names have ended that a ballot should list the others."""
@@ -89,6 +122,19 @@ class NameStore:
     def get(self, place: Place) -> NameRecord | None:
         """The record of a name, if it has one."""
         return self._records.get(place)
+
+    def shared(self, record: NameRecord) -> NameRecord:
+        """An equal record: the one here, if possible. That saves memory."""
+        known = self._records.get(record.place, record)
+        return known if known == record else record
+
+    def by_place(self) -> dict[Place, NameRecord]:
+        """A copy of all records."""
+        return self._records.copy()
+
+    def snapshot(self) -> NameList:
+        """As `as_list`, but quick and not sorted."""
+        return NameList(tuple(self._records.values()), tuple(self._ended.values()), self._listed)
 
     def all(self) -> tuple[NameRecord, ...]:
         """All records, sorted by ring and address."""
@@ -101,6 +147,7 @@ class NameStore:
     def keys(self) -> tuple[RecordKey, ...]:
         """The keys of all records on disk."""
         names, ended, listed = self.as_list()
+        names, ended = (*names, *self._garbage[0].values()), (*ended, *self._garbage[1].values())
         stored = (*map(StoredName, names), *map(EndedName, ended), *([NamesListed(listed)] if listed else ()))
         return tuple(record.record_key for record in stored)
 
@@ -116,32 +163,52 @@ class NameStore:
             newest = replace(record if known is None else max(record, known, key=_age), number=number)
             if newest != known and not self._has_ended(newest):
                 self._records[record.place] = changed[record.place] = newest
-        return _write(tuple(map(StoredName, changed.values())), ())
+        return self._write(tuple(map(StoredName, changed.values())), ())
 
     def take_list(self, records: Iterable[NameRecord], number: int) -> list[Persist]:
         """Replace everything by the names in use, as a ballot for the decision `number` has listed them."""
-        before, ended = self._records, self._ended
-        self._records, self._ended, self._listed = {}, {}, number
-        put: list[Record] = [NamesListed(number)]
-        for record in records:
-            known = before.pop(record.place, None)
-            if known is None or not known.number or (known.token, known.kept) != (record.token, record.kept):
-                known = replace(record, number=number)
-                put.append(StoredName(known))
-            self._records[record.place] = known
-        return _write(put, (*map(StoredName, before.values()), *map(EndedName, ended.values())))
+        intake = ListIntake(self, number)
+        return [combine(*intake.add(records), *chain(*intake.finish(None)))]
+
+    def set_listed(self, number: int, put: Iterable[NameRecord], delete: Iterable[Place]) -> list[Persist]:
+        """Make the records equal to the list for a decision, in one write."""
+        records = {record.place: replace(record, number=number) for record in put}
+        names = [self._records.pop(place) for place in delete]
+        ended = [self._ended.pop(place) for place in records if place in self._ended]
+        self._records.update(records)
+        self._listed = number
+        stored: tuple[Record, ...] = (NamesListed(number), *map(StoredName, records.values()))
+        return self._write(stored, (*map(StoredName, names), *map(EndedName, ended)))
+
+    def forget_ends(self, count: int | None) -> list[Persist]:
+        """Delete so many ends, or all. Only a list can take their place."""
+        return self._write((), map(EndedName, _pop(self._ended, count)))
 
     def drop(self, is_over: Callable[[NameRecord], bool]) -> list[Persist]:
         """Delete the records and ends that a decision has made obsolete at all electors."""
         names = [self._records.pop(record.place) for record in list(filter(is_over, self._records.values()))]
         ended = [self._ended.pop(record.place) for record in list(filter(is_over, self._ended.values()))]
-        return _write((), (*map(StoredName, names), *map(EndedName, ended)))
+        return self._write((), (*map(StoredName, names), *map(EndedName, ended)))
 
-    def clear(self) -> list[Persist]:
-        """Delete everything: this member is no elector."""
-        keys = self.keys()
+    def clear(self, count: int | None = None) -> list[Persist]:
+        """Delete everything: this member is no elector. Records beyond `count` are left to `sweep`."""
+        writes = self._write((), [NamesListed(self._listed)] if self._listed else ())
+        if self.size:
+            self._garbage = self._records, self._ended
         self._records, self._ended, self._listed = {}, {}, 0
-        return [Persist((), keys, Durability.HOST)] if keys else []
+        return [*writes, *self.sweep(count)]
+
+    def sweep(self, count: int | None = None) -> list[Persist]:
+        """Delete so many of the records that `clear` has left on disk, or all. Their ends go last."""
+        if not self.has_garbage:
+            return []
+        records, ended = self._garbage
+        names = _pop(records, count)
+        gone: tuple[Record, ...] = (
+            *map(StoredName, names),
+            *map(EndedName, () if records else _pop(ended, count)),
+        )
+        return [Persist((), tuple(record.record_key for record in gone), Durability.HOST)]
 
     def answer(self, entries: Sequence[NameEntry], number: int = 0) -> tuple[list[Persist], NameReply]:
         """
@@ -170,16 +237,63 @@ class NameStore:
             if self._rules.stores_ends():
                 self._ended[record.place] = record
                 put.append(EndedName(record))
-        return _write(put, delete)
+        return self._write(put, delete)
 
     def _has_ended(self, record: NameRecord) -> bool:
         end = self._ended.get(record.place)
         return end is not None and record.token <= end.token
 
+    def _write(self, put: Sequence[Record], delete: Iterable[Record]) -> list[Persist]:
+        """Garbage goes first: after a restart it must not be taken for a part of the new state."""
+        keys = tuple(record.record_key for record in delete)
+        return [*self.sweep(), Persist(tuple(put), keys, Durability.HOST)] if put or keys else []
 
-def _write(put: Sequence[Record], delete: Iterable[Record]) -> list[Persist]:
-    keys = tuple(record.record_key for record in delete)
-    return [Persist(tuple(put), keys, Durability.HOST)] if put or keys else []
+
+class ListIntake:
+    """
+    Replaces the records of a store by the list of a ballot, page by page. Nothing else may change the store.
+
+    It can stop after any write: pages only add names in use, and the store loses nothing until it has all.
+    """
+
+    def __init__(self, store: NameStore, number: int) -> None:
+        self._store = store
+        self._number = number
+        self._unlisted = store.by_place()
+        self._older: list[NameRecord] = []
+        """Listed records for which the store has a newer one, or an end."""
+
+    def add(self, records: Iterable[NameRecord]) -> list[Persist]:
+        """Take the next page."""
+        new = []
+        for record in records:
+            known = self._unlisted.pop(record.place, None)
+            if known is not None and _age(known) > _age(record):
+                self._older.append(record)
+            elif (
+                known is None or not known.number or (known.token, known.kept) != (record.token, record.kept)
+            ):
+                new.append(record)
+        writes = self._store.store(new, self._number)
+        self._older += (record for record in new if self._store.get(record.place) is None)
+        return writes
+
+    def finish(self, size: int | None) -> Iterator[list[Persist]]:
+        """The writes after the last page: one that completes the list, then one for each `size` ends."""
+        yield self._store.set_listed(self._number, self._older, self._unlisted)
+        while writes := self._store.forget_ends(size):
+            yield writes
+
+
+def _keep_newest(newest: dict[Place, NameRecord], records: Iterable[NameRecord]) -> None:
+    for record in records:
+        known = newest.setdefault(record.place, record)
+        if known is not record and (_age(record), record.number) >= (_age(known), known.number):
+            newest[record.place] = record
+
+
+def _pop(records: dict[Place, NameRecord], count: int | None) -> list[NameRecord]:
+    return [records.popitem()[1] for _ in islice(range(len(records)), count)]
 
 
 def _age(record: NameRecord) -> tuple[Token, bool]:

@@ -88,6 +88,10 @@ class AllocationSettings:
     """Seconds since 1970 when the monotonic clock was 0. It only dates idle names. None: not known."""
     pending_max: int = 1024
     """How many requests may wait. Further ones are refused as overloaded."""
+    names_max: int = 100_000
+    """The most sticky names and cluster-wide keys of a cluster. Further ones are refused."""
+    names_per_page: int = 128
+    """Records of names that travel, and are stored, at a time."""
 
     def watermark(self, owned: int, size: int) -> int:
         """

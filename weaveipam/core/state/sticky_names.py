@@ -95,12 +95,16 @@ def is_reserved(allocation: Allocation) -> bool:
 
 
 def own_names(local: LocalState) -> Iterator[NameRecord]:
-    """The records of the names that this daemon owns and uses, or has sent in a grant under way."""
+    """
+    The records of the names that this daemon owns and uses, or has sent in a grant under way.
+
+    The state may change between two records. Each is true when it is returned.
+    """
     for ring in local.pools.rings():
-        for lease in local.leases.within(ring, NAMES):
+        for lease in local.leases.each_in(ring, NAMES):
             if lease.name and local.has_received(*lease.ranges[-1]):
                 yield name_record(local, lease.ranges[-1], lease)
-    for grant in local.grants.records():
+    for grant in tuple(local.grants.records()):
         sent = {part.ring: Ring.of(part.runs) for part in grant.parts}
         for lease in grant.leases:
             ring, address = place = lease.ranges[-1]

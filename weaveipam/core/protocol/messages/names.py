@@ -60,6 +60,8 @@ class NameReply:
     """Those of entries with `LOOK` whose name has a record."""
     lost: tuple[Allocation, ...] = ()
     """Of names to store anew: the addresses that they had before, and could not keep."""
+    is_full: bool = False
+    """Whether the sender now has more records than a cluster may have names."""
 
 
 NameMessage: TypeAlias = NameRequest | NameReply

@@ -100,6 +100,8 @@ class Prepare:
     """Whether to list the names in use, and to store and use no new ones until the decision."""
     follows: int = 0
     """The digest of the proposer's configuration. A member with another one does not promise. 0: not told."""
+    fetches: bool = False
+    """Whether the proposer can fetch the names in pages."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +148,10 @@ class Promise:
     """With `names`: the number of the decision for which a ballot gave it that list. 0: it has none."""
     candidacy: Candidacy | None = None
     """That of the sender."""
+    fetches: bool = False
+    """Whether the sender can fetch the names of the proposal in pages."""
+    offer: int = 0
+    """If not 0, `names` and `ended` must be fetched with this number."""
 
 
 class Objection(IntEnum):
@@ -200,6 +206,36 @@ class Accept:
     """All names in use, if the members were asked for them. Only sent to the next electors."""
     lists_names: bool = False
     """Whether `names` replaces the records of the receiver. Otherwise it adds to them."""
+    offer: int = 0
+    """If not 0, `names` must be fetched with this number."""
+
+
+@dataclass(frozen=True, slots=True)
+class NamePageQuery:
+    """Asks for a page of the names of a `Promise` or an `Accept`."""
+
+    offer: int
+    index: int
+    """From 0."""
+
+
+@dataclass(frozen=True, slots=True)
+class NamePage:
+    """Answers `NamePageQuery`."""
+
+    offer: int
+    index: int
+    names: tuple[NameRecord, ...]
+    ended: tuple[NameRecord, ...]
+    is_last: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Listing:
+    """Tells that the pages of a ballot are on their way, so that the receiver begins no other ballot."""
+
+    number: int
+    ballot: Ballot
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,6 +289,7 @@ class RemovalNotice:
     """All removed and fenced members, the receiver among them; sorted."""
 
 
+PageMessage: TypeAlias = NamePageQuery | NamePage | Listing
 DecisionMessage: TypeAlias = (
     Prepare
     | Promise
@@ -266,4 +303,5 @@ DecisionMessage: TypeAlias = (
     | AdmissionVote
     | Candidacy
     | CandidacyQuery
+    | PageMessage
 )

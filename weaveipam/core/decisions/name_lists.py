@@ -1,0 +1,216 @@
+"""
+The names in promises and proposals. A short list is in the message, and a long one follows in pages.
+
+A promise counts, and a proposal is accepted, only with its last page. So ballots see whole lists.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field, replace
+from functools import partial
+from itertools import chain, islice
+from random import Random
+
+from ring.ring import Peer
+from weaveipam.core.decisions.acceptor import Acceptor
+from weaveipam.core.decisions.ballot import Proposal
+from weaveipam.core.decisions.name_pages import NamePages
+from weaveipam.core.protocol.decisions import Ballot, ClusterConfig, NameRecord
+from weaveipam.core.protocol.effects import Persist, Step
+from weaveipam.core.protocol.messages.voting import Accept, NamePage, Prepare, Promise
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.name_store import ListIntake, NameList, NameStore, in_pages
+from weaveipam.core.state.neighbours import Neighbours
+from weaveipam.core.state.sticky_names import own_names
+
+MERGED_PAGES = 8
+"""Pages that are merged at a time. That takes about as long as decoding one."""
+
+
+@dataclass(slots=True)
+class _Promised:
+    """The latest promise of a member, and the pages of its list so far."""
+
+    promise: Promise
+    names: list[NameRecord] = field(default_factory=list)
+    ended: list[NameRecord] = field(default_factory=list)
+    is_whole: bool = False
+
+    def whole(self) -> Promise:
+        return replace(self.promise, names=tuple(self.names), ended=tuple(self.ended), offer=0)
+
+
+@dataclass(slots=True)
+class _Lists:
+    """All that ends with a ballot."""
+
+    config: ClusterConfig
+    ballot: Ballot | None
+    pages: NamePages
+    own: tuple[int, int] | None = None
+    """`offer` and `listed` of this member's promises."""
+    proposed: int = 0
+    """The offer of the proposal."""
+    promised: dict[Peer, _Promised] = field(default_factory=dict)
+    fetchers: set[Peer] = field(default_factory=set)
+    """The members that can fetch pages. Those of 0.2.0 get the whole list in one message."""
+    is_chosen: bool = False
+    """Whether the proposer counts no more promises."""
+
+
+class NameLists:
+    """One member's side of these lists: as an acceptor, and as the proposer."""
+
+    def __init__(self, acceptor: Acceptor, local: LocalState, neighbours: Neighbours, rng: Random) -> None:
+        self._acceptor = acceptor
+        self._local = local
+        self._size = local.settings.names_per_page
+        self._new_pages = partial(NamePages, acceptor.me, local.settings.repeat_s, neighbours, rng)
+        self._latest = _Lists(acceptor.state.config, None, self._new_pages())
+
+    @property
+    def _lists(self) -> _Lists:
+        state = self._acceptor.state
+        if self._latest.config is not state.config or self._latest.ballot != state.promised:
+            self._latest = _Lists(state.config, state.promised, self._new_pages())
+        return self._latest
+
+    @property
+    def pages(self) -> NamePages:
+        """Those of the ballot that this member has promised."""
+        return self._lists.pages
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when `wake` has something to do."""
+        return -math.inf if self._local.names.has_garbage else self.pages.wake_at
+
+    def wake(self, now: float) -> list[Step]:
+        """Go on with the lists, and delete a page of the records that a former elector has on disk."""
+        return [*self._local.names.sweep(MERGED_PAGES * self._size), *self.pages.wake(now)]
+
+    # As an acceptor
+
+    def answer(self, request: Prepare, now: float) -> Promise:
+        """The answer to a proposer after this member has promised."""
+        promise, lists, store = self._acceptor.answer(request, now), self._lists, self._local.names
+        if not request.names:
+            return promise
+        promise = replace(promise, fetches=request.fetches)
+        if lists.own is None or not request.fetches:
+            own = own_names(self._local)
+            first = tuple(islice(own, self._size + 1))
+            if not request.fetches or store.size + len(first) <= self._size:
+                names, ended, listed = store.as_list()
+                return replace(promise, names=(*names, *first, *own), ended=ended, listed=listed)
+            names, ended, listed = store.snapshot()
+            pages = chain(
+                map(NameList, in_pages(chain(names, first, own), self._size)),
+                (NameList(ended=page) for page in in_pages(ended, self._size)),
+            )
+            lists.own = lists.pages.offer(pages), listed
+        return replace(promise, offer=lists.own[0], listed=lists.own[1])
+
+    def store(self, request: Accept, accept: Callable[[Accept, float], list[Step]]) -> list[Step]:
+        """Fetch and store the list of a proposal in the promised ballot. Then call `accept` without it."""
+        lists, proposer = self._lists, request.ballot.proposer
+        if lists.proposed:
+            return lists.pages.remind(proposer)
+        lists.proposed, intake = request.offer, ListIntake(self._local.names, request.number)
+
+        def take(page: NamePage, _now: float) -> list[Step]:
+            if page.is_last:
+                lists.pages.work(intake.finish(self._size), partial(accept, without_names(request)))
+            return [*intake.add(page.names)]
+
+        lists.pages.fetch(proposer, request.offer, take)
+        return []
+
+    # As the proposer
+
+    def collect(
+        self, member: Peer, promise: Promise, count: Callable[[Peer, Promise, float], list[Step]], now: float
+    ) -> list[Step]:
+        """Call `count` with the whole promise of a member: at once, or when its last page has come."""
+        lists = self._lists
+        if promise.fetches:
+            lists.fetchers.add(member)
+        if not promise.offer:
+            return count(member, promise, now)
+        if (promise.number, promise.ballot) != (lists.config.number + 1, lists.ballot) or lists.is_chosen:
+            return []
+        known = lists.promised.get(member)
+        if known is not None and known.promise.offer == promise.offer:
+            known.promise = promise
+            return count(member, known.whole(), now) if known.is_whole else lists.pages.remind(member)
+        new = lists.promised[member] = _Promised(promise)
+
+        def take(page: NamePage, now: float) -> list[Step]:
+            new.names += map(self._local.names.shared, page.names)
+            new.ended += page.ended
+            new.is_whole = page.is_last
+            return count(member, new.whole(), now) if new.is_whole else []
+
+        lists.pages.fetch(member, promise.offer, take)
+        return []
+
+    def choose(
+        self, proposal: Proposal, vote: Callable[[Proposal, Accept, float], list[Step]], now: float
+    ) -> list[Step]:
+        """
+        Choose the command, and call `vote` with the result and the proposer's own request.
+
+        With long lists that happens later, when they are merged and stored.
+        """
+        lists, acceptor = self._lists, self._acceptor
+        is_short = sum(len(known.names) + len(known.ended) for known in proposal.listed) <= self._size
+        assert not self.is_dropped(proposal), "only a member that has promised may store the list"
+        if is_short:
+            chosen = proposal.with_command(acceptor.rings, is_settled=acceptor.is_settled)
+            return vote(chosen, chosen.accept(acceptor.me), now)
+
+        def pieces() -> Iterator[list[Persist]]:
+            nonlocal proposal
+            merged = NameStore()
+            yield from ([] for _ in merged.merge(proposal.listed, MERGED_PAGES * self._size))
+            names = merged.snapshot().names
+            proposal = proposal.with_command(acceptor.rings, is_settled=acceptor.is_settled, names=names)
+            if len(names) > self._size:
+                lists.proposed = lists.pages.offer(map(NameList, in_pages(names, self._size)))
+            if proposal.accept(acceptor.me).lists_names:
+                intake = ListIntake(self._local.names, proposal.number)
+                yield from map(intake.add, in_pages(names, self._size))
+                yield from intake.finish(self._size)
+            for known in lists.promised.values():
+                while known.names:  # to free them all at once takes long
+                    del known.names[-MERGED_PAGES * self._size :]
+                    yield []
+
+        lists.is_chosen = True
+        lists.pages.work(
+            pieces(), lambda now: vote(proposal, without_names(proposal.accept(acceptor.me)), now)
+        )
+        return []
+
+    def accept(self, proposal: Proposal, member: Peer) -> Accept:
+        """As `Proposal.accept`, with an offer in place of a long list."""
+        request, lists = proposal.accept(member), self._lists
+        is_offered = lists.ballot == proposal.ballot and lists.proposed and member in lists.fetchers
+        return replace(request, names=(), offer=lists.proposed) if request.names and is_offered else request
+
+    def is_dropped(self, proposal: Proposal) -> bool:
+        """Whether a ballot lacks its pages, because the proposer has promised a higher one."""
+        needs_pages = proposal.asks_names and (proposal.command is None or len(proposal.names) > self._size)
+        return needs_pages and self._lists.ballot != proposal.ballot
+
+    def is_awaited(self, proposal: Proposal) -> bool:
+        """Whether one of the next electors has yet to fetch the pages of the proposal, and to accept."""
+        lists, electors = self._lists, proposal.command.electors if proposal.command else ()
+        return bool(lists.proposed and proposal.awaited.intersection(electors, lists.fetchers))
+
+
+def without_names(request: Accept) -> Accept:
+    """A request whose list is stored already."""
+    return replace(request, names=(), lists_names=False, offer=0)

@@ -1,0 +1,155 @@
+"""
+Moves long lists of names in pages, so that the daemon serves its clients in between.
+
+The sender *offers* a list under a random number, and the receiver fetches one page after the other. All of
+this belongs to the ballot that the member has promised, and ends with another promise, a decision or a crash.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from random import Random
+
+from ring.ring import Peer
+from weaveipam.core.protocol.effects import Step, Tell
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.voting import NamePage, NamePageQuery
+from weaveipam.core.state.name_store import NameList
+from weaveipam.core.state.neighbours import Neighbours, as_identity
+
+FETCHES_MAX = 4
+"""Lists that a member fetches at the same time."""
+PATIENCE = 16
+"""Times `repeat_s`: how long members wait for the next page, before they go on without the list."""
+
+
+@dataclass(slots=True)
+class _Offer:
+    source: Iterator[NameList]
+    pages: list[NameList] = field(default_factory=list)
+    """Those that were read from `source`."""
+    sent: dict[Peer, int] = field(default_factory=dict)
+    """The highest index that each member has asked for."""
+
+
+@dataclass(slots=True)
+class _Fetch:
+    offer: int
+    take: Callable[[NamePage, float], list[Step]]
+    index: int = 0
+    ask_at: float = -math.inf
+    until: float = math.inf
+    """When the patience ends. Infinite before the first query."""
+
+
+class NamePages:
+    """The lists that one member sends and receives in one ballot, and its work on them."""
+
+    def __init__(self, me: Peer, repeat_s: float, neighbours: Neighbours, rng: Random) -> None:
+        self._me = me
+        self._repeat_s = repeat_s
+        self._neighbours = neighbours
+        self._rng = rng
+        self._offers: dict[int, _Offer] = {}
+        self._fetches: dict[Peer, _Fetch] = {}
+        """In the order of their turns."""
+        self._stalled: dict[Peer, _Fetch] = {}
+        self._work: tuple[Iterator[Sequence[Step]], Callable[[float], list[Step]]] | None = None
+        self.moves_until = -math.inf
+        """Until this time, the ballot counts as making progress."""
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether this member expects pages, or works on a list."""
+        return bool(self._fetches) or self._work is not None
+
+    def note_progress(self, now: float) -> None:
+        """Give the ballot more time."""
+        self.moves_until = now + PATIENCE * self._repeat_s
+
+    def offer(self, pages: Iterator[NameList]) -> int:
+        """The number under which members can fetch some pages. These are read when they are needed."""
+        number = self._rng.getrandbits(63) + 1
+        self._offers[number] = _Offer(pages)
+        return number
+
+    def fetch(self, member: Peer, offer: int, take: Callable[[NamePage, float], list[Step]]) -> None:
+        """Pass each page to `take`, once and in order. It replaces an earlier offer of this member."""
+        self._stalled.pop(member, None)
+        self._fetches[member] = _Fetch(offer, take)
+
+    def remind(self, member: Peer) -> list[Step]:
+        """Ask a member once more, if its pages have stopped coming."""
+        return self._query(member, self._stalled[member]) if member in self._stalled else []
+
+    def work(self, pieces: Iterator[Sequence[Step]], then: Callable[[float], list[Step]]) -> None:
+        """Do one piece in each `wake`, and at last call `then` with the time."""
+        self._work = pieces, then
+
+    def answer(self, header: Header, query: NamePageQuery, now: float) -> list[Step]:
+        """The page for a member; nothing if the offer has ended."""
+        page = self._page(header.sender, query, now)
+        return [] if page is None else [Tell(header.endpoint, page)]
+
+    def receive(self, member: Peer, page: NamePage, now: float) -> list[Step]:
+        """Take a page, if it is the next one of this member."""
+        fetch = self._fetches.get(member) or self._stalled.get(member)
+        if fetch is None or (fetch.offer, fetch.index) != (page.offer, page.index):
+            return []
+        self.note_progress(now)
+        fetch.index, fetch.ask_at, fetch.until = page.index + 1, -math.inf, math.inf
+        self._fetches[member] = self._stalled.pop(member, fetch)
+        if page.is_last:
+            del self._fetches[member]
+        return fetch.take(page, now)
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when `wake` has something to do."""
+        if self._work is not None:
+            return -math.inf
+        return min(fetch.ask_at for _, fetch in self._turns()) if self._fetches else math.inf
+
+    def wake(self, now: float) -> list[Step]:
+        """Do the next piece of work, or ask for the next pages."""
+        if self._work is not None:
+            self.note_progress(now)
+            pieces, then = self._work
+            if (piece := next(pieces, None)) is not None:
+                return [*piece]
+            self._work = None
+            return then(now)
+        steps: list[Step] = []
+        for member, fetch in self._turns():
+            if fetch.until <= now:
+                self._stalled[member] = self._fetches.pop(member)
+            elif fetch.ask_at <= now and member == self._me:
+                page = self._page(member, NamePageQuery(fetch.offer, fetch.index), now)
+                assert page is not None, "the own offer lasts as long as its fetch"
+                steps += self.receive(member, page, now)
+            elif fetch.ask_at <= now:
+                fetch.ask_at = now + self._repeat_s
+                fetch.until = min(fetch.until, now + PATIENCE * self._repeat_s)
+                steps += self._query(member, fetch)
+        return steps
+
+    def _turns(self) -> list[tuple[Peer, _Fetch]]:
+        return list(islice(self._fetches.items(), FETCHES_MAX))
+
+    def _query(self, member: Peer, fetch: _Fetch) -> list[Step]:
+        found = as_identity(member, self._neighbours)
+        return [] if found is None else [Tell(found.endpoint, NamePageQuery(fetch.offer, fetch.index))]
+
+    def _page(self, member: Peer, query: NamePageQuery, now: float) -> NamePage | None:
+        offer, index = self._offers.get(query.offer), query.index
+        if offer is None or index > len(offer.pages):
+            return None
+        offer.pages += islice(offer.source, max(0, index + 2 - len(offer.pages)))
+        if index > offer.sent.get(member, -1):
+            offer.sent[member] = index
+            self.note_progress(now)
+        names, ended, _ = offer.pages[index] if index < len(offer.pages) else NameList()
+        return NamePage(query.offer, index, names, ended, is_last=index + 1 >= len(offer.pages))

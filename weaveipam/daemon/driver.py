@@ -36,6 +36,7 @@ from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.changes import RecentChanges
 from weaveipam.daemon.history import Historian
 from weaveipam.daemon.inbox import Inbox
+from weaveipam.daemon.paging import TURNS
 from weaveipam.errors import DiskFullError
 
 PENDING_REQUESTS_MAX = 1024
@@ -52,6 +53,9 @@ Turns of the event loop between two batches in which the driver lets sockets be 
 
 So a backlog waits in the inbox, which drops what is too old, and not in the kernel.
 """
+
+BATCH_S = 0.01
+"""Processor time after which a batch takes no more packets, so that clients get their turn."""
 
 ROOM_RETRY_S = 0.5
 """Seconds between two attempts to write to a disk that is full."""
@@ -248,10 +252,11 @@ class Driver:
             while not self._refusal or self._requests or self._inbox:
                 await self._poked.wait()
                 self._poked.clear()
+                began_s = time.thread_time()
                 await self._turn()
                 self._turned.set()
                 self._turned.clear()  # all tasks that waited for this batch will run
-                await self._read_sockets()
+                await self._read_sockets(TURNS if time.thread_time() - began_s > BATCH_S / 4 else 1)
                 self._arm_timer()
                 if self._requests or self._inbox:
                     self._poke()
@@ -277,9 +282,10 @@ class Driver:
     def _poke(self) -> None:
         self._poked.set()
 
-    async def _read_sockets(self) -> None:
-        """Lets other tasks run: once, and again while packets arrive and no client waits."""
-        await asyncio.sleep(0)
+    async def _read_sockets(self, turns: int) -> None:
+        """Lets other tasks run: for some turns, and again while packets arrive and no client waits."""
+        for _ in range(turns):
+            await asyncio.sleep(0)
         waiting = 0
         for _ in range(READS_MAX):
             if self._requests or len(self._inbox) == waiting:
@@ -333,11 +339,14 @@ class Driver:
                 effects += node.request(request_id, request, now)
             if _ends(effects):
                 return effects
+        until_s = time.thread_time() + BATCH_S
         for packet, source in self._inbox.take():
             counts["inputs.packet"] += 1
             effects += node.receive(packet, source, now)
             if _ends(effects):
                 return effects
+            if time.thread_time() > until_s:
+                break
         if self._wake_at <= now and not self._inbox.has_before(self._wake_at):
             self.timer_lag_s = now - self._wake_at
             counts["inputs.wake"] += 1

@@ -28,6 +28,7 @@ from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon.advertise import AdvertisedEndpoint, follow
 from weaveipam.daemon.driver import Driver
+from weaveipam.daemon.garbage import short_collections
 from weaveipam.daemon.history import Historian
 from weaveipam.daemon.identity import (
     identity_of,
@@ -48,6 +49,7 @@ from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.metrics import Metrics, counts_of
 from weaveipam.daemon.network_check import Inspector
 from weaveipam.daemon.notify import Notifier
+from weaveipam.daemon.paging import ask_in_pages
 from weaveipam.daemon.reload import Reloader, report_warnings
 from weaveipam.daemon.restored import renewed
 from weaveipam.daemon.store import Opened, Store
@@ -94,6 +96,7 @@ def run(config: Config, read: Read) -> None:
     reporter = Reporter(style, Level[config.log_level.upper()], sys.stderr)
     report_warnings(config, reporter)
     with (
+        short_collections(),
         DaemonLock.acquire(config.data_dir, config.socket.parent) as lock,
         asyncio.Runner(loop_factory=_loop_factory(config)) as runner,
     ):
@@ -143,11 +146,12 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         driver = Driver(node, opened.store, transport, dispatch, inbox, rebuild, history)
         reporter(Report.info("starting", identity=str(me), endpoint=str(advertised.endpoint)))
         _warn_of_open_packets(ring, reporter)
-        metrics = Metrics(driver.ask, partial(counts_of, driver, transport, reporter))
+        ask = partial(ask_in_pages, driver.ask)
+        metrics = Metrics(ask, partial(counts_of, driver, transport, reporter))
         editor = KeyringEditor(keyring, driver.ask)
-        reloader = Reloader(config, read, driver.ask, editor, reporter)
+        reloader = Reloader(config, read, ask, editor, reporter)
         reloader.on_change = partial(_follow, reporter, advertised)
-        kubernetes = await start_kubernetes(stack, reloader, driver.ask, reporter, advertised, metrics, keys)
+        kubernetes = await start_kubernetes(stack, reloader, ask, reporter, advertised, metrics, keys)
         driver.on_revision = kubernetes.note_revision
         polls = LongPolls(driver.turned, kubernetes.announcements, driver.changes, kubernetes.find)
         cni = await open_listeners(stack, reloader, metrics, editor, reporter, polls, kubernetes.pods)
@@ -163,7 +167,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
             "watchdog": notifier.feed_watchdog(),
             **kubernetes.tasks(),
             "addresses": follow(advertised, transport, driver.ask, reporter),
-            "inspector": inspector.run(driver.ask, kubernetes.findings),
+            "inspector": inspector.run(ask, kubernetes.findings),
         }
         await _until_stopped(driving, stop_signal, beside)
         notifier.stopping()

@@ -21,10 +21,12 @@ from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.network import Inspection, NodeNetwork
+from weaveipam.core.protocol.requests.pools import PoolUse
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.log import Reporter
+from weaveipam.daemon.paging import pieces
 from weaveipam.daemon.transport import Transport
 
 CONTENT_TYPE = CONTENT_TYPE_LATEST
@@ -32,6 +34,8 @@ CONTENT_TYPE = CONTENT_TYPE_LATEST
 
 ALLOCATE_BUCKETS_S = (0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
 """From less than a local allocation to more than one that waits for another daemon."""
+POOLS_AT_ONCE = 50
+"""Pools whose metrics are written before other clients get their turn."""
 RESULTS = ("ok", *sorted(Reason))
 """Values of the label `result`."""
 STATES = ("forming", "joining", "syncing", "ready", "leaving", "left")
@@ -108,15 +112,40 @@ class Metrics:
         """
         status = await self._ask(GetStatus())
         report = await self._ask(GetReport(all_pools=True, inspection=Inspection()))
-        self._snapshot.status = None
-        if isinstance(status, Status):
-            pools = tuple(use for use in status.pools if not is_for_names(use.pool))
-            self._snapshot.status = replace(status, pools=pools)
-        self._snapshot.counts_of_pools = report.counts if isinstance(report, MemberReport) else ()
+        counts = report.counts if isinstance(report, MemberReport) else ()
+        of_pools = await _pool_lines(status.pools, counts) if isinstance(status, Status) else []
+        self._snapshot.status = replace(status, pools=()) if isinstance(status, Status) else None
         self._snapshot.network = report.network if isinstance(report, MemberReport) else None
         self._snapshot.unannounced = self.count_unannounced()
         self._snapshot.findings = self.count_findings()
-        return generate_latest(self._registry)
+        return b"".join([generate_latest(self._registry), *of_pools])
+
+
+async def _pool_lines(uses: Sequence[PoolUse], counts: Sequence[PoolCount]) -> list[bytes]:
+    """The text of the metrics of pools. It is written in pieces, and sorted by metric."""
+    lines: dict[str, list[bytes]] = {}
+    networks: dict[str, str] = {}
+
+    def add(families: Iterable[Metric]) -> None:
+        for family in families:
+            about, kind, samples = generate_latest(_Single(family)).split(b"\n", 2)
+            lines.setdefault(family.name, [about, b"\n", kind, b"\n"]).append(samples)
+
+    async for some in pieces(uses, POOLS_AT_ONCE):
+        shown = [use for use in some if not is_for_names(use.pool)]
+        networks.update((use.pool.name, use.pool.network) for use in shown)
+        add(_of_pools(shown))
+    async for counted in pieces(counts, POOLS_AT_ONCE):
+        add(_of_families(networks, counted))
+    return [text for family in lines.values() for text in family]
+
+
+class _Single(Collector):
+    def __init__(self, family: Metric) -> None:
+        self._family = family
+
+    def collect(self) -> Iterable[Metric]:
+        return [self._family]
 
 
 class _Snapshot(Collector):
@@ -125,7 +154,6 @@ class _Snapshot(Collector):
     def __init__(self, counts: Callable[[], Mapping[str, float]]) -> None:
         self._counts = counts
         self.status: Status | None = None
-        self.counts_of_pools: Sequence[PoolCount] = ()
         self.network: NodeNetwork | None = None
         self.unannounced: int | None = None
         self.findings: Mapping[str, int] | None = None
@@ -137,8 +165,6 @@ class _Snapshot(Collector):
     def collect(self) -> Iterable[Metric]:
         if self.status is not None:
             yield from _of_node(self.status)
-            yield from _of_pools(self.status)
-            yield from _of_families(self.status, self.counts_of_pools)
         if self.network is not None:
             yield _of_network(self.network)
         if self.unannounced is not None:
@@ -183,20 +209,20 @@ def _of_network(network: NodeNetwork) -> Metric:
     return _gauges("network_findings", "Problems of this node's network, by kind.", "kind", counts)
 
 
-def _of_pools(status: Status) -> Iterable[Metric]:
+def _of_pools(uses: Sequence[PoolUse]) -> Iterable[Metric]:
     for name, documentation, counts in (
-        ("capacity", "Addresses that the whole cluster can allocate.", [use.size for use in status.pools]),
-        ("unreachable", "Addresses whose owner is not alive.", [use.unreachable for use in status.pools]),
-        ("owned", "Addresses that this daemon owns.", [use.owned for use in status.pools]),
+        ("capacity", "Addresses that the whole cluster can allocate.", [use.size for use in uses]),
+        ("unreachable", "Addresses whose owner is not alive.", [use.unreachable for use in uses]),
+        ("owned", "Addresses that this daemon owns.", [use.owned for use in uses]),
     ):
         labels = ["pool", "network"]
         family = GaugeMetricFamily(f"weaveipam_pool_{name}_addresses", documentation, labels=labels)
-        for use, count in zip(status.pools, counts, strict=True):
+        for use, count in zip(uses, counts, strict=True):
             family.add_metric([use.pool.name, use.pool.network], count)
         yield family
     about = "This daemon's addresses, by use."
     by_state = GaugeMetricFamily("weaveipam_pool_addresses", about, labels=["pool", "network", "state"])
-    for use in status.pools:
+    for use in uses:
         for state, number in (
             ("allocated", use.used),
             ("free_local", use.free),
@@ -208,13 +234,12 @@ def _of_pools(status: Status) -> Iterable[Metric]:
     yield by_state
 
 
-def _of_families(status: Status, counts: Iterable[PoolCount]) -> Iterable[Metric]:
+def _of_families(networks: Mapping[str, str], counts: Iterable[PoolCount]) -> Iterable[Metric]:
     """
     The addresses of each pool, by family.
 
     Prometheus adds them up for the cluster: asking all members in each scrape would cost far more.
     """
-    networks = {use.pool.name: use.pool.network for use in status.pools}
     labels = ["pool", "network", "family"]
     about = "Addresses of one family that the whole cluster can allocate."
     capacity = GaugeMetricFamily("weaveipam_pool_family_capacity_addresses", about, labels=labels)

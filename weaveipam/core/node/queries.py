@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from ring.ring import Peer
@@ -27,7 +27,7 @@ from weaveipam.core.protocol.requests.membership import (
     LeaveProgress,
     RemovePeers,
 )
-from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, PoolList
+from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, PoolList, PoolPage
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport
 from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
 from weaveipam.core.protocol.requests.settings import GetKeyring
@@ -49,7 +49,7 @@ from weaveipam.core.requests.allocation_list import AllocationLister
 from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.routing import Routing
 from weaveipam.core.rules import RULES
-from weaveipam.core.state.audit import audit, owned_away
+from weaveipam.core.state.audit import audit, owned_away, wrong_accounts
 from weaveipam.core.state.neighbours import display_name, reachable, with_advice
 from weaveipam.core.transfer.conflicts import all_conflicts, conflict_problems
 
@@ -103,7 +103,7 @@ class Queries:
                     peer.name for peer in self._gossip.members.identities() if not is_removed(peer)
                 )
             case GetStatus():
-                return self._status(query.only_pools, now)
+                return self._status(query, now)
             case GetForming():
                 return self._forming(now)
             case GetMembers():
@@ -113,7 +113,9 @@ class Queries:
             case GetLeaveProgress():
                 return self._departure(now)
             case GetPools():
-                return PoolList(views.pool_uses(self._local, self._reachable(), query.only))
+                return PoolList(
+                    views.pool_uses(self._local, self._reachable(), self._pools(query.page, query.only))
+                )
             case GetServicePools():
                 labels = tuple(sorted(self._local.node_labels.items()))
                 return ServicePools(tuple(pool for pool in self._local.pools if pool.services), labels)
@@ -293,14 +295,22 @@ class Queries:
     def _conflicts(self) -> Conflicts:
         return all_conflicts(self._local, self._allocator.reclaimer)
 
-    def _check(self, now: float) -> Check:
+    def _pools(self, page: PoolPage | None, only: Sequence[str] | None = None) -> Sequence[str] | None:
+        """The names of the pools that a query is about; None: all."""
+        return only if page is None else self._local.pools.after(page.after, page.limit)
+
+    def _check(self, now: float, pools: Sequence[str] | None = None) -> Check:
         state, why = self._state(now)
         problems = [] if state == "ready" else [Problem("not-ready", f"{state}: {why}")]
         if state == "ready":
             problems += self._advisor().problems(owned_away(self._local, self._reachable()))
         if state == "ready" and not self._local.readiness.voting:
             problems.append(Problem("not-voting", self._why_no_vote(now)))
-        problems += [*self._splits.problems(now), *audit(self._local), *self._local.lost_names.problems(now)]
+        problems += [
+            *self._splits.problems(now),
+            *audit(self._local, pools),
+            *self._local.lost_names.problems(now),
+        ]
         problems += [
             Problem("foreign-cluster", conflict) for conflict in self._formation.other_clusters.conflicts(now)
         ]
@@ -310,18 +320,25 @@ class Queries:
     def _report(self, query: GetReport, now: float) -> MemberReport:
         state, why = self._state(now)
         keys = sorted(self._security.show(()).keys, key=lambda key: not key.used)
+        page, pools = query.page, self._pools(query.page)
+        problems: Sequence[Problem] = ()
+        if query.check:
+            is_later = page is not None and page.after
+            problems = wrong_accounts(self._local, pools) if is_later else self._check(now, pools).problems
         return MemberReport(
             version=__version__,
             state=state,
             why_not_ready=why,
-            counts=views.pool_counts(self._local, all_pools=query.all_pools),
+            counts=views.pool_counts(self._local, pools, all_pools=query.all_pools),
             keys=tuple(key.id for key in keys),
-            problems=self._check(now).problems if query.check else (),
+            problems=tuple(problems),
             network=self._local.inspections.shown(query.inspection),
             inspecting=self._local.inspections.is_open(query.inspection),
+            last_pool=pools[-1] if page and pools and len(pools) == page.limit else "",
         )
 
-    def _status(self, only_pools: tuple[str, ...] | None, now: float) -> Status:
+    def _status(self, query: GetStatus, now: float) -> Status:
+        only_pools = query.only_pools
         state, why = self._state(now)
         found = self._conflicts() if only_pools is None else Conflicts((), (), ())
         owners = self._owners() if only_pools is None else ()
@@ -336,7 +353,7 @@ class Queries:
             cluster_id=self._cluster_id.hex(),
             members_alive=alive + 1,
             members_total=known + 1,
-            pools=views.pool_uses(self._local, self._reachable(), only_pools),
+            pools=views.pool_uses(self._local, self._reachable(), self._pools(query.page, only_pools)),
             pending=len(self._allocator.waiting),
             outgoing=len(self._allocator.giver.grants),
             conflicts=(

@@ -23,6 +23,8 @@ SINCE: Mapping[str, int] = {
     "NamePageQuery": 4,
     "NamePage": 4,
     "Listing": 4,
+    "GetReport.page": 4,
+    "MemberReport.last_pool": 4,
     "NameReply.is_full": 4,
 }
 """

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from itertools import chain
 
 from ring.address import Family, format_address
 from ring.ring import Peer
@@ -30,11 +31,14 @@ def pool_uses(
     return tuple(_pool_use(local, pool, reachable, foreign) for pool in wanted)
 
 
-def pool_counts(local: LocalState, *, all_pools: bool) -> tuple[PoolCount, ...]:
-    """How many addresses this daemon has of each pool and family, sorted. Automatic pools are left out."""
+def pool_counts(
+    local: LocalState, names: Iterable[str] | None = None, *, all_pools: bool
+) -> tuple[PoolCount, ...]:
+    """This daemon's addresses in all pools or those named, by family; sorted, without automatic pools."""
     foreign = _foreign(local)
     counts: dict[tuple[str, Family], PoolCount] = {}
-    for pool_slice, pool_space in local.pools.spaces.items():
+    for pool_slice in local.pools.spaces if names is None else chain(*map(local.pools.slices_of, names)):
+        pool_space = local.pools.spaces[pool_slice]
         if not (pool_space.owned or all_pools) or is_automatic(local.pools[pool_slice.pool]):
             continue
         place = pool_slice.pool, pool_slice.ring.family

@@ -6,7 +6,8 @@ Checks that the rings are sound and that the counts of addresses add up, and fin
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
+from itertools import chain
 
 from ring.address import Range, format_range, meeting, subtract, union
 from ring.invariants import violations
@@ -19,18 +20,25 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice, PoolSpace
 
 
-def audit(local: LocalState) -> list[Problem]:
-    """The problems that were found; linear in runs, allocations and free ranges."""
+def audit(local: LocalState, pools: Iterable[str] | None = None) -> list[Problem]:
+    """
+    The problems that were found; linear in runs, allocations and free ranges.
+
+    With `pools`, only the counts of these are checked.
+    """
     problems: list[Problem] = []
     for ring in local.pools.rings():
         # A domain's touching ranges may be of two pools, and a run may span both.
         domain = union(local.pools.domain(ring))
         wrong = violations(local.rings[ring], domain)
         problems += [Problem("ring-unsound", f"ring {ring}: {violation}; report it") for violation in wrong]
-    leased = local.leases.taken()
-    for pool_slice in local.pools.spaces:
-        problems += _accounts(local, pool_slice, leased.get(pool_slice.ring, ()))
-    return problems + pod_problems(local)
+    return problems + wrong_accounts(local, pools) + pod_problems(local)
+
+
+def wrong_accounts(local: LocalState, pools: Iterable[str] | None) -> list[Problem]:
+    """The counts that do not add up, in some pools or in all."""
+    slices = local.pools.spaces if pools is None else chain(*map(local.pools.slices_of, pools))
+    return [problem for pool_slice in slices for problem in _accounts(local, pool_slice)]
 
 
 def pod_problems(local: LocalState) -> list[Problem]:
@@ -63,21 +71,22 @@ def pod_problems(local: LocalState) -> list[Problem]:
 def owned_away(local: LocalState, reachable: Collection[Peer]) -> dict[Peer, int]:
     """For each owner that is not among `reachable`, the number of its addresses in all rings."""
     away: dict[Peer, int] = {}
-    for ring in local.pools.rings():
+    is_any_away = any(owner not in reachable for owner in local.rings.owners)
+    for ring in local.pools.rings() if is_any_away else ():
         for run in local.rings[ring]:
             if run.owner not in reachable and (size := size_without_names(run.range)):
                 away[run.owner] = away.get(run.owner, 0) + size
     return away
 
 
-def _accounts(local: LocalState, pool_slice: PoolSlice, allocated: Sequence[Range]) -> list[Problem]:
+def _accounts(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
     """Compare the counts of a pool slice with the ring and the allocations."""
     pool_space, ring = local.pools.spaces[pool_slice], local.rings[pool_slice.ring]
     runs = [
         run for addresses in pool_space.assignable for run in ring.within(addresses) if run.owner == local.me
     ]
     mine = subtract((run.range for run in runs), local.awaited(runs))
-    leased = _within(pool_space, allocated)
+    leased = [part for each in pool_space.assignable for part in local.leases.taken_in(pool_slice.ring, each)]
     withheld = (local.loans.ranges, local.cooldowns.withheld)
     kept = (
         *leased,

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 
-from ring.address import Range, union
+from ring.address import Range, meeting, union
 from weaveipam.core.protocol.decisions import RingRanges
 from weaveipam.core.protocol.keys import GATEWAY
 from weaveipam.core.protocol.messages.voting import AddressUse
@@ -92,6 +92,22 @@ class Leases:
             for ring, by_start in self._by_start.items()
         }
 
+    def taken_in(self, ring: RingId, addresses: Range) -> list[Range]:
+        """As `taken`, within a range. Cost: as `within`."""
+        by_start, starts = self._by_start.get(ring, {}), self._starts(ring)
+        inside = starts[bisect_left(starts, addresses.start) : bisect_left(starts, addresses.stop)]
+        firsts = [start for start in inside if start - 1 not in by_start or start == addresses.start]
+        stops = [start + 1 for start in inside if start + 1 not in by_start or start + 1 == addresses.stop]
+        found, blocks = [*map(Range, firsts, stops)], self._block_starts.get(ring, [])
+        near = blocks[max(0, bisect_left(blocks, addresses.start) - 1) : bisect_left(blocks, addresses.stop)]
+        wide = ranges_held(ring, (by_start[start] for start in near))
+        return [*meeting(union((*found, *wide)), addresses)] if wide else found
+
+    def _starts(self, ring: RingId) -> list[int]:
+        if ring not in self._sorted:
+            self._sorted[ring] = sorted(self._by_start.get(ring, ()))
+        return self._sorted[ring]
+
     def at(self, ring: RingId, address: int) -> Allocation | None:
         """The allocation that contains an address."""
         by_start = self._by_start.get(ring, {})
@@ -118,9 +134,7 @@ class Leases:
         if addresses.size == 1:
             return [] if first is None else [first]
         by_start = self._by_start.get(ring, {})
-        starts = self._sorted.get(ring)
-        if starts is None:
-            starts = self._sorted[ring] = sorted(by_start)
+        starts = self._starts(ring)
         others = starts[bisect_right(starts, addresses.start) : bisect_left(starts, addresses.stop)]
         found = {by_start[start].key: by_start[start] for start in others}
         return [*found.values()] if first is None else [*({first.key: first} | found).values()]

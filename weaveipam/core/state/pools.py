@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left, insort
+from bisect import bisect_left, bisect_right, insort
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
@@ -195,6 +195,12 @@ class Pools:
     def has_kinds(self, network: str) -> bool:
         """Whether a network has pools of a kind."""
         return self._kinds[network] > 0
+
+    def after(self, name: str, limit: int) -> list[str]:
+        """The names of the next pools, sorted."""
+        names = self._derive("sorted", lambda: sorted(self._pools))
+        start = bisect_right(names, name)
+        return names[start : start + limit]
 
     def rings(self) -> tuple[RingId, ...]:
         """The rings of all pools, sorted."""

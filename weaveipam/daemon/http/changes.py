@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -16,7 +17,7 @@ from weaveipam.daemon.changes import KEPT_MAX, Change, RecentChanges, RecentPool
 from weaveipam.daemon.http.documents import allocation_document, answer_document
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import as_json, reply
+from weaveipam.daemon.http.replies import as_json, long_reply, pool_documents, reply
 from weaveipam.daemon.http.routes import TURNED
 
 PAGE = 1000
@@ -46,11 +47,13 @@ async def _pool_changes(ask: Ask, request: web.Request, query: Fields) -> web.Re
             return await reply(status)
         if recent.after(last, 0) is not None:  # otherwise other pools may have changed meanwhile
             break
-    document = answer_document(status)
+    document = answer_document(replace(status, pools=()))
     assert isinstance(document, dict), document
     deleted = sorted(names - {use.pool.name for use in status.pools}) if names else []
     more = {"deleted": deleted, "complete": names is None, "last": last}
-    return as_json({**{field: document[field] for field in _OF_STATUS}, **more})
+    return long_reply(
+        status.pools, pool_documents, {**{field: document[field] for field in _OF_STATUS}, **more}
+    )
 
 
 async def _changes(request: web.Request, query: Fields) -> web.Response:

@@ -39,10 +39,11 @@ from weaveipam.daemon.http.check import find_of
 from weaveipam.daemon.http.documents import allocation_document, answer_document, peer_document, time_text
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, answer_of, as_json, reply
+from weaveipam.daemon.http.replies import NodeRefusalError, answer_of, as_json, long_reply, reply
 from weaveipam.daemon.network_check import inspect_members, new_inspection
+from weaveipam.daemon.paging import give_way
 
-PAGE = 1000
+PAGE = 250
 """Allocations that a member sends at a time."""
 AT_ONCE = 16
 """Members that are asked for their first page at the same time."""
@@ -124,6 +125,7 @@ class _Handlers:
             if page:
                 await response.write(separator + json.dumps(page, sort_keys=True).encode()[1:-1])
                 separator = b", "
+            await give_way()
             answers = await anext(pages, None)
         await response.write(f'], "unanswered": {json.dumps(unanswered, sort_keys=True)}}}'.encode())
         await response.write_eof()
@@ -138,8 +140,12 @@ class _Handlers:
             if isinstance(answer.answer, MemberReport):
                 for count in answer.answer.counts:
                     owners.setdefault((count.pool, count.family), []).append((answer.peer, count))
-        pools = [_pool(count, owners.get((count.pool, count.family), [])) for count in here.counts]
-        return as_json({"pools": pools, "unanswered": _unanswered(answers)})
+                await give_way()
+        return long_reply(
+            here.counts,
+            lambda some: [_pool(count, owners.get((count.pool, count.family), [])) for count in some],
+            {"unanswered": _unanswered(answers)},
+        )
 
     async def check(self, request: web.Request, asked: Fields) -> web.Response:
         """The state and the problems of every member. Each inspects its network again, unless `cached`."""

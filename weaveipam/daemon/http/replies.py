@@ -6,19 +6,27 @@ import asyncio
 import functools
 import hashlib
 import json
-from typing import TypeVar
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import Any, TypeVar
 
 from aiohttp import web
 
 from weaveipam.core.protocol.requests import Answer, Ask, Refusal, Request
-from weaveipam.core.protocol.requests.pools import PoolChanged, PoolList
+from weaveipam.core.protocol.requests.allocation import Allocations
+from weaveipam.core.protocol.requests.pools import PoolChanged, PoolList, PoolUse
 from weaveipam.core.protocol.requests.status import Status
-from weaveipam.daemon.http.documents import answer_document, problem
+from weaveipam.daemon.http.documents import allocation_document, answer_document, problem
+from weaveipam.daemon.paging import pieces
 
 T = TypeVar("T")
 
 RETRY_AFTER_S = 1
 """The `Retry-After` of a 503. Most reasons for it are over after about this time."""
+
+AT_ONCE = 100
+"""Entries of a list that are converted before other clients get their turn."""
 
 _PROBLEM_JSON = "application/problem+json"
 as_json = functools.partial(web.json_response, dumps=functools.partial(json.dumps, sort_keys=True))
@@ -43,10 +51,49 @@ async def answer_of(ask: Ask, request: Request, kind: type[T]) -> T:
 
 async def reply(answer: Answer) -> web.Response:
     """The response for an answer."""
+    if isinstance(answer, Allocations) and len(answer.allocations) > AT_ONCE:
+        held, left_s, at = answer.allocations, answer.expires_in_s, datetime.now(UTC)
+        return long_reply(
+            range(len(held)),
+            lambda some: [allocation_document(held[n], left_s[n] if left_s else None, at) for n in some],
+        )
+    if isinstance(answer, Status | PoolList) and len(answer.pools) > AT_ONCE:
+        around = answer_document(replace(answer, pools=()))
+        return long_reply(answer.pools, pool_documents, around if isinstance(around, dict) else None)
     if isinstance(answer, Status | PoolList | PoolChanged):
         # In a thread, because writing thousands of ranges takes long, and other clients wait for the daemon.
         return await asyncio.to_thread(_response, answer)
     return _response(answer)
+
+
+def pool_documents(uses: Sequence[PoolUse]) -> list[Any]:
+    """The entries of a list of pools."""
+    return list(answer_document(PoolList(tuple(uses))))
+
+
+def long_reply(
+    items: Sequence[T], convert: Callable[[Sequence[T]], list[Any]], around: Mapping[str, Any] | None = None
+) -> web.Response:
+    """
+    The response with a list that may be long. Other clients are served while it is converted and sent.
+
+    With `around`, the response is this object, and the list is its field `pools`.
+    """
+    if len(items) <= AT_ONCE:
+        return as_json(convert(items) if around is None else {**around, "pools": convert(items)})
+    others = {name: value for name, value in (around or {}).items() if name != "pools"}
+    head, _, tail = json.dumps([] if around is None else {**others, "pools": []}).rpartition("]")
+
+    async def body() -> AsyncIterator[bytes]:
+        yield head.encode()
+        separator = b""
+        async for some in pieces(items, AT_ONCE):
+            if documents := convert(some):
+                yield separator + json.dumps(documents, sort_keys=True).encode()[1:-1]
+                separator = b", "
+        yield f"]{tail}".encode()
+
+    return web.Response(body=body(), content_type="application/json", charset="utf-8")
 
 
 def _response(answer: Answer) -> web.Response:

@@ -9,6 +9,15 @@ from weaveipam.core.protocol.values import MemberBlock, Pool, RingId
 
 
 @dataclass(frozen=True, slots=True)
+class PoolPage:
+    """Some pools, in the order of their names."""
+
+    after: str
+    """The last pool of the page before; empty for the first page."""
+    limit: int
+
+
+@dataclass(frozen=True, slots=True)
 class GetPools:
     """Lists the pools, and how full they are."""
 
@@ -16,6 +25,8 @@ class GetPools:
     """The names of the pools to list, if they exist. None: all."""
     wait_s: float = 0.0
     """Seconds that the daemon may take to find out whether it has missed a change. 0: it answers at once."""
+    page: PoolPage | None = None
+    """Limits the list of all pools."""
 
 
 @dataclass(frozen=True, slots=True)

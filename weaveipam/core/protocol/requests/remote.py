@@ -11,6 +11,7 @@ from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocati
 from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.history import GetHistory, History
 from weaveipam.core.protocol.requests.network import Inspection, NodeNetwork
+from weaveipam.core.protocol.requests.pools import PoolPage
 from weaveipam.core.protocol.values import MemberState
 
 
@@ -24,6 +25,8 @@ class GetReport:
     """Whether to count pools as well of which it owns nothing."""
     inspection: Inspection | None = None
     """Asks for the state of the network as well. Repeat the request while the answer says `inspecting`."""
+    page: PoolPage | None = None
+    """The pools to count and to check. Problems of no single pool are in the first page."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +71,8 @@ class MemberReport:
     """None: it was not asked for, or the member runs an earlier release."""
     inspecting: bool = False
     """Whether the inspection is under way. Findings are then those from before it."""
+    last_pool: str = ""
+    """The end of this page, if more may follow."""
 
 
 QuickRequest: TypeAlias = GetAllocations | Release | GetReport

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ring.ring import Peer, Run
-from weaveipam.core.protocol.requests.pools import PoolUse
+from weaveipam.core.protocol.requests.pools import PoolPage, PoolUse
 from weaveipam.core.protocol.values import Endpoint, MemberState, Pool, RingId
 
 
@@ -19,6 +19,8 @@ class GetStatus:
 
     Then its cost does not depend on the number of pools.
     """
+    page: PoolPage | None = None
+    """Limits the list of all pools."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,143 @@
+"""
+Asks the node for long answers page by page, so that other clients are served in between.
+
+Such an answer is no snapshot. It has each pool or allocation that exists from its first page to its last.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
+from itertools import chain
+from typing import TypeVar
+
+from ring.ring import Peer
+from weaveipam.core.protocol.requests import Answer, Ask, Request
+from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
+from weaveipam.core.protocol.requests.pools import GetPools, PoolList, PoolPage
+from weaveipam.core.protocol.requests.remote import (
+    AskMembers,
+    GetReport,
+    MemberAnswer,
+    MemberAnswers,
+    MemberReport,
+)
+from weaveipam.core.protocol.requests.status import GetStatus, Status
+
+T = TypeVar("T")
+
+POOLS = 200
+ALLOCATIONS = 2000
+"""Entries of a page. It takes the node about 10 ms."""
+TURNS = 8
+"""Turns of the event loop in which a new connection is accepted, and its request is read and answered."""
+
+
+async def give_way() -> None:
+    """Lets the clients go first that have come meanwhile."""
+    for _ in range(TURNS):
+        await asyncio.sleep(0)
+
+
+async def pieces(items: Sequence[T], size: int) -> AsyncIterator[Sequence[T]]:
+    """Some items, `size` at a time. Other clients are served between two pieces."""
+    for start in range(0, len(items), size):
+        if start:
+            await give_way()
+        yield items[start : start + size]
+
+
+async def ask_in_pages(ask: Ask, request: Request) -> Answer:
+    """As `ask`. If the node refuses a page, that is the answer."""
+    match request:
+        case GetStatus(only_pools=None) | GetPools(only=None):
+            return await _pools(ask, request)
+        case GetAllocations(limit=None):
+            return await _allocations(ask, request)
+        case GetReport():
+            return await _report(ask, request)
+        case AskMembers(GetReport() as query):
+            return await _reports(ask, request, query)
+        case _:
+            return await ask(request)
+
+
+async def _pools(ask: Ask, request: GetStatus | GetPools) -> Answer:
+    first = await ask(replace(request, page=PoolPage("", POOLS)))
+    if not isinstance(first, Status | PoolList):
+        return first
+    pages = [first.pools]
+    while len(pages[-1]) == POOLS:
+        await give_way()
+        page = await ask(GetPools(page=PoolPage(pages[-1][-1].pool.name, POOLS)))
+        if not isinstance(page, PoolList):
+            return page
+        pages.append(page.pools)
+    return replace(first, pools=tuple(chain(*pages)))
+
+
+async def _allocations(ask: Ask, request: GetAllocations) -> Answer:
+    pages: list[Allocations] = []
+    while isinstance(page := await ask(replace(request, limit=ALLOCATIONS)), Allocations):
+        if not (pages or page.more):
+            return page
+        pages.append(page)
+        if not page.more:
+            held = chain.from_iterable(each.allocations for each in pages)
+            left_s = chain.from_iterable(
+                each.expires_in_s or (None,) * len(each.allocations) for each in pages
+            )
+            return replace(page, allocations=tuple(held), expires_in_s=tuple(left_s))
+        request = replace(request, after=(page.allocations[-1].network, page.allocations[-1].key))
+        await give_way()
+    return page
+
+
+async def _report(ask: Ask, query: GetReport) -> Answer:
+    pages: list[MemberReport] = []
+    while isinstance(page := await ask(_after(query, pages[-1].last_pool if pages else "")), MemberReport):
+        pages.append(page)
+        if not page.last_pool:
+            return _joined(pages)
+        await give_way()
+    return page
+
+
+async def _reports(ask: Ask, request: AskMembers, query: GetReport) -> Answer:
+    """A member that does not send all pages counts as silent. One of 0.2.0 sends everything at once."""
+    pages: dict[Peer, list[MemberReport]] = {}
+    done: list[MemberAnswer] = []
+    silent = {}
+    due = {"": [*request.names]}
+    while due:
+        names = due.pop(after := min(due))
+        found = await ask(replace(request, request=_after(query, after), names=tuple(names)))
+        if not isinstance(found, MemberAnswers):
+            return found
+        silent.update({member.peer: member for member in found.silent})
+        for answer in found.answers:
+            peer, page = answer.peer, answer.answer
+            if not isinstance(page, MemberReport):
+                done.append(answer)
+            elif after and peer not in pages:
+                due.setdefault("", []).append(peer.name)  # it has taken a new identity meanwhile
+            elif page.last_pool > after:
+                pages.setdefault(peer, []).append(page)
+                due.setdefault(page.last_pool, []).append(peer.name)
+            else:
+                done.append(MemberAnswer(peer, _joined([*pages.pop(peer, ()), page])))
+        await give_way()
+    done.sort(key=lambda answer: answer.peer)
+    return MemberAnswers(tuple(done), tuple(silent[peer] for peer in sorted(silent)))
+
+
+def _after(query: GetReport, pool: str) -> GetReport:
+    return replace(query, page=PoolPage(pool, POOLS), inspection=None if pool else query.inspection)
+
+
+def _joined(pages: Sequence[MemberReport]) -> MemberReport:
+    """The first page, with the counts and problems of all. After a return to 0.2.0, some come twice."""
+    counts = {(count.pool, count.family): count for page in pages for count in page.counts}
+    problems = dict.fromkeys(problem for page in pages for problem in page.problems)
+    return replace(pages[0], counts=tuple(counts.values()), problems=tuple(problems), last_pool="")

@@ -49,6 +49,8 @@ class AntiEntropy:
         self._merge_counts: dict[RingId, int] = {}
         """Those of the rings when this node last began a comparison."""
         self._turn = 0
+        self._statements: int | None = None
+        """Those in all tables. They are counted at most once for a packet."""
 
     @property
     def fingerprint(self) -> int:
@@ -106,7 +108,7 @@ class AntiEntropy:
 
     def next_packet(self) -> None:
         """Reset the limit on answers. Call it before the messages of each packet."""
-        self._answered = 0
+        self._answered, self._statements = 0, None
 
     def receive(
         self,
@@ -182,7 +184,9 @@ class AntiEntropy:
         next difference in fingerprints begins a comparison again.
         """
         beyond = self._answered - SPARE
-        return beyond > 0 and beyond > 2 * sum(table.count(0, table.places) for _, table in self._tables())
+        if beyond > 0 and self._statements is None:
+            self._statements = sum(table.count(0, table.places) for _, table in self._tables())
+        return beyond > 2 * (self._statements or 0)
 
     def _tables(self) -> list[tuple[reconcile.Name, reconcile.SharedTable]]:
         return [*self._allocator.local.rings.tables(), (None, self._gossip.member_digest)]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
 
-from ring.address import Range, subtract
+from ring.address import Range, subtract, union
 from ring.ring import Run
 
 
@@ -28,6 +28,8 @@ def violations(runs: Iterable[Run], domain: Sequence[Range] | None = None) -> li
     if domain is None or found:
         return found
     covered = [Range(run.start, run.stop) for run in ordered]
+    if union(covered) == tuple(domain):
+        return found
     found += [
         f"{addresses.start} to {addresses.stop} has no owner" for addresses in subtract(domain, covered)
     ]

@@ -13,6 +13,7 @@ from simulations.simulator.machine import Answered, Machine
 from weaveipam.core.protocol.requests import Request
 from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
+from weaveipam.core.protocol.requests.pools import PoolPage
 from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberAnswers, MemberReport
 
 PAUSE_S = 10.0
@@ -50,7 +51,9 @@ class Inspectors:
 
     def _ask(self, inspection: Inspection) -> None:
         if machines := self._world.running():
-            self._send(self._rng.choice(machines), AskMembers(GetReport(inspection=inspection)))
+            self._send(
+                self._rng.choice(machines), AskMembers(GetReport(inspection=inspection, page=PoolPage("", 1)))
+            )
 
     def _report(self, machine: Machine, inspection: Inspection) -> None:
         if machine.running:

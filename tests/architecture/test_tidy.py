@@ -35,6 +35,8 @@ TESTED_THROUGH = {
     "simulations.bench.echo": "tests/simulations/bench/test_cni.py",
     "simulations.bench.flood": "tests/simulations/bench/test_parts.py",
     "simulations.bench.hardware": "tests/simulations/bench/test_parts.py",
+    "simulations.bench.pauses": "tests/simulations/bench/test_parts.py",
+    "weaveipam.core.decisions.name_pages": "tests/core/decisions/test_name_lists.py",
     "simulations.bench.ring": "tests/simulations/bench/test_parts.py",
     "simulations.bench.sealing": "tests/simulations/bench/test_parts.py",
     "simulations.testbeds.cluster_api": "tests/controller/machine_claims/test_controller.py",

@@ -7,7 +7,7 @@ import pytest
 from simulations.bench.parts import PARTS
 from simulations.bench.taking import take
 
-QUICK = ("allocating", "flood", "ring", "sealing")
+QUICK = ("allocating", "flood", "pausing", "ring", "sealing")
 
 
 @pytest.mark.nightly

@@ -183,10 +183,6 @@ class NameLists:
                 intake = ListIntake(self._local.names, proposal.number)
                 yield from map(intake.add, in_pages(names, self._size))
                 yield from intake.finish(self._size)
-            for known in lists.promised.values():
-                while known.names:  # to free them all at once takes long
-                    del known.names[-MERGED_PAGES * self._size :]
-                    yield []
 
         lists.is_chosen = True
         lists.pages.work(

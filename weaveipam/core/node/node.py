@@ -293,12 +293,12 @@ class Node:
             steps += self._follower.follow(now)
         if self._allocator.leaver.left and self._gossip.members.me.state is not MemberState.LEFT:
             steps += self._anti_entropy.follow(self._gossip.leave(now))
-        return self._effects(steps)
+        return (*self._packets.go_on(), *self._effects(steps))
 
     @property
     def wake_at(self) -> float:
         """When to call `wake` at the latest, in seconds on the monotonic clock. Infinity: never."""
-        if self._restored:
+        if self._restored or self._packets.has_unfinished:
             return -math.inf
         if self._joiner.birth is None:
             return min(self._formation.wake_at, self._allocator.wake_at)

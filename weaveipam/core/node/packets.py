@@ -15,10 +15,15 @@ from weaveipam.core.protocol.codec import Dialect, Wire
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, Channel, Report, Send
 from weaveipam.core.protocol.keyring import Key
 from weaveipam.core.protocol.messages import UNFORMED, Header, Message
+from weaveipam.core.protocol.messages.voting import ConfigShare
 from weaveipam.core.protocol.values import Endpoint
 
 BULK_BYTES = 8 * DATAGRAM_BYTES_MAX
 """Longer messages to one target go on a stream, which controls its rate and repeats what is lost."""
+AT_ONCE = 200
+"""Pools of a configuration, or messages that follow it, that are encoded at a time."""
+UNFINISHED_MAX = 64
+"""Packets with larger configurations that wait. Further ones are dropped, and their members ask again."""
 
 
 class Packets:
@@ -43,6 +48,8 @@ class Packets:
         self._gossip = gossip
         self._versions = Versions(wire)
         self._cluster_id = UNFORMED
+        self._unfinished: dict[tuple[Endpoint, int], Iterator[Sequence[Send] | None]] = {}
+        """By target and number of messages."""
         self.introduce(UNFORMED)
 
     def introduce(self, cluster_id: bytes) -> None:
@@ -84,12 +91,17 @@ class Packets:
 
         If the receiver is known to have the older version, messages that this version lacks are left out. If
         its version is not known, such messages go in this daemon's version, in packets of their own.
+        Messages with a large configuration are left to `go_on`.
 
         Args:
             target: The receiver.
             messages: What to send.
             stream: Whether to use a stream. Messages longer than `BULK_BYTES` always do.
         """
+        if any(type(each) is ConfigShare and len(each.config.pools) > AT_ONCE for each in messages):
+            if len(self._unfinished) < UNFINISHED_MAX:
+                self._unfinished.setdefault((target, len(messages)), self._slowly(target, messages))
+            return
         dialect, own = self._versions.dialect(target), self._wire.own
         entries = [dialect.encode_message(message) for message in messages]
         if all(entries) or self._versions.is_known(target):
@@ -98,6 +110,30 @@ class Packets:
         for is_new, group in groupby(zip(messages, entries, strict=True), lambda pair: not pair[1]):
             run = [entry or own.encode_message(message) for message, entry in group]
             yield from self._pack(target, own if is_new else dialect, list(filter(None, run)), stream=stream)
+
+    @property
+    def has_unfinished(self) -> bool:
+        """Whether `go_on` has something to do."""
+        return bool(self._unfinished)
+
+    def go_on(self) -> Sequence[Send]:
+        """Encode the next piece of a large packet. Returns the packet when it is complete."""
+        key = next(iter(self._unfinished), None)
+        if key is None or not (sends := next(self._unfinished[key])):
+            return ()
+        del self._unfinished[key]
+        return sends
+
+    def _slowly(self, target: Endpoint, messages: Sequence[Message]) -> Iterator[Sequence[Send] | None]:
+        dialect, entries = self._versions.dialect(target), []
+        for count, message in enumerate(messages, 1):
+            if isinstance(message, ConfigShare):
+                entries.append((yield from dialect.encode_slowly(message, AT_ONCE)))
+            else:
+                entries.append(dialect.encode_message(message))
+            if count % AT_ONCE == 0 or len(entries[-1]) > BULK_BYTES:
+                yield None
+        yield [*self._pack(target, dialect, list(filter(None, entries)), stream=True)]
 
     def _pack(
         self, target: Endpoint, dialect: Dialect, entries: list[bytes], *, stream: bool

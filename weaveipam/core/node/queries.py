@@ -49,7 +49,7 @@ from weaveipam.core.requests.allocation_list import AllocationLister
 from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.routing import Routing
 from weaveipam.core.rules import RULES
-from weaveipam.core.state.audit import audit, owned_away, wrong_accounts
+from weaveipam.core.state.audit import audit, owned_away
 from weaveipam.core.state.neighbours import display_name, reachable, with_advice
 from weaveipam.core.transfer.conflicts import all_conflicts, conflict_problems
 
@@ -297,9 +297,9 @@ class Queries:
 
     def _pools(self, page: PoolPage | None, only: Sequence[str] | None = None) -> Sequence[str] | None:
         """The names of the pools that a query is about; None: all."""
-        return only if page is None else self._local.pools.after(page.after, page.limit)
+        return only if page is None else self._local.pools.page(page.after, page.limit)[0]
 
-    def _check(self, now: float, pools: Sequence[str] | None = None) -> Check:
+    def _check(self, now: float, page: PoolPage | None = None) -> Check:
         state, why = self._state(now)
         problems = [] if state == "ready" else [Problem("not-ready", f"{state}: {why}")]
         if state == "ready":
@@ -308,7 +308,7 @@ class Queries:
             problems.append(Problem("not-voting", self._why_no_vote(now)))
         problems += [
             *self._splits.problems(now),
-            *audit(self._local, pools),
+            *audit(self._local, page),
             *self._local.lost_names.problems(now),
         ]
         problems += [
@@ -324,7 +324,7 @@ class Queries:
         problems: Sequence[Problem] = ()
         if query.check:
             is_later = page is not None and page.after
-            problems = wrong_accounts(self._local, pools) if is_later else self._check(now, pools).problems
+            problems = audit(self._local, page) if is_later else self._check(now, page).problems
         return MemberReport(
             version=__version__,
             state=state,

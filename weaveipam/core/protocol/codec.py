@@ -20,8 +20,8 @@ Use arrays, integers, text, bytes, booleans and None. Maps and extension types a
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Generator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import cache, lru_cache
 from hashlib import blake2b
 from itertools import pairwise
@@ -59,7 +59,7 @@ from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.membership import Rumour
 from weaveipam.core.protocol.records import Record
 from weaveipam.core.protocol.requests.history import HistoryEntry
-from weaveipam.core.protocol.values import Birth, Endpoint, RingId
+from weaveipam.core.protocol.values import Birth, Endpoint, Pool, RingId
 from weaveipam.core.protocol.versions import NEEDED, SINCE
 from weaveipam.errors import OtherReleaseError, PeerError, StorageError
 
@@ -269,6 +269,7 @@ class Dialect:
         self._first = bytes((version,))
         self._tags, self._codecs = _tagged(schema.messages, style)
         self._header = codec_of(Header, style)
+        self._pool = codec_of(Pool, style)
         self._encode_shared = lru_cache(SHARED_MAX)(self._encode)
         self._decode_shared = lru_cache(SHARED_MAX)(self._decode)
         self._decode_header = lru_cache(SHARED_MAX)(self.decode_header)
@@ -285,6 +286,16 @@ class Dialect:
         if type(message) is Rumour or (type(message) is Ownership and len(message.runs) == 1):
             return self._encode_shared(message)
         return self._encode(message)
+
+    def encode_slowly(self, message: voting.ConfigShare, count: int) -> Generator[None, None, bytes]:
+        """As `encode_message`, with a yield after each `count` pools."""
+        tag, pools, config = self._tags[type(message)], list[Any](), message.config
+        for start in range(0, len(config.pools), count):
+            pools += map(self._pool.encode, config.pools[start : start + count])
+            yield
+        head, *rest = self._codecs[tag].encode(replace(message, config=replace(config, pools=())))
+        number, electors, _, *others = head
+        return _pack([tag, (number, electors, pools, *others), *rest])
 
     def encoded_size(self, message: Message) -> int:
         """The length of `encode_message`."""

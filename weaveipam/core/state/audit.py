@@ -6,7 +6,8 @@ Checks that the rings are sound and that the counts of addresses add up, and fin
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+import sys
+from collections.abc import Collection, Sequence
 from itertools import chain
 
 from ring.address import Range, format_range, meeting, subtract, union
@@ -14,31 +15,26 @@ from ring.invariants import violations
 from ring.ring import Peer
 from weaveipam.core.protocol.name_pools import size_without_names
 from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.requests.pools import PoolPage
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice, PoolSpace
 
 
-def audit(local: LocalState, pools: Iterable[str] | None = None) -> list[Problem]:
-    """
-    The problems that were found; linear in runs, allocations and free ranges.
-
-    With `pools`, only the counts of these are checked.
-    """
+def audit(local: LocalState, page: PoolPage | None = None) -> list[Problem]:
+    """The problems of all pools, or of a page; linear in their runs, allocations and free ranges."""
+    page = page or PoolPage("", sys.maxsize)
+    pools, rings = local.pools.page(page.after, page.limit)
     problems: list[Problem] = []
-    for ring in local.pools.rings():
+    for ring in rings:
         # A domain's touching ranges may be of two pools, and a run may span both.
         domain = union(local.pools.domain(ring))
         wrong = violations(local.rings[ring], domain)
         problems += [Problem("ring-unsound", f"ring {ring}: {violation}; report it") for violation in wrong]
-    return problems + wrong_accounts(local, pools) + pod_problems(local)
-
-
-def wrong_accounts(local: LocalState, pools: Iterable[str] | None) -> list[Problem]:
-    """The counts that do not add up, in some pools or in all."""
-    slices = local.pools.spaces if pools is None else chain(*map(local.pools.slices_of, pools))
-    return [problem for pool_slice in slices for problem in _accounts(local, pool_slice)]
+    for pool_slice in chain(*map(local.pools.slices_of, pools)):
+        problems += _accounts(local, pool_slice)
+    return problems if page.after else problems + pod_problems(local)
 
 
 def pod_problems(local: LocalState) -> list[Problem]:

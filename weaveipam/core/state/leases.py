@@ -96,6 +96,8 @@ class Leases:
         """As `taken`, within a range. Cost: as `within`."""
         by_start, starts = self._by_start.get(ring, {}), self._starts(ring)
         inside = starts[bisect_left(starts, addresses.start) : bisect_left(starts, addresses.stop)]
+        if not inside and not self._block_starts.get(ring):
+            return []
         firsts = [start for start in inside if start - 1 not in by_start or start == addresses.start]
         stops = [start + 1 for start in inside if start + 1 not in by_start or start + 1 == addresses.stop]
         found, blocks = [*map(Range, firsts, stops)], self._block_starts.get(ring, [])

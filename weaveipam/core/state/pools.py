@@ -196,11 +196,12 @@ class Pools:
         """Whether a network has pools of a kind."""
         return self._kinds[network] > 0
 
-    def after(self, name: str, limit: int) -> list[str]:
-        """The names of the next pools, sorted."""
-        names = self._derive("sorted", lambda: sorted(self._pools))
-        start = bisect_right(names, name)
-        return names[start : start + limit]
+    def page(self, after: str, limit: int) -> tuple[Sequence[str], Sequence[RingId]]:
+        """The names of the next pools, sorted, and some rings. All pages together have each ring once."""
+        names, rings = self._derive("sorted", lambda: sorted(self._pools)), self.rings()
+        start = bisect_right(names, after)
+        first, last = (index * len(rings) // max(1, len(names)) for index in (start, start + limit))
+        return names[start : start + limit], rings[first:last]
 
     def rings(self) -> tuple[RingId, ...]:
         """The rings of all pools, sorted."""

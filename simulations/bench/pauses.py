@@ -48,20 +48,31 @@ def measure(bench: Bench) -> list[Table]:
 
 
 def with_names(bench: Bench) -> Iterator[Row]:
-    """A member joins, and takes the place of an elector."""
+    """A member joins, and takes the place of an elector. Then another elector is lost, with its names."""
     count = bench.rounds(NAMES)
     bench.tell(f"{count:,} names")
     with running_cluster(bench.directory / "names", 3) as daemons, _newcomer(daemons[0]) as newcomer:
-        first = daemons[0]
-        _restart_with(daemons, partial(_names, count - 2))
+        first, lost, former = daemons
+        _restart_with([lost, first, former], partial(_names, max(0, count - 3)))
 
         def replace_elector() -> None:
-            first.ask("POST", "/v1/electors/replace", {"names": [daemons[2].name]})
-            first.wait(lambda: not _is_elector(first, daemons[2]), "with other electors", PATIENCE_S)
+            first.ask("POST", "/v1/electors/replace", {"names": [former.name]})
+            first.wait(lambda: not _is_elector(first, former), "with other electors", PATIENCE_S)
             _allocate_name(first, "last")
+
+        def serve_names() -> None:
+            lost.kill()
+            _allocate_name(first, "later")
+
+        def remove() -> None:
+            ask = partial(first.ask, "POST", f"/v1/peers/{lost.name}/remove")
+            first.wait(lambda: bool(ask()["removed"]), f"without {lost.name}", PATIENCE_S)
 
         yield _row(f"a member joins, with {count:,} names", daemons, partial(_join, newcomer))
         yield _row("an elector is replaced, and a new name is served", [*daemons, newcomer], replace_elector)
+        others = [first, former, newcomer]
+        yield _row("the daemon with all these names is off, and a new name is served", others, serve_names)
+        yield _row("it is removed, and the others keep its names", others, remove)
 
 
 def with_pools(bench: Bench) -> Iterator[Row]:
@@ -137,7 +148,7 @@ def _restart_with(
     daemons: Sequence[Daemon], more: Callable[[Peer, Sequence[Run], Allocation], Iterator[Allocation]]
 ) -> None:
     """Write allocations into the stores. `more` gets a member, its runs, and an example with a name."""
-    _allocate_name(daemons[0], "first")
+    _allocate_name(daemons[0], "first")  # so this daemon owns the addresses of all names
     for daemon in daemons:
         daemon.terminate()
     opened = [Store.open(daemon.plan.directory / "data" / STORE_NAME) for daemon in daemons]

@@ -298,7 +298,7 @@ class Proposer:
 
     def _ask(self, members: Collection[Peer]) -> list[Tell]:
         proposal, members = self.proposal, set(members) - {self._acceptor.me}
-        if proposal is None:
+        if proposal is None or not members:
             return []
         if proposal.command is None:
             prepare = proposal.prepare(self._acceptor.digest)

@@ -13,7 +13,7 @@ import pytest
 from weaveipam import __version__, cli
 from weaveipam.cli import foreign_package
 from weaveipam.cli.program import COMMANDS, program
-from weaveipam.config.options import OPTIONS
+from weaveipam.config.config import OPTIONS
 
 HOME = Path(__file__).parents[2]
 
@@ -81,7 +81,7 @@ def test_agent_has_a_flag_for_every_option() -> None:
     agent = dict(commands())["agent"]
     flags = {option for param in agent.params for option in param.opts}
 
-    assert [] == [option.flag for option in OPTIONS if option.flag not in flags]
+    assert [] == [option.flag for option in OPTIONS.values() if option.flag not in flags]
 
 
 @pytest.mark.parametrize("arguments", [["--version"], ["status", "--version"], ["-o", "json", "--version"]])

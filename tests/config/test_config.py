@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from weaveipam.config.config import FIRST_WAIT, Config, load, parse_endpoint
+from weaveipam.core.forming.other_daemons import Init
 from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.state.settings import AllocationSettings
@@ -47,13 +48,12 @@ def test_defaults() -> None:
         bind=Endpoint("0.0.0.0", 6783),  # noqa: S104 - the documented default
         advertise=None,
         join=(),
-        seeds=("host",),
-        consensus=0,
+        init=Init(("host",)),
         kubernetes=False,
         pools=(),
         labels=(("kubernetes.io/hostname", "host"),),
         preset="lan",
-        sync_wait_s=None,
+        sync_wait=None,
         keyring=None,
         http=None,
         http_public=False,
@@ -77,7 +77,7 @@ def test_consensus_needs_no_seeds(flags: dict[str, object], consensus: int) -> N
     made = config(name="n1", **flags)
 
     assert consensus == made.settings(Endpoint("h", 1)).consensus
-    assert bool(made.seeds) == (consensus == 0)
+    assert bool(made.init.seeds) == (consensus == 0)
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,7 @@ def test_consensus_needs_no_seeds(flags: dict[str, object], consensus: int) -> N
 )
 def test_seeds_follow_from_init_and_join(flags: dict[str, object], seeds: tuple[str, ...]) -> None:
     """A daemon without `join` is the only seed, one with `join` is none, and `init` can name others."""
-    assert seeds == config(name="n1", **flags).seeds
+    assert seeds == config(name="n1", **flags).init.seeds
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from weaveipam.config.netbox import load_netbox, netbox_problems
+from weaveipam.config.netbox import NETBOX, load_netbox
 from weaveipam.errors import ConfigError
 
 
@@ -56,5 +56,5 @@ def test_a_wrong_setting_is_named(flags: dict[str, object], message: str) -> Non
 
 def test_the_daemon_checks_the_table() -> None:
     """A misspelt key is a problem, and a table that is not complete yet is none."""
-    assert netbox_problems({"url": "u"}, "f") == []
-    assert netbox_problems({"mirrors": []}, "f") == ["f: there is no 'mirrors'; did you mean mirror?"]
+    assert NETBOX.problems({"url": "u"}, "f") == []
+    assert NETBOX.problems({"mirrors": []}, "f") == ["f: there is no 'mirrors'; did you mean mirror?"]

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from pathlib import Path
 
+import click
 import pytest
 
-from weaveipam.config.options import OPTIONS, gather
+from weaveipam.cli.flags import flags_of
+from weaveipam.config.config import OPTIONS
+from weaveipam.config.options import choice, gather, option, options_of, switch
+from weaveipam.config.sections import Section, SharedConfig
 
 
 def values(
@@ -18,7 +23,7 @@ def values(
     if toml is not None:
         file = tmp_path / "config.toml"
         file.write_text(toml)
-    believed = gather(flags, environ, file, problems)
+    believed = gather(OPTIONS, flags, environ, file, problems)
     return {key: option.value for key, option in believed.items() if option.value is not None}, problems
 
 
@@ -126,7 +131,7 @@ def test_a_file_that_cannot_be_read_is_a_problem(tmp_path: Path) -> None:
     for file in (tmp_path / "missing", tmp_path, garbage):
         problems: list[str] = []
 
-        assert {None} == {option.value for option in gather({}, {}, file, problems).values()}
+        assert {None} == {option.value for option in gather(OPTIONS, {}, {}, file, problems).values()}
         assert [True] == [problem.startswith(f"{file}: ") for problem in problems]
 
 
@@ -154,9 +159,31 @@ def test_every_option_is_in_the_reference() -> None:
     page = Path(__file__).parents[2].joinpath("docs/reference/config.md").read_text()
     missing = [
         spelling
-        for option in OPTIONS
-        for spelling in (f"`{option.key}`", f"`{option.flag}", f"`{option.variable}`")
+        for option in OPTIONS.values()
+        for spelling in (f"`{option.key}`", f"`{option.flag}", f"`{option.variable()}`")
         if spelling not in page
     ]
 
     assert [] == missing
+
+
+def test_a_field_is_enough_for_a_new_option(tmp_path: Path) -> None:
+    """Its key, variable, flag and help follow from it."""
+
+    @dataclass(frozen=True, kw_only=True)
+    class Settings(SharedConfig):
+        most_hops: int = option(3, int, "N", "Default: {}.")
+        side: str = choice("left", ("left", "right"), "The side.")
+        loud: bool = switch("Say more.")
+
+    section = Section("walk", options_of(Settings))
+    command = click.command("walk")(flags_of(section.options.values())(lambda **_: None))
+    context = command.make_context("walk", ["--most-hops", "5"])
+    file = tmp_path / "config.toml"
+    file.write_text("[walk]\nloud = true")
+
+    found = section.read(context.params, {"WEAVEIPAM_WALK_SIDE": "right"}, file, [])
+
+    assert Settings(most_hops=5, side="right", loud=True) == Settings(**found)
+    shown = " ".join(context.get_help().split())
+    assert "--most-hops N Default: 3. --side left|right The side. --loud / --no-loud Say more." in shown

@@ -9,8 +9,7 @@ from typing import Any
 
 import pytest
 
-from weaveipam.config.config import Config, load
-from weaveipam.config.options import OPTIONS
+from weaveipam.config.config import OPTIONS, Config, load
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.reload_plan import (
     PoolOutcome,
@@ -57,7 +56,7 @@ def test_option_values_are_as_in_a_file() -> None:
     )
     labels = option_values(config(label=("zone=a", "kubernetes.io/hostname=other")))["label"]
 
-    assert [option.key for option in OPTIONS] == list(told)
+    assert [option.key for option in OPTIONS.values()] == list(told)
     assert (["a:1", "[::1]:2"], "consensus=2", 3.0, "/k", False) == tuple(
         told[key] for key in ("join", "init", "sync_wait", "keyring", "uvloop")
     )

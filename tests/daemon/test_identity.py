@@ -69,7 +69,7 @@ def test_another_configured_name_is_refused() -> None:
 
 def test_a_lone_seed_may_lack_the_domain() -> None:
     """A daemon that is its only seed still forms its cluster when the host name gets a domain."""
-    assert ("node-1.example.com",) == on_host("node-1.example.com", init="seeds=node-1").seeds
+    assert ("node-1.example.com",) == on_host("node-1.example.com", init="seeds=node-1").init.seeds
     with pytest.raises(ConfigError, match="add --join"):
         on_host("node-1.example.com", init="seeds=node-2")
     with pytest.raises(ConfigError, match="add --join"):

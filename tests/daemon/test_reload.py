@@ -157,7 +157,7 @@ async def test_seeds_can_be_corrected_while_there_is_no_cluster(place: Place) ->
     assert isinstance(done, Reloaded)
     assert (("join", "init"), ()) == (done.applied, done.restart)
     assert [SetJoin(place.read().join), SetInit(("b", "host"))] == place.node.asked
-    assert ("b", "host") == place.reloader.running.seeds
+    assert ("b", "host") == place.reloader.running.init.seeds
 
 
 async def test_warnings_are_logged(place: Place) -> None:

@@ -11,17 +11,11 @@ from pathlib import Path
 import click
 
 from weaveipam.cli.common import WrongConfiguration, common, configured, failing_on, note, socket_flag
-from weaveipam.cli.flags import Decorator, combined, config_option, setting_option
-from weaveipam.config.config import Config, load
-from weaveipam.config.options import OPTIONS, Option
+from weaveipam.cli.flags import config_option, flags_of
+from weaveipam.config.config import OPTIONS, Config, load
 from weaveipam.daemon.keyring import KeyringFile
 from weaveipam.daemon.lazy_imports import lean_imports
 from weaveipam.errors import ConfigError, WeaveipamError
-
-
-def _flag(option: Option) -> Decorator:
-    multiple = option.kind in {"texts", "pools"}
-    return setting_option(f"{option.flag} {option.metavar}", option.help, multiple=multiple)
 
 
 @common(
@@ -33,7 +27,7 @@ def _flag(option: Option) -> Decorator:
 @click.command()
 @config_option("TOML, JSON or YAML; flags and WEAVEIPAM_ variables override it.")
 @click.option("--check-config", is_flag=True, help="Print OK or all problems, and exit.")
-@combined(*(_flag(option) for option in OPTIONS if option.key != "socket"))  # all commands have --socket
+@flags_of(OPTIONS.values())
 def agent(*, config: Path | None, check_config: bool, **flags: object) -> None:
     """
     Run the daemon in the foreground.

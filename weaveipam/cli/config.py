@@ -10,7 +10,6 @@ from weaveipam.cli.common import Failure, ask, ask_members, common, format_flag
 from weaveipam.cli.flags import timeout_option
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.pool import warn_of_pools
-from weaveipam.config.options import OPTIONS
 
 OPTION_COLUMNS = "option value source where+"
 POOL_COLUMNS = "name outcome detail"
@@ -83,8 +82,10 @@ def _changes(document: dict[str, Any]) -> list[dict[str, Any]]:
 
 def _origins(document: dict[str, Any]) -> dict[str, tuple[Any, str]]:
     """The value and the source of each option."""
+    from weaveipam.config.config import OPTIONS  # noqa: PLC0415 - slow to import
+
     origins = {}
-    for option in OPTIONS:
+    for option in OPTIONS.values():
         shown = document["options"].get(option.key)
         if shown is not None and option.kind != "pools":
             later = "; has a new value that needs a restart" if option.key in document["restart"] else ""

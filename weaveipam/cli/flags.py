@@ -7,7 +7,7 @@ Users can write the `common_options` before or after the subcommand, so the cont
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 
@@ -16,6 +16,7 @@ import click
 from weaveipam import __version__
 
 if TYPE_CHECKING:
+    from weaveipam.config.options import Option
     from weaveipam.core.protocol.values import Endpoint
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -66,6 +67,18 @@ def setting_option(usage: str, text: str, *, key: str = "", **more: Any) -> Deco
     if not metavar:
         return click.option(f"{flag}/--no-{flag.removeprefix('--')}", name, default=None, help=text)
     return click.option(flag, name, metavar=metavar, help=text, **more)
+
+
+def flags_of(options: Iterable[Option], *, without: Collection[str] = ()) -> Decorator:
+    """The flags of those options that have a help text. `without` has keys to leave out."""
+
+    def flag(option: Option) -> Decorator:
+        multiple = option.kind in {"texts", "pools"}
+        return setting_option(
+            f"{option.flag} {option.metavar}", option.help, key=option.key, multiple=multiple
+        )
+
+    return combined(*(flag(option) for option in options if option.help and option.key not in without))
 
 
 def config_option(text: str) -> Decorator:

@@ -11,39 +11,22 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from weaveipam.cli.common import EXIT_PROBLEMS, Failure, Unreachable, common, configured, note, socket_flag
-from weaveipam.cli.flags import combined, config_option, log_format_of, setting_option
-from weaveipam.cli.output import Table, emit, printable
+from weaveipam.cli.flags import combined, config_option, flags_of, log_format_of
 from weaveipam.client.errors import UnreachableError
-from weaveipam.core.protocol.reports import Level
-from weaveipam.system.log import PlainLog
+from weaveipam.config.netbox import NETBOX, NetBoxConfig, load_netbox
 
 if TYPE_CHECKING:
-    from weaveipam.config.netbox import NetBoxConfig
     from weaveipam.integrations.netbox.main import Synchroniser
 
 T = TypeVar("T")
 
 COLUMNS = "address vrf? kind detail"
+_ONLY_SYNC = ("interval", "verify_interval", "http")
 _settings = combined(
     config_option(
         "The daemon's file, with a table [netbox]; flags and WEAVEIPAM_NETBOX_ variables override it."
     ),
-    setting_option("--url URL", "Of NetBox."),
-    setting_option("--netbox-token-file FILE", "Has the token. Default: $NETBOX_TOKEN."),
-    setting_option("--ca-file FILE", "Certificates to trust. Default: those of the system."),
-    setting_option("--cluster NAME", "Marks the records of this cluster. Default: its id."),
-    setting_option("--tenant SLUG", "The tenant of new records."),
-    setting_option("--tags SLUG", "A tag of new records; repeatable.", multiple=True),
-    setting_option("--address-fields JSON", "More fields of new addresses, such as custom_fields."),
-    setting_option("--prefix-fields JSON", "More fields of new prefixes."),
-    setting_option(
-        "--source pool=NAME,prefix=CIDR[,KEY=VALUE]",
-        "Where a pool gets blocks; repeatable. Keys: block, low, subnet, gateway, network, manual.",
-        multiple=True,
-    ),
-    setting_option("--mirror POOL", "Write its allocations; repeatable. *: all.", multiple=True),
-    setting_option("--vrfs NETWORK=VRF", "The VRF of a network; repeatable.", multiple=True),
-    setting_option("--timeout S", "How long NetBox has for a request. Default: 30."),
+    flags_of(NETBOX.options.values(), without=_ONLY_SYNC),
 )
 
 
@@ -65,9 +48,7 @@ def netbox() -> None:
 )
 @netbox.command()
 @_settings
-@setting_option("--interval S", "Pause between two rounds. Default: 5.")
-@setting_option("--verify-interval S", "How often all records are read again. Default: 600.")
-@setting_option("--http HOST:PORT", "Serve /metrics and /healthz, which show the backlog.")
+@flags_of(NETBOX.options[key] for key in _ONLY_SYNC)
 @click.option("--once", is_flag=True, help="Run one round and exit, with status 1 if it had problems.")
 @click.option("--dry-run", is_flag=True, help="Show the differences, change nothing, and exit.")
 def sync(*, once: bool, dry_run: bool, **flags: Any) -> None:
@@ -99,14 +80,14 @@ def diff(**flags: Any) -> None:
 
 
 def _load(flags: dict[str, Any]) -> NetBoxConfig:
-    from weaveipam.config.netbox import load_netbox  # noqa: PLC0415 - help must be quick
-
-    values = {**flags, "socket": socket_flag(), "token_file": flags["netbox_token_file"]}
+    values = {**flags, "socket": socket_flag()}
     return configured(lambda: load_netbox(values, os.environ, flags["config"]))
 
 
 def _show_differences(config: NetBoxConfig) -> bool:
     """Prints the differences between the cluster and NetBox. Returns whether there are any."""
+    from weaveipam.cli.output import Table, emit  # noqa: PLC0415 - help must be quick
+
     rows = [found._asdict() for found in _run(config, lambda synchroniser: synchroniser.differences())]
     tables = [Table(COLUMNS, rows)] if rows else []
     emit({"differences": rows}, *tables, facts={} if rows else {"differences": "none"})
@@ -114,6 +95,8 @@ def _show_differences(config: NetBoxConfig) -> bool:
 
 
 async def _once(synchroniser: Synchroniser) -> None:
+    from weaveipam.cli.output import emit, printable  # noqa: PLC0415 - as above
+
     problems = await synchroniser.once()
     mirror = synchroniser.mirror
     document = {"added": synchroniser.added, **mirror.written, "backlog": len(mirror.backlog())}
@@ -142,9 +125,12 @@ def _run(config: NetBoxConfig, work: Callable[[Synchroniser], Awaitable[T]], *, 
     """Calls `work` with a synchroniser, and converts errors to messages for users."""
     import asyncio  # noqa: PLC0415 - as above
 
+    from weaveipam.cli.output import printable  # noqa: PLC0415 - as above
     from weaveipam.client.asynchronous import Daemon  # noqa: PLC0415 - as above
+    from weaveipam.core.protocol.reports import Level  # noqa: PLC0415 - as above
     from weaveipam.integrations.netbox.client import NetBox, token_reader  # noqa: PLC0415 - as above
     from weaveipam.integrations.netbox.main import FAILURES, Synchroniser  # noqa: PLC0415 - as above
+    from weaveipam.system.log import PlainLog  # noqa: PLC0415 - as above
 
     token = token_reader(config.token_file, os.environ)
     client = configured(lambda: NetBox(config.url, token, config.ca_file, config.timeout))

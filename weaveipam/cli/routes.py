@@ -13,8 +13,8 @@ import click
 
 from weaveipam.cli.cni import conf_dir_option, offers_1_1, place_routed, why_unused
 from weaveipam.cli.common import Failure, common, configured, socket_flag
-from weaveipam.cli.flags import config_option, log_format_of, setting_option
-from weaveipam.config.routes import RoutesConfig, load_routes
+from weaveipam.cli.flags import config_option, flags_of, log_format_of
+from weaveipam.config.routes import ROUTES, RoutesConfig, load_routes
 from weaveipam.core.protocol.reports import Level, Report
 from weaveipam.system.log import PlainLog
 
@@ -30,27 +30,7 @@ Place = Callable[[int], Path | None]
 )
 @click.command()
 @config_option("The daemon's file, with a table [routes]; flags and WEAVEIPAM_ROUTES_ variables override it.")
-@setting_option("--pool NAME", "Route its addresses; repeatable.", key="pools", multiple=True)
-@setting_option("--mode auto|direct|vxlan", "How packets reach other nodes. Default: auto.")
-@setting_option("--node-address ADDRESS", "Address of this node. Default: what its daemon advertises.")
-@setting_option("--vni N", "VNI of the vxlan tunnel. Default: 87.")
-@setting_option("--port N", "UDP port of the tunnel. Default: 6785.")
-@setting_option("--mtu BYTES", "MTU of tunnel and pods. Default: the largest that fits.")
-@setting_option("--masquerade", "Packets from pods to other networks leave with the node's address.")
-@setting_option("--masquerade-except CIDR", "Pods keep their address there; repeatable.", multiple=True)
-@setting_option("--forward-accept", "Accept pods' packets in FORWARD.")
-@setting_option("--close-ports", "Keep pods from the gossip and tunnel ports.")
-@setting_option("--protocol N", "Protocol number of the routes. Default: 87.")
-@setting_option("--metric N", "Metric of the routes. Default: 2087.")
-@setting_option("--export-table N", "Routing table for a BGP daemon. Default: none.")
-@setting_option("--interfaces REGEX", "Announce Services only on these; repeatable.", multiple=True)
-@setting_option("--service-device NAME", "For remote addresses of Services. Default: kube-lb0.")
-@setting_option("--gratuitous", "Tell neighbours when an address moves here.")
-@setting_option("--probe", "First ask whether another host has that address.")
-@setting_option(
-    "--ignore-exclude-label", "Announce in spite of the label exclude-from-external-load-balancers."
-)
-@setting_option("--remote-needs-endpoints", "Withdraw a remote address while no endpoint is ready.")
+@flags_of(ROUTES.options.values(), without=["cni_version"])
 @click.option(
     "--remove", is_flag=True, help="Remove all routes, rules and devices of this command, and exit."
 )
@@ -64,7 +44,7 @@ Place = Callable[[int], Path | None]
     show_default=True,
     help="The kind of that configuration, as installed by cni install --network.",
 )
-@setting_option("--cni-version 0.4.0|1.1.0", "Its latest version, as for cni install. Default: 0.4.0.")
+@flags_of([ROUTES.options["cni_version"]])
 @conf_dir_option
 @click.option(
     "--check", is_flag=True, help="Exit with status 0 if the command runs here and all routes are set."

@@ -11,28 +11,30 @@ import math
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from weaveipam.config.file_formats import read_table
-from weaveipam.config.netbox import netbox_problems
+from weaveipam.config.netbox import NETBOX
 from weaveipam.config.options import (
     CNI_SOCKET_NAME,
     DEFAULT_SOCKET,
     LOG_FORMATS,
     LOG_LEVELS,
-    NETBOX_TABLE,
-    OPTIONS,
-    ROUTES_TABLE,
     OptionValue,
     check_keys,
+    choice,
     gather,
     normal,
-    one_of,
+    option,
+    options_of,
+    switch,
 )
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.config.pools import parse_pools
-from weaveipam.config.routes import routes_problems
+from weaveipam.config.routes import ROUTES
+from weaveipam.config.sections import parsed
 from weaveipam.core.forming.election import CONSENSUS_MAX
 from weaveipam.core.forming.other_daemons import NOT_TO_FORM, Init
 from weaveipam.core.gossip.settings import GossipSettings
@@ -41,8 +43,6 @@ from weaveipam.core.protocol.values import Endpoint, Pool
 from weaveipam.core.settings import NodeSettings
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.errors import ConfigError
-
-T = TypeVar("T")
 
 SOCKET_PATH_BYTES_MAX = 107
 """Most bytes of the path of a unix socket (unix(7): 108, less the final zero)."""
@@ -54,162 +54,11 @@ FIRST_WAIT = "asking the API server whether there is a cluster"
 """The first reason for which a daemon on Kubernetes is not ready."""
 NODE_ADDRESS = "NODE_ADDRESS"
 """The variable in which a manifest passes the node's address to a pod."""
-PRESETS = ("lan", "wan", "test")
 HISTORY_DAYS, HISTORY_MB = 30.0, 64.0
 
 _NAME_CHARACTERS_MAX = 253
 _PORT_MAX = 65535
 _HISTORY_MAX = 10_000
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Config:
-    """All settings of a daemon."""
-
-    name: str
-    data_dir: Path
-    socket: Path
-    """The socket of the API. The CNI socket is beside it."""
-    bind: Endpoint
-    """With port 0, any free port is used."""
-    advertise: Endpoint | None
-    """The address for peers. None: the daemon derives it from `bind` and the host's addresses."""
-    join: tuple[Endpoint, ...]
-    seeds: tuple[str, ...]
-    consensus: int
-    """This and `seeds` are as in `NodeSettings`."""
-    kubernetes: bool
-    """Whether the daemon runs in a pod of Kubernetes, and may ask the API server."""
-    pools: tuple[Pool, ...]
-    """Sorted by name."""
-    labels: tuple[tuple[str, str], ...]
-    """Labels of this node, sorted, with its name as one of them."""
-    preset: str
-    sync_wait_s: float | None
-    """The time that a restarted daemon waits for members before it allocates alone. None: see `preset`."""
-    keyring: Path | None
-    """The file with the keys, as `weaveipam.core.protocol.keyring` describes it. None: no file."""
-    http: Endpoint | None
-    http_public: bool
-    http_cert: Path | None = None
-    http_key: Path | None = None
-    """Both are set if `http` has TLS."""
-    log_format: str
-    """`json` or `console`."""
-    log_level: str
-    """`debug`, `info`, `warning` or `error`."""
-    uvloop: bool
-    create_key: bool = True
-    """Whether a new cluster on Kubernetes gets a key if there is no `keyring`."""
-    wait_for_api_server: bool = False
-    """Whether a pod gets no addresses until the API server has described it."""
-    history_days: float = HISTORY_DAYS
-    history_mb: float = HISTORY_MB
-    """The limits of the history of allocations. If one is zero, there is none."""
-    log_allocations: bool = False
-    options: Mapping[str, OptionValue] = field(default_factory=dict, compare=False, repr=False)
-    """Each option as it was set, with its source."""
-    warnings: tuple[str, ...] = field(default=(), compare=False)
-    """Settings that are valid, but probably a mistake, as sentences."""
-    pool_problems: tuple[str, ...] = field(default=(), compare=False)
-    """Why the configured pools are left out. Only a daemon with a stored cluster may run without them."""
-
-    @property
-    def cni_socket(self) -> Path:
-        """The socket for CNI calls."""
-        return self.socket.with_name(CNI_SOCKET_NAME)
-
-    def settings(self, endpoint: Endpoint) -> NodeSettings:
-        """The settings of the node. `endpoint` is where peers reach the daemon."""
-        allocation = AllocationSettings.preset(self.preset)
-        allocation = replace(allocation, node_labels=self.labels)
-        if self.sync_wait_s is not None:
-            allocation = replace(allocation, sync_wait_s=self.sync_wait_s)
-        return NodeSettings(
-            endpoint=endpoint,
-            join=self.join,
-            seeds=self.seeds,
-            consensus=self.consensus,
-            pools=self.pools,
-            gossip=GossipSettings.preset(self.preset),
-            allocation=allocation,
-            waits_for=FIRST_WAIT if self.kubernetes and self.options["init"].source == "default" else "",
-            stays_out=self.kubernetes,
-            on_kubernetes=self.kubernetes,
-            common_options=(("preset", self.preset),),
-        )
-
-
-def load(
-    flags: Mapping[str, object],
-    environ: Mapping[str, str],
-    file: Path | None,
-    *,
-    host_name: str,
-    on_terminal: bool = False,
-    check: Callable[[Config], Iterable[str]] = lambda _: (),
-    at_start: bool = False,
-) -> Config:
-    """
-    Reads flags, environment and file, and checks them together.
-
-    Args:
-        flags: Values by option key. None and empty tuples mean that the flag is absent.
-        environ: The whole environment.
-        file: In the format of `file_formats.read_table`. None: there is no file.
-        host_name: The default of `name`.
-        on_terminal: Whether logs go to a terminal.
-        check: Returns further problems, a sentence each.
-        at_start: Whether a daemon starts with it. On Kubernetes, wrong pools then become `pool_problems`.
-
-    Raises:
-        ConfigError: one line for each problem.
-    """
-    problems: list[str] = []
-    checks = {ROUTES_TABLE: routes_problems, NETBOX_TABLE: netbox_problems}
-    options = gather(flags, environ, file, problems, checks)
-    if options["name"].value is None:
-        options["name"] = OptionValue("--name (by default the host name)", host_name)
-    if options["kubernetes"].value and options["bind"].value is None and ":" in environ.get(NODE_ADDRESS, ""):
-        options["bind"] = OptionValue(f"${NODE_ADDRESS}", "[::]:6783")
-    config = _Reader(options, problems).config("console" if on_terminal else "json")
-    problems += check(config)
-    if problems and at_start and config.kubernetes and tuple(problems) == config.pool_problems:
-        return replace(config, pools=(), options={**options, "pool": options["pool"]._replace(value=[])})
-    if problems:
-        raise ConfigError("\n".join(problems))
-    if file is None or any(
-        option.source == "file" or option.overridden is not None for option in options.values()
-    ):
-        return config
-    return replace(config, warnings=(f"{file} sets no option. Check that it is the right file",))
-
-
-def pools_in(text: str, where: str) -> tuple[Pool, ...]:
-    """
-    The pools in the text of a configuration file, sorted by name.
-
-    Raises:
-        ConfigError: one line for each problem. An unknown option is one, as it may be a misspelled `pool`.
-    """
-    try:
-        table = read_table(text.encode())
-        listed = table.get("pool", [])
-        tables = normal("pools", [listed] if isinstance(listed, dict) else listed)
-    except ValueError as error:
-        raise ConfigError(f"{where}: {error}") from None
-    known = (*(option.key for option in OPTIONS), ROUTES_TABLE, NETBOX_TABLE)
-    problems = [f"{where}: {problem}" for problem in check_keys(table, known)]
-    pools = parse_pools(f"{where}: pool", tables, problems)
-    if problems:
-        raise ConfigError("\n".join(problems))
-    return pools
-
-
-def same_host(host: str, other: str) -> bool:
-    """Whether two host names are equal apart from their domain and letter case."""
-    first, second = (name.lower().split(".")[0] for name in (host, other))
-    return first == second
 
 
 def parse_endpoint(text: str, port_min: int = 1) -> Endpoint:
@@ -230,135 +79,6 @@ def parse_endpoint(text: str, port_min: int = 1) -> Endpoint:
     if not port_min <= int(port) <= _PORT_MAX:
         raise ValueError(f"expected a port from {port_min} to {_PORT_MAX}, not {port}")
     return Endpoint(host, int(port))
-
-
-class _Reader:
-    """Converts texts to values. An invalid text is added to the problems, and replaced by the default."""
-
-    def __init__(self, options: Mapping[str, OptionValue], problems: list[str]) -> None:
-        self._options = options
-        self._problems = problems
-
-    def config(self, log_format: str) -> Config:
-        """The configuration. Do not use it if there are problems."""
-        name = self._value("name", _node_name, "")
-        bind = self._value("bind", _bind, Endpoint(WILDCARDS[0], 6783))
-        join = tuple(dict.fromkeys(self._values("join", parse_endpoint)))
-        advertise = self._value("advertise", _reachable, None)
-        http = self._value("http", parse_endpoint, None)
-        self._check_http(bind, http)
-        self._check_families(bind, advertise, join)
-        init = self._init(name, join)
-        pool_problems: list[str] = []
-        return Config(
-            options=self._options,
-            name=name,
-            data_dir=self._value("data_dir", _path, Path("/var/lib/weaveipam")),
-            socket=self._value("socket", _socket_path, Path(DEFAULT_SOCKET)),
-            bind=bind,
-            advertise=advertise,
-            join=join,
-            seeds=init.seeds,
-            consensus=init.consensus,
-            kubernetes=self._value("kubernetes", bool, default=False),
-            pools=self._pools(pool_problems),
-            pool_problems=tuple(pool_problems),
-            labels=self._labels(name),
-            preset=self._value("preset", one_of(*PRESETS), "lan"),
-            sync_wait_s=self._value("sync_wait", _seconds, None),
-            keyring=self._value("keyring", _path, None),
-            create_key=self._value("create_key", bool, default=True),
-            wait_for_api_server=self._value("wait_for_api_server", bool, default=False),
-            http=http,
-            http_public=self._value("http_public", bool, default=False),
-            http_cert=self._value("http_cert", _path, None),
-            http_key=self._value("http_key", _path, None),
-            history_days=self._value("history_days", _history_limit, HISTORY_DAYS),
-            history_mb=self._value("history_mb", _history_limit, HISTORY_MB),
-            log_allocations=self._value("log_allocations", bool, default=False),
-            log_format=self._value("log_format", one_of(*LOG_FORMATS), log_format),
-            log_level=self._value("log_level", one_of(*LOG_LEVELS), "info"),
-            uvloop=self._value("uvloop", bool, default=True),
-        )
-
-    def _value(self, key: str, parse: Callable[[Any], T], default: T) -> T:
-        option = self._options[key]
-        if option.value is None:
-            return default
-        try:
-            return parse(option.value)
-        except ValueError as error:
-            self._problems.append(f"{option.where}: {error}")
-            return default
-
-    def _values(self, key: str, parse: Callable[[str], T]) -> list[T]:
-        option = self._options[key]
-        parsed = []
-        for value in option.value or ():
-            try:
-                parsed.append(parse(value))
-            except ValueError as error:
-                self._problems.append(f"{option.where}: {error}")
-        return parsed
-
-    def _pools(self, problems: list[str]) -> tuple[Pool, ...]:
-        """The valid pools. The empty list `problems` also gets their problems."""
-        option = self._options["pool"]
-        pools = parse_pools(option.where, option.value or [], problems)
-        self._problems += problems
-        return pools
-
-    def _labels(self, name: str) -> tuple[tuple[str, str], ...]:
-        """The labels of this node. Its name is always one of them."""
-        option = self._options["label"]
-        labels = {} if value_problem(name) else {HOST_LABEL: name}
-        for text in option.value or ():
-            key, equals, value = text.partition("=")
-            if not equals:
-                self._problems.append(f"{option.where}: expected KEY=VALUE, not {text!r}")
-            labels[key] = value
-        self._problems += [f"{option.where}: {problem}" for problem in labels_problems(labels)]
-        return tuple(sorted(labels.items()))
-
-    def _init(self, name: str, join: tuple[Endpoint, ...]) -> Init:
-        """The daemons that form the cluster, from `init`, or from whether there are peers to join."""
-        finds_others = bool(join) or self._value("kubernetes", bool, default=False)
-        if self._options["init"].value is None:
-            return NOT_TO_FORM if finds_others else Init((name,))
-        init = self._value("init", _init, None)
-        alone = init is not None and not join and [same_host(seed, name) for seed in init.seeds] == [True]
-        if alone and self._options["name"].source == "default":
-            return Init((name,))  # the host's name has got or lost its domain since
-        if init is not None and init not in {Init((name,)), Init(consensus=1)} and not finds_others:
-            others = " or ".join(seed for seed in init.seeds if seed != name) or "a member of the cluster"
-            if init.consensus:
-                others = "another one of them"
-            self._problems.append(f"{self._options['init'].where}: add --join with the address of {others}")
-        return init or NOT_TO_FORM
-
-    def _check_families(self, bind: Endpoint, advertise: Endpoint | None, join: tuple[Endpoint, ...]) -> None:
-        """A socket of one family cannot send to addresses of the other. A name may have addresses of both."""
-        family = _ip_version(bind.host)
-        for key, endpoints in (("advertise", () if advertise is None else (advertise,)), ("join", join)):
-            versions = {_ip_version(endpoint.host) for endpoint in endpoints}
-            if family is not None and versions and not versions & {None, family}:
-                where = self._options[key].where
-                self._problems.append(f"{where}: {endpoints[0]} is not IPv{family}, but --bind {bind} is")
-
-    def _check_http(self, bind: Endpoint, http: Endpoint | None) -> None:
-        for key, needs in (("http_cert", "http_key"), ("http_key", "http_cert"), ("http_cert", "http")):
-            if self._options[key].value is not None and self._options[needs].value is None:
-                self._problems.append(f"{self._options[key].where}: needs {self._options[needs].where}")
-        if http is None:
-            if self._value("http_public", bool, default=False):
-                where = self._options["http_public"].where
-                self._problems.append(f"{where}: needs --http HOST:PORT")
-            return
-        same_host = http.host == bind.host or {http.host, bind.host} & set(WILDCARDS)
-        if same_host and http.port == bind.port:
-            self._problems.append(
-                f"{self._options['http'].where}: --bind {bind} uses {http} already. Choose another port"
-            )
 
 
 def _node_name(text: str) -> str:
@@ -436,3 +156,287 @@ def _socket_path(text: str) -> Path:
             f"{longest}. Use a shorter one"
         )
     return path
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Config:
+    """All settings of a daemon, in the order of the reference."""
+
+    name: str = option("", _node_name, "NAME", "Unique in the cluster. Default: the host name.")
+    data_dir: Path = option(Path("/var/lib/weaveipam"), _path, "DIR", "The directory for data. Default: {}.")
+    socket: Path = option(Path(DEFAULT_SOCKET), _socket_path)
+    """The socket of the API. The CNI socket is beside it. All commands have its flag."""
+    bind: Endpoint = option(
+        Endpoint(WILDCARDS[0], 6783), _bind, "HOST:PORT", "Listen there for peers, UDP and TCP. Default: {}."
+    )
+    """With port 0, any free port is used."""
+    advertise: Endpoint | None = option(
+        None, _reachable, "HOST:PORT", "The address for peers. Default: that of --bind."
+    )
+    """None: the daemon derives it from `bind` and the host's addresses."""
+    join: tuple[Endpoint, ...] = option(
+        (), tuple, "HOST:PORT", "A peer to join; repeatable. Names are resolved again when they change."
+    )
+    init: Init = option(
+        NOT_TO_FORM,
+        _init,
+        "INIT",
+        "seeds=A,B,C: form a cluster with these; consensus=N: with any N daemons; observe: only join.",
+    )
+    kubernetes: bool = switch("Find peers and form a cluster with the API server. Default: no.")
+    """Whether the daemon runs in a pod of Kubernetes, and may ask the API server."""
+    pools: tuple[Pool, ...] = option(
+        (),
+        tuple,
+        "NAME=RANGE[,RANGE...]",
+        "A pool that the cluster begins with; repeatable.",
+        kind="pools",
+        key="pool",
+    )
+    """Sorted by name."""
+    labels: tuple[tuple[str, str], ...] = option(
+        (), tuple, "KEY=VALUE", "A label of this node, for the selectors of pools; repeatable.", key="label"
+    )
+    """Sorted, with the node's name as one of them."""
+    preset: str = choice("lan", ("lan", "wan", "test"), "Timings between peers. Default: {}.")
+    sync_wait: float | None = option(
+        None,
+        _seconds,
+        "SECONDS",
+        "How long a restart waits for members. Default: by the preset.",
+        kind="number",
+    )
+    keyring: Path | None = option(
+        None, _path, "FILE", "Keys to seal packets with. Default: none, packets are not sealed."
+    )
+    create_key: bool = switch("A new cluster on Kubernetes creates its own key. Default: yes.", default=True)
+    wait_for_api_server: bool = switch("New pods wait until it describes them. Default: no.")
+    http: Endpoint | None = option(
+        None, parse_endpoint, "HOST:PORT", "Serve the HTTP API here too. Default: off."
+    )
+    http_public: bool = switch("Serve health and metrics on --http without a token.")
+    http_cert: Path | None = option(
+        None, _path, "FILE", "Serve --http with TLS and this certificate. Default: no TLS."
+    )
+    http_key: Path | None = option(
+        None, _path, "FILE", "Its private key. Both are PEM, and are read again when they change."
+    )
+    history_days: float = option(
+        HISTORY_DAYS, _history_limit, "DAYS", "How long ended allocations are kept; 0: not. Default: {:g}."
+    )
+    history_mb: float = option(
+        HISTORY_MB, _history_limit, "MB", "The most disk space for them. Default: {:g}."
+    )
+    """If one of these limits is zero, there is no history."""
+    log_allocations: bool = switch("Log the beginning and end of each allocation. Default: no.")
+    log_format: str = choice("json", LOG_FORMATS, "Default: console on a terminal, else json.")
+    log_level: str = choice("info", LOG_LEVELS, "Default: {}.")
+    uvloop: bool = switch("Use the faster event loop. Default: yes, if installed.", default=True)
+    options: Mapping[str, OptionValue] = field(default_factory=dict, compare=False, repr=False)
+    """Each option as it was set, with its source."""
+    warnings: tuple[str, ...] = field(default=(), compare=False)
+    """Settings that are valid, but probably a mistake, as sentences."""
+    pool_problems: tuple[str, ...] = field(default=(), compare=False)
+    """Why the configured pools are left out. Only a daemon with a stored cluster may run without them."""
+
+    @property
+    def cni_socket(self) -> Path:
+        """The socket for CNI calls."""
+        return self.socket.with_name(CNI_SOCKET_NAME)
+
+    def settings(self, endpoint: Endpoint) -> NodeSettings:
+        """The settings of the node. `endpoint` is where peers reach the daemon."""
+        allocation = AllocationSettings.preset(self.preset)
+        allocation = replace(allocation, node_labels=self.labels)
+        if self.sync_wait is not None:
+            allocation = replace(allocation, sync_wait_s=self.sync_wait)
+        return NodeSettings(
+            endpoint=endpoint,
+            join=self.join,
+            seeds=self.init.seeds,
+            consensus=self.init.consensus,
+            pools=self.pools,
+            gossip=GossipSettings.preset(self.preset),
+            allocation=allocation,
+            waits_for=FIRST_WAIT if self.kubernetes and self.options["init"].source == "default" else "",
+            stays_out=self.kubernetes,
+            on_kubernetes=self.kubernetes,
+            common_options=(("preset", self.preset),),
+        )
+
+
+OPTIONS = options_of(Config)
+
+
+def load(
+    flags: Mapping[str, object],
+    environ: Mapping[str, str],
+    file: Path | None,
+    *,
+    host_name: str,
+    on_terminal: bool = False,
+    check: Callable[[Config], Iterable[str]] = lambda _: (),
+    at_start: bool = False,
+) -> Config:
+    """
+    Reads flags, environment and file, and checks them together.
+
+    Args:
+        flags: Values by option key. None and empty tuples mean that the flag is absent.
+        environ: The whole environment.
+        file: In the format of `file_formats.read_table`. None: there is no file.
+        host_name: The default of `name`.
+        on_terminal: Whether logs go to a terminal.
+        check: Returns further problems, a sentence each.
+        at_start: Whether a daemon starts with it. On Kubernetes, wrong pools then become `pool_problems`.
+
+    Raises:
+        ConfigError: one line for each problem.
+    """
+    problems: list[str] = []
+    checks = {section.name: section.problems for section in (ROUTES, NETBOX)}
+    options = gather(OPTIONS, flags, environ, file, problems, checks)
+    if options["name"].value is None:
+        options["name"] = OptionValue("--name (by default the host name)", host_name)
+    if options["kubernetes"].value and options["bind"].value is None and ":" in environ.get(NODE_ADDRESS, ""):
+        options["bind"] = OptionValue(f"${NODE_ADDRESS}", "[::]:6783")
+    config = _Reader(options, problems).config()
+    if on_terminal and options["log_format"].value is None:
+        config = replace(config, log_format="console")
+    problems += check(config)
+    if problems and at_start and config.kubernetes and tuple(problems) == config.pool_problems:
+        return replace(config, pools=(), options={**options, "pool": options["pool"]._replace(value=[])})
+    if problems:
+        raise ConfigError("\n".join(problems))
+    if file is None or any(
+        option.source == "file" or option.overridden is not None for option in options.values()
+    ):
+        return config
+    return replace(config, warnings=(f"{file} sets no option. Check that it is the right file",))
+
+
+def pools_in(text: str, where: str) -> tuple[Pool, ...]:
+    """
+    The pools in the text of a configuration file, sorted by name.
+
+    Raises:
+        ConfigError: one line for each problem. An unknown option is one, as it may be a misspelled `pool`.
+    """
+    try:
+        table = read_table(text.encode())
+        listed = table.get("pool", [])
+        tables = normal("pools", [listed] if isinstance(listed, dict) else listed)
+    except ValueError as error:
+        raise ConfigError(f"{where}: {error}") from None
+    known = (*OPTIONS, ROUTES.name, NETBOX.name)
+    problems = [f"{where}: {problem}" for problem in check_keys(table, known)]
+    pools = parse_pools(f"{where}: pool", tables, problems)
+    if problems:
+        raise ConfigError("\n".join(problems))
+    return pools
+
+
+def same_host(host: str, other: str) -> bool:
+    """Whether two host names are equal apart from their domain and letter case."""
+    first, second = (name.lower().split(".")[0] for name in (host, other))
+    return first == second
+
+
+class _Reader:
+    """Converts texts to values. An invalid text is added to the problems, and replaced by the default."""
+
+    def __init__(self, options: Mapping[str, OptionValue], problems: list[str]) -> None:
+        self._options = options
+        self._problems = problems
+
+    def config(self) -> Config:
+        """The configuration. Do not use it if there are problems."""
+        name, bind, join = self._value("name"), self._value("bind"), self._join()
+        advertise, http = self._value("advertise"), self._value("http")
+        self._check_http(bind, http)
+        self._check_families(bind, advertise, join)
+        values = {"name": name, "bind": bind, "join": join, "advertise": advertise, "http": http}
+        values["init"] = self._init(name, join)
+        pool_problems: list[str] = []
+        lists: dict[str, Callable[[], object]]
+        lists = {"pool": partial(self._pools, pool_problems), "label": partial(self._labels, name)}
+        for key, declared in OPTIONS.items():
+            if declared.field not in values:
+                values[declared.field] = lists[key]() if key in lists else self._value(key)
+        return Config(**values, options=self._options, pool_problems=tuple(pool_problems))
+
+    def _value(self, key: str) -> Any:
+        return self._parsed(key).get(OPTIONS[key].field, OPTIONS[key].default)
+
+    def _parsed(self, key: str) -> dict[str, Any]:
+        """The option's field with its value. Empty if it is unset or invalid."""
+        return parsed([(self._options[key].where, key, self._options[key].value)], self._problems, OPTIONS)
+
+    def _join(self) -> tuple[Endpoint, ...]:
+        option = self._options["join"]
+        endpoints = []
+        for text in option.value or ():
+            try:
+                endpoints.append(parse_endpoint(text))
+            except ValueError as error:
+                self._problems.append(f"{option.where}: {error}")
+        return tuple(dict.fromkeys(endpoints))
+
+    def _pools(self, problems: list[str]) -> tuple[Pool, ...]:
+        """The valid pools. The empty list `problems` also gets their problems."""
+        option = self._options["pool"]
+        pools = parse_pools(option.where, option.value or [], problems)
+        self._problems += problems
+        return pools
+
+    def _labels(self, name: str) -> tuple[tuple[str, str], ...]:
+        """The labels of this node. Its name is always one of them."""
+        option = self._options["label"]
+        labels = {} if value_problem(name) else {HOST_LABEL: name}
+        for text in option.value or ():
+            key, equals, value = text.partition("=")
+            if not equals:
+                self._problems.append(f"{option.where}: expected KEY=VALUE, not {text!r}")
+            labels[key] = value
+        self._problems += [f"{option.where}: {problem}" for problem in labels_problems(labels)]
+        return tuple(sorted(labels.items()))
+
+    def _init(self, name: str, join: tuple[Endpoint, ...]) -> Init:
+        """The daemons that form the cluster, from `init`, or from whether there are peers to join."""
+        finds_others = bool(join) or self._value("kubernetes")
+        if self._options["init"].value is None:
+            return NOT_TO_FORM if finds_others else Init((name,))
+        init: Init | None = self._parsed("init").get("init")
+        alone = init is not None and not join and [same_host(seed, name) for seed in init.seeds] == [True]
+        if alone and self._options["name"].source == "default":
+            return Init((name,))  # the host's name has got or lost its domain since
+        if init is not None and init not in {Init((name,)), Init(consensus=1)} and not finds_others:
+            others = " or ".join(seed for seed in init.seeds if seed != name) or "a member of the cluster"
+            if init.consensus:
+                others = "another one of them"
+            self._problems.append(f"{self._options['init'].where}: add --join with the address of {others}")
+        return init or NOT_TO_FORM
+
+    def _check_families(self, bind: Endpoint, advertise: Endpoint | None, join: tuple[Endpoint, ...]) -> None:
+        """A socket of one family cannot send to addresses of the other. A name may have addresses of both."""
+        family = _ip_version(bind.host)
+        for key, endpoints in (("advertise", () if advertise is None else (advertise,)), ("join", join)):
+            versions = {_ip_version(endpoint.host) for endpoint in endpoints}
+            if family is not None and versions and not versions & {None, family}:
+                where = self._options[key].where
+                self._problems.append(f"{where}: {endpoints[0]} is not IPv{family}, but --bind {bind} is")
+
+    def _check_http(self, bind: Endpoint, http: Endpoint | None) -> None:
+        for key, needs in (("http_cert", "http_key"), ("http_key", "http_cert"), ("http_cert", "http")):
+            if self._options[key].value is not None and self._options[needs].value is None:
+                self._problems.append(f"{self._options[key].where}: needs {self._options[needs].where}")
+        if http is None:
+            if self._value("http_public"):
+                where = self._options["http_public"].where
+                self._problems.append(f"{where}: needs --http HOST:PORT")
+            return
+        same_host = http.host == bind.host or {http.host, bind.host} & set(WILDCARDS)
+        if same_host and http.port == bind.port:
+            self._problems.append(
+                f"{self._options['http'].where}: --bind {bind} uses {http} already. Choose another port"
+            )

@@ -5,16 +5,14 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from pathlib import Path
-from typing import Annotated, Any, TypeAlias
+from typing import Any, TypeAlias
 
-from weaveipam.config.options import DEFAULT_SOCKET, NETBOX_TABLE, check_keys, normal, one_of
-from weaveipam.config.pool_settings import name_problem
-from weaveipam.config.sections import LogFormat, LogLevel, Section, Socket, Switch, parsed, parsers_of
-from weaveipam.core.protocol.values import DEFAULT_NETWORK
+from weaveipam.config.options import REQUIRED, check_keys, choice, normal, option, options_of, switch
+from weaveipam.config.sections import Section, SharedConfig, parsed
 from weaveipam.errors import ConfigError
 
 Network: TypeAlias = IPv4Network | IPv6Network
@@ -25,97 +23,13 @@ _PREFIX_FIELDS = ("custom_fields", "role", "scope_type", "scope_id", "site", "vl
 """Fields of NetBox that we do not set ourselves. NetBox would ignore a misspelt one."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Source:
-    """A prefix in NetBox from which a pool takes blocks."""
-
-    pool: Annotated[str, _name]
-    prefix: Annotated[Network, _prefix]
-    block: Annotated[int, _count]
-    """The prefix length of a block."""
-    low: Annotated[int, _count]
-    """With fewer free addresses, the pool takes another block."""
-    subnet: Annotated[str, one_of("block", "prefix", "none")] = "block"
-    """The subnet of an address: its `block`, the whole `prefix`, or `none`."""
-    gateway: Annotated[str | None, _gateway] = None
-    """The gateway of the whole prefix. None: its first usable address."""
-    network: Annotated[str, _name] = DEFAULT_NETWORK
-    """This and `manual` only apply to a pool that does not exist yet."""
-    manual: Switch = False
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NetBoxConfig:
-    """All settings of the process."""
-
-    url: Annotated[str, _text]
-    token_file: Annotated[Path | None, _path] = None
-    ca_file: Annotated[Path | None, _path] = None
-    cluster: Annotated[str | None, _name] = None
-    """Marks our records. None: the id of the cluster."""
-    tenant: Annotated[str | None, _text] = None
-    """The slug of the tenant of new records."""
-    tags: Annotated[tuple[str, ...], _names] = ()
-    """The slugs of the tags of new records."""
-    address_fields: Annotated[Mapping[str, Any], partial(_fields, _ADDRESS_FIELDS)] = field(
-        default_factory=dict
-    )
-    """Further fields of new IP addresses, as the API of NetBox takes them."""
-    prefix_fields: Annotated[Mapping[str, Any], partial(_fields, _PREFIX_FIELDS)] = field(
-        default_factory=dict
-    )
-    """The same for new prefixes."""
-    source: Annotated[tuple[Source, ...], _sources] = ()
-    mirror: Annotated[tuple[str, ...], _names] = ()
-    """Names of pools, or `*`."""
-    vrfs: Annotated[Mapping[str, str], _vrfs] = field(default_factory=dict)
-    interval: Annotated[float, _seconds] = 5.0
-    verify_interval: Annotated[float, _seconds] = 600.0
-    timeout: Annotated[float, _seconds] = 30.0
-    http: Annotated[tuple[str, int] | None, _endpoint] = None
-    socket: Socket = DEFAULT_SOCKET
-    log_format: LogFormat = None
-    log_level: LogLevel = "info"
-
-    def vrf_of(self, network: str) -> str:
-        """The name of the VRF of a network. Empty: the global table."""
-        return self.vrfs.get(network, "" if network == DEFAULT_NETWORK else network)
-
-
-def load_netbox(flags: Mapping[str, object], environ: Mapping[str, str], file: Path | None) -> NetBoxConfig:
-    """
-    Reads the settings. Flags override variables, and variables override the file.
-
-    Args:
-        flags: By the names of `NetBoxConfig`. None and empty tuples mean that the flag is absent.
-        environ: The whole environment. `$WEAVEIPAM_NETBOX_URL` is `url`. Empty variables count as absent.
-        file: The daemon's configuration file; None: there is none.
-
-    Raises:
-        ConfigError: one line for each problem.
-    """
-    problems: list[str] = []
-    variables = {name: text for name, text in environ.items() if text}
-    values = _SECTION.read(flags, variables, file, problems)
-    if not problems and not values.get("url"):
-        problems.append("the URL of NetBox is missing: set --url, $WEAVEIPAM_NETBOX_URL, or url in [netbox]")
-    if not problems and not values.get("source") and not values.get("mirror"):
-        problems.append("there is nothing to do: name pools with --mirror, or a prefix with --source")
-    if problems:
-        raise ConfigError("\n".join(problems))
-    return NetBoxConfig(**values)
-
-
-def netbox_problems(table: object, where: str) -> list[str]:
-    """A sentence for each problem of a table `[netbox]`. `where` is its place in the file."""
-    return _SECTION.problems(table, where)
-
-
 def _text(value: object) -> str:
     return str(normal("text", value)).strip()
 
 
 def _name(value: object) -> str:
+    from weaveipam.config.pool_settings import name_problem  # noqa: PLC0415 - help must be quick
+
     if problem := name_problem(value):
         raise ValueError(problem)
     return str(value)
@@ -189,6 +103,25 @@ def _fields(known: tuple[str, ...], value: object) -> dict[str, Any]:
     return table
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Source:
+    """A prefix in NetBox from which a pool takes blocks."""
+
+    pool: str = option(REQUIRED, _name)
+    prefix: Network = option(REQUIRED, _prefix)
+    block: int = option(REQUIRED, _count)
+    """The prefix length of a block."""
+    low: int = option(REQUIRED, _count)
+    """With fewer free addresses, the pool takes another block."""
+    subnet: str = choice("block", ("block", "prefix", "none"))
+    """The subnet of an address: its `block`, the whole `prefix`, or `none`."""
+    gateway: str | None = option(None, _gateway)
+    """The gateway of the whole prefix. None: its first usable address."""
+    network: str = option(REQUIRED, _name)
+    """This and `manual` only apply to a pool that does not exist yet."""
+    manual: bool = switch()
+
+
 def _sources(value: object) -> tuple[Source, ...]:
     entries = re.sub(r",\s+", ",", value).split() if isinstance(value, str) else value
     sources = tuple(map(_source, entries if isinstance(entries, list | tuple) else [entries]))
@@ -199,6 +132,8 @@ def _sources(value: object) -> tuple[Source, ...]:
 
 
 def _source(entry: object) -> Source:
+    from weaveipam.core.protocol.values import DEFAULT_NETWORK  # noqa: PLC0415 - as above
+
     example = "pool=NAME,prefix=CIDR"
     table = entry if isinstance(entry, dict) else _pairs(_text(entry).split(","), example)
     problems = check_keys(table, tuple(_OF_SOURCE))
@@ -219,8 +154,67 @@ def _source(entry: object) -> Source:
     if values.get("gateway", "none") != "none" and ip_address(values["gateway"]) not in prefix:
         raise ValueError(f"gateway: {values['gateway']} is not in {prefix}")
     values.setdefault("low", max(1, (1 << (prefix.max_prefixlen - block)) // 4))
+    values.setdefault("network", DEFAULT_NETWORK)
     return Source(**values)
 
 
-_OF_SOURCE = parsers_of(Source)
-_SECTION = Section(NETBOX_TABLE, parsers_of(NetBoxConfig))
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NetBoxConfig(SharedConfig):
+    """All settings of the process."""
+
+    url: str = option(REQUIRED, _text, "URL", "Of NetBox.")
+    token_file: Path | None = option(
+        None, _path, "FILE", "Has the token. Default: $NETBOX_TOKEN.", flag="--netbox-token-file"
+    )
+    ca_file: Path | None = option(None, _path, "FILE", "Certificates to trust. Default: those of the system.")
+    cluster: str | None = option(None, _name, "NAME", "Marks the records of this cluster. Default: its id.")
+    tenant: str | None = option(None, _text, "SLUG", "The tenant of new records.")
+    tags: tuple[str, ...] = option((), _names, "SLUG", "A tag of new records; repeatable.")
+    address_fields: Mapping[str, Any] = option(
+        {}, partial(_fields, _ADDRESS_FIELDS), "JSON", "More fields of new addresses, such as custom_fields."
+    )
+    prefix_fields: Mapping[str, Any] = option(
+        {}, partial(_fields, _PREFIX_FIELDS), "JSON", "More fields of new prefixes."
+    )
+    source: tuple[Source, ...] = option(
+        (),
+        _sources,
+        "pool=NAME,prefix=CIDR[,KEY=VALUE]",
+        "Where a pool gets blocks; repeatable. Keys: block, low, subnet, gateway, network, manual.",
+    )
+    mirror: tuple[str, ...] = option((), _names, "POOL", "Write its allocations; repeatable. *: all.")
+    vrfs: Mapping[str, str] = option(
+        {}, _vrfs, "NETWORK=VRF", "The VRF of a network; repeatable.", kind="texts"
+    )
+    interval: float = option(5.0, _seconds, "S", "Pause between two rounds. Default: {:g}.")
+    verify_interval: float = option(
+        600.0, _seconds, "S", "How often all records are read again. Default: {:g}."
+    )
+    timeout: float = option(30.0, _seconds, "S", "How long NetBox has for a request. Default: {:g}.")
+    http: tuple[str, int] | None = option(
+        None, _endpoint, "HOST:PORT", "Serve /metrics and /healthz, which show the backlog."
+    )
+
+    def vrf_of(self, network: str) -> str:
+        """The name of the VRF of a network. Empty: the global table."""
+        from weaveipam.core.protocol.values import DEFAULT_NETWORK  # noqa: PLC0415 - as above
+
+        return self.vrfs.get(network, "" if network == DEFAULT_NETWORK else network)
+
+
+def load_netbox(flags: Mapping[str, object], environ: Mapping[str, str], file: Path | None) -> NetBoxConfig:
+    """As `Section.read`, but raises ConfigError for problems. Empty variables count as absent."""
+    problems: list[str] = []
+    variables = {name: text for name, text in environ.items() if text}
+    values = NETBOX.read(flags, variables, file, problems)
+    if not problems and not values.get("url"):
+        problems.append("the URL of NetBox is missing: set --url, $WEAVEIPAM_NETBOX_URL, or url in [netbox]")
+    if not problems and not values.get("source") and not values.get("mirror"):
+        problems.append("there is nothing to do: name pools with --mirror, or a prefix with --source")
+    if problems:
+        raise ConfigError("\n".join(problems))
+    return NetBoxConfig(**values)
+
+
+_OF_SOURCE = options_of(Source)
+NETBOX = Section("netbox", options_of(NetBoxConfig))

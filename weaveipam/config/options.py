@@ -1,7 +1,7 @@
 """
-All options, and their values from flags, environment and file.
+How options are declared, and their values from flags, environment and file.
 
-`OPTIONS` is the only list. The flags of the command line are created from it.
+An option is a field of a dataclass. Its key, flag, variable and help follow from that field.
 """
 
 from __future__ import annotations
@@ -9,11 +9,14 @@ from __future__ import annotations
 import contextlib
 import difflib
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from copy import copy
+from dataclasses import MISSING, field, fields
+from functools import partial
 from pathlib import Path
-from typing import Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar
 
-from weaveipam.config.file_formats import read_table
+T = TypeVar("T")
 
 DEFAULT_SOCKET = "/run/weaveipam/api.sock"
 """The socket of the API, for the daemon and its clients."""
@@ -30,71 +33,9 @@ LOG_LEVELS = ("debug", "info", "warning", "error")
 
 OptionKind: TypeAlias = Literal["text", "texts", "number", "switch", "pools"]
 """`texts` and `pools` may be repeated. `normal` describes the form in each source."""
-
-
-class Option(NamedTuple):
-    """An option of the daemon."""
-
-    key: str
-    """The key in the file."""
-    kind: OptionKind
-    metavar: str
-    help: str
-
-    @property
-    def flag(self) -> str:
-        """The flag of the command line."""
-        return "--" + self.key.replace("_", "-")
-
-    @property
-    def variable(self) -> str:
-        """The environment variable."""
-        return f"WEAVEIPAM_{self.key.upper()}"
-
-
-OPTIONS = (
-    Option("name", "text", "NAME", "Unique in the cluster. Default: the host name."),
-    Option("data_dir", "text", "DIR", "The directory for data. Default: /var/lib/weaveipam."),
-    Option("socket", "text", "PATH", f"The unix socket of the API. Default: {DEFAULT_SOCKET}."),
-    Option("bind", "text", "HOST:PORT", "Listen there for peers, UDP and TCP. Default: 0.0.0.0:6783."),
-    Option("advertise", "text", "HOST:PORT", "The address for peers. Default: that of --bind."),
-    Option(
-        "join", "texts", "HOST:PORT", "A peer to join; repeatable. Names are resolved again when they change."
-    ),
-    Option(
-        "init",
-        "text",
-        "INIT",
-        "seeds=A,B,C: form a cluster with these; consensus=N: with any N daemons; observe: only join.",
-    ),
-    Option("kubernetes", "switch", "", "Find peers and form a cluster with the API server. Default: no."),
-    Option("pool", "pools", "NAME=RANGE[,RANGE...]", "A pool that the cluster begins with; repeatable."),
-    Option("label", "texts", "KEY=VALUE", "A label of this node, for the selectors of pools; repeatable."),
-    Option("preset", "text", "lan|wan|test", "Timings between peers. Default: lan."),
-    Option("sync_wait", "number", "SECONDS", "How long a restart waits for members. Default: by the preset."),
-    Option("keyring", "text", "FILE", "Keys to seal packets with. Default: none, packets are not sealed."),
-    Option("create_key", "switch", "", "A new cluster on Kubernetes creates its own key. Default: yes."),
-    Option("wait_for_api_server", "switch", "", "New pods wait until it describes them. Default: no."),
-    Option("http", "text", "HOST:PORT", "Serve the HTTP API here too. Default: off."),
-    Option("http_public", "switch", "", "Serve health and metrics on --http without a token."),
-    Option("http_cert", "text", "FILE", "Serve --http with TLS and this certificate. Default: no TLS."),
-    Option("http_key", "text", "FILE", "Its private key. Both are PEM, and are read again when they change."),
-    Option("history_days", "number", "DAYS", "How long ended allocations are kept; 0: not. Default: 30."),
-    Option("history_mb", "number", "MB", "The most disk space for them. Default: 64."),
-    Option("log_allocations", "switch", "", "Log the beginning and end of each allocation. Default: no."),
-    Option("log_format", "text", "json|console", "Default: console on a terminal, else json."),
-    Option("log_level", "text", "debug|info|warning|error", "Default: info."),
-    Option("uvloop", "switch", "", "Use the faster event loop. Default: yes, if installed."),
-)
-"""All options, in the order of the reference."""
-
-_KEYS = tuple(option.key for option in OPTIONS)
-_VARIABLES = (*(option.variable for option in OPTIONS), "WEAVEIPAM_CONFIG", "WEAVEIPAM_TOKEN")
-"""The last two are only for the command line."""
-ROUTES_TABLE = "routes"
-"""The key of the table for `weaveipam routes` in the daemon's file."""
-NETBOX_TABLE = "netbox"
-"""The same for `weaveipam netbox`."""
+_KINDS: Mapping[type, OptionKind] = {tuple: "texts", float: "number", bool: "switch"}
+REQUIRED: Any = MISSING
+"""In place of the default of an option that has none."""
 _OF_OTHERS = ("WEAVEIPAM_CNI_", "WEAVEIPAM_ROUTES_", "WEAVEIPAM_NETBOX_")
 """Prefixes of the variables for the CNI program, `weaveipam routes` and `weaveipam netbox`."""
 
@@ -105,6 +46,72 @@ _OF_KUBERNETES = re.compile(
 
 
 Origin: TypeAlias = Literal["flag", "environment", "file", "default"]
+
+
+class Option(NamedTuple):
+    """A field that was declared with `option`."""
+
+    field: str
+    key: str
+    flag: str
+    kind: OptionKind
+    default: Any
+    parse: Callable[[Any], Any]
+    metavar: str
+    help: str
+
+    def variable(self, table: str = "") -> str:
+        """The environment variable. `table` is the table of the file that has the key."""
+        return "_".join(filter(None, ("weaveipam", table, self.key))).upper()
+
+
+def option(
+    default: T,
+    parse: Callable[[Any], T],
+    metavar: str = "",
+    text: str = "",
+    *,
+    kind: OptionKind | None = None,
+    key: str = "",
+    flag: str = "",
+) -> T:
+    """
+    Declares a field of a dataclass as an option. `parse` converts its value, or raises ValueError.
+
+    `metavar` and `text` are the help, with `{}` for the default. Without `text`, no flag is created.
+    Unless they are given, `kind` follows from the default, `key` from the field, and `flag` from the key.
+    """
+    kind = kind or _KINDS.get(type(default), "text")
+    metadata = {Option: Option("", key, flag, kind, default, parse, metavar, text.format(default))}
+    factory: Callable[[], T] = partial(copy, default) if default is not MISSING else REQUIRED
+    return field(default_factory=factory, metadata=metadata)
+
+
+def switch(text: str = "", *, default: bool = False) -> bool:
+    """Declares an option that is on or off. `text` is its help."""
+    return option(default, partial(normal, "switch"), "", text)
+
+
+def choice(default: T, choices: Sequence[str], text: str = "") -> T | str:
+    """Declares an option that is one of these strings. `text` is its help."""
+
+    def choose(value: object) -> Any:
+        if value in choices:
+            return str(value)
+        raise ValueError(f"expected {', '.join(choices[:-1])} or {choices[-1]}, not {value!r}")
+
+    return option(default, choose, "|".join(choices), text)
+
+
+def options_of(settings: type) -> dict[str, Option]:
+    """The options of a dataclass by their keys, in the order of its fields."""
+    options = {}
+    for member in fields(settings):
+        if found := member.metadata.get(Option):
+            key = found.key or member.name
+            flag = found.flag or "--" + key.replace("_", "-")
+            options[key] = found._replace(field=member.name, key=key, flag=flag)
+    return options
 
 
 class OptionValue(NamedTuple):
@@ -124,6 +131,7 @@ class OptionValue(NamedTuple):
 
 
 def gather(
+    options: Mapping[str, Option],
     flags: Mapping[str, object],
     environ: Mapping[str, str],
     file: Path | None,
@@ -134,6 +142,7 @@ def gather(
     The value of each option. Flags override variables, and variables override the file.
 
     Args:
+        options: Those of the daemon.
         flags: Values by option key. None and empty tuples mean that the flag is absent.
         environ: The whole environment.
         file: In the format of `file_formats.read_table`. None: there is no file.
@@ -142,18 +151,20 @@ def gather(
             place of the table.
     """
     table = {} if file is None else read_file(file, problems)
-    for key in (ROUTES_TABLE, NETBOX_TABLE):
-        other = table.pop(key, None)
-        if other is not None and checks:
-            problems += checks[key](other, f"{file}: {key}")
-    problems += [f"{file}: {_unknown(key, _KEYS)}" for key in table if key not in _KEYS]
-    problems += [f"environment: {_unknown(name, _VARIABLES)}" for name in sorted(environ) if _stray(name)]
+    for key, check in (checks or {}).items():
+        if (other := table.pop(key, None)) is not None:
+            problems += check(other, f"{file}: {key}")
+    problems += [f"{file}: {problem}" for problem in check_keys(table, options)]
+    known = (*(option.variable() for option in options.values()), "WEAVEIPAM_CONFIG", "WEAVEIPAM_TOKEN")
+    problems += [
+        f"environment: {problem}" for problem in check_keys(filter(_is_ours, sorted(environ)), known)
+    ]
     values: dict[str, OptionValue] = {}
-    for option in OPTIONS:
+    for option in options.values():
         in_file = table.get(option.key)
         sources = (
             OptionValue(option.flag, flags.get(option.key), "flag", in_file),
-            OptionValue(f"${option.variable}", environ.get(option.variable), "environment", in_file),
+            OptionValue(f"${option.variable()}", environ.get(option.variable()), "environment", in_file),
             OptionValue(f"{file}: {option.key}", in_file, "file"),
         )
         values[option.key] = OptionValue(option.flag, None)
@@ -167,19 +178,21 @@ def gather(
     return values
 
 
-def check_keys(table: Mapping[str, object], known: Collection[str]) -> list[str]:
+def check_keys(table: Iterable[str], known: Collection[str]) -> list[str]:
     """A sentence for each unknown key of a table."""
     return [_unknown(key, known) for key in table if key not in known]
 
 
-def _stray(variable: str) -> bool:
-    """Whether a variable has our prefix, but is unknown."""
+def _is_ours(variable: str) -> bool:
+    """Whether a variable is meant for the daemon."""
     others = variable.startswith(_OF_OTHERS) or _OF_KUBERNETES.fullmatch(variable)
-    return variable.startswith("WEAVEIPAM_") and variable not in _VARIABLES and not others
+    return variable.startswith("WEAVEIPAM_") and not others
 
 
 def read_file(file: Path, problems: list[str]) -> dict[str, Any]:
     """The table in a configuration file. If it cannot be read: an empty one, and a new problem."""
+    from weaveipam.config.file_formats import read_table  # noqa: PLC0415 - help must be quick
+
     try:
         table = read_table(file.read_bytes())
         pool = table.get("pool")
@@ -226,17 +239,6 @@ def normal(kind: OptionKind, value: object) -> Any:
             return value
     expected = {"text": "a string", "texts": "a list of strings", "switch": "true or false"}
     raise ValueError(f"expected {expected.get(kind, '[[pool]] tables')}, not {value!r}")
-
-
-def one_of(*choices: str) -> Callable[[object], str]:
-    """Returns a function that accepts one of these strings, and raises ValueError for anything else."""
-
-    def choose(value: object) -> str:
-        if value in choices:
-            return str(value)
-        raise ValueError(f"expected {', '.join(choices[:-1])} or {choices[-1]}, not {value!r}")
-
-    return choose
 
 
 def _number(value: object) -> float:

@@ -6,13 +6,11 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
-from weaveipam.config.config import HOST_LABEL, Config
+from weaveipam.config.config import HOST_LABEL, OPTIONS, Config
 from weaveipam.config.gateways import for_people
-from weaveipam.config.options import OPTIONS
 from weaveipam.config.pool_change_order import PoolStep, in_order
 from weaveipam.config.pool_merge import merged
 from weaveipam.config.pool_printer import pool_table
-from weaveipam.core.forming.other_daemons import Init
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import Endpoint, Pool, is_identical
 
@@ -57,16 +55,15 @@ class ReloadPlan:
 def option_values(config: Config) -> dict[str, Any]:
     """The value of each option, as in a file and in the order of the reference; None for an unset one."""
     written = {
-        "init": str(Init(config.seeds, config.consensus)),
+        "init": str(config.init),
         "label": [
             f"{key}={value}" for key, value in config.labels if (key, value) != (HOST_LABEL, config.name)
         ],
         "pool": [pool_table(pool) for pool in config.pools],
-        "sync_wait": config.sync_wait_s,
     }
     return {
-        option.key: written[option.key] if option.key in written else _plain(getattr(config, option.key))
-        for option in OPTIONS
+        key: written[key] if key in written else _plain(getattr(config, option.field))
+        for key, option in OPTIONS.items()
     }
 
 
@@ -146,8 +143,7 @@ def _wanted(
 def applied_to(running: Config, read: Config, keys: Sequence[str]) -> Config:
     """The present configuration with these options changed."""
     options = {key: (read if key in keys else running).options[key] for key in running.options}
-    several = {"pool": ("pools",), "init": ("seeds", "consensus")}
-    fields = [name for key in keys for name in several.get(key, (key,))]
+    fields = [OPTIONS[key].field for key in keys]
     return replace(running, options=options, **{name: getattr(read, name) for name in fields})
 
 

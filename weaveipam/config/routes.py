@@ -11,86 +11,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from pathlib import Path
-from typing import Annotated
 
-from weaveipam.config.options import CNI_VERSIONS, DEFAULT_SOCKET, ROUTES_TABLE, normal, one_of
-from weaveipam.config.sections import LogFormat, LogLevel, Section, Socket, Switch, parsers_of
+from weaveipam.config.options import CNI_VERSIONS, choice, normal, option, options_of, switch
+from weaveipam.config.sections import Section, SharedConfig
 from weaveipam.errors import ConfigError
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RoutesConfig:
-    """All settings of the process. docs/routes.md describes them."""
-
-    pools: Annotated[tuple[str, ...], _names] = ()
-    """Names of the pools to route, or `*`."""
-    mode: Annotated[str, one_of("auto", "direct", "vxlan")] = "auto"
-    node_address: Annotated[IPv4Address | IPv6Address | None, _address] = None
-    """The address to which other nodes send packets. None: the address that the daemon advertises."""
-    vni: Annotated[int, _whole(1, 2**24 - 1)] = 87
-    port: Annotated[int, _whole(1, 65535)] = 6785
-    mtu: Annotated[int | None, _whole(576, 65535)] = None
-    """MTU of the tunnel and of pods. None: the largest that the network between nodes allows."""
-    masquerade: Switch = True
-    """The default for pools without this setting."""
-    masquerade_except: Annotated[tuple[IPv4Network | IPv6Network, ...], _networks] = ()
-    """Networks towards which pods keep their addresses."""
-    forward_accept: Switch = True
-    close_ports: Switch = True
-    """Whether pods are kept from the ports of gossip and of the tunnel."""
-    protocol: Annotated[int, _whole(5, 255)] = 87
-    metric: Annotated[int, _whole(1, 2**32 - 1)] = 2087
-    export_table: Annotated[int | None, _whole(1, 2**32 - 1)] = None
-    """A routing table for this node's own ranges; None for no such table."""
-    interfaces: Annotated[tuple[str, ...], _patterns] = ()
-    """Regular expressions for the whole names of interfaces that get addresses of Services. Empty: all."""
-    service_device: Annotated[str, _device] = "kube-lb0"
-    """The device for remote addresses of Services."""
-    gratuitous: Switch = True
-    """Whether the node tells its neighbours when it takes an address of a Service."""
-    probe: Switch = True
-    """Whether the node first asks if another host has that address."""
-    ignore_exclude_label: Switch = False
-    """Whether the node announces although it has the label `exclude-from-external-load-balancers`."""
-    remote_needs_endpoints: Switch = False
-    """Whether the node has a remote address only while one of its Services has a ready endpoint."""
-    cni_version: Annotated[str, one_of(*CNI_VERSIONS)] = CNI_VERSIONS[0]
-    """The latest version in the network configuration that `--install-cni` writes."""
-    socket: Socket = DEFAULT_SOCKET
-    log_format: LogFormat = None
-    log_level: LogLevel = "info"
-
-
-def load_routes(
-    flags: Mapping[str, object], environ: Mapping[str, str], file: Path | None, *, may_be_none: bool = False
-) -> RoutesConfig:
-    """
-    Reads the settings. Flags override variables, and variables override the file.
-
-    Args:
-        flags: By the names of `RoutesConfig`. None and empty tuples mean that the flag is absent.
-        environ: The whole environment. `$WEAVEIPAM_ROUTES_MODE` is `mode`.
-        file: The daemon's configuration file; None: there is none.
-        may_be_none: Whether `pools` may be empty.
-
-    Raises:
-        ConfigError: one line for each problem.
-    """
-    problems: list[str] = []
-    values = _SECTION.read(flags, environ, file, problems)
-    if not problems and not values.get("pools") and not may_be_none:
-        problems.append(
-            "no pool is to be routed: name one with --pool, $WEAVEIPAM_ROUTES_POOLS, or pools in the table "
-            "[routes] of the configuration file"
-        )
-    if problems:
-        raise ConfigError("\n".join(problems))
-    return RoutesConfig(**values)
-
-
-def routes_problems(table: object, where: str) -> list[str]:
-    """A sentence for each problem of a table `[routes]`. `where` is its place in the file."""
-    return _SECTION.problems(table, where)
 
 
 def _whole(least: int, greatest: int) -> Callable[[object], int]:
@@ -144,4 +68,69 @@ def _device(value: object) -> str:
     raise ValueError(f"expected the name of a device, with up to 15 letters, digits and _.-, not {value!r}")
 
 
-_SECTION = Section(ROUTES_TABLE, parsers_of(RoutesConfig))
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RoutesConfig(SharedConfig):
+    """All settings of the process. docs/routes.md describes them."""
+
+    pools: tuple[str, ...] = option((), _names, "NAME", "Route its addresses; repeatable.", flag="--pool")
+    """Names of the pools to route, or `*`."""
+    mode: str = choice("auto", ("auto", "direct", "vxlan"), "How packets reach other nodes. Default: {}.")
+    node_address: IPv4Address | IPv6Address | None = option(
+        None, _address, "ADDRESS", "Address of this node. Default: what its daemon advertises."
+    )
+    vni: int = option(87, _whole(1, 2**24 - 1), "N", "VNI of the vxlan tunnel. Default: {}.")
+    port: int = option(6785, _whole(1, 65535), "N", "UDP port of the tunnel. Default: {}.")
+    mtu: int | None = option(
+        None, _whole(576, 65535), "BYTES", "MTU of tunnel and pods. Default: the largest that fits."
+    )
+    masquerade: bool = switch(
+        "Packets from pods to other networks leave with the node's address.", default=True
+    )
+    """The default for pools without this setting."""
+    masquerade_except: tuple[IPv4Network | IPv6Network, ...] = option(
+        (), _networks, "CIDR", "Pods keep their address there; repeatable."
+    )
+    forward_accept: bool = switch("Accept pods' packets in FORWARD.", default=True)
+    close_ports: bool = switch("Keep pods from the gossip and tunnel ports.", default=True)
+    protocol: int = option(87, _whole(5, 255), "N", "Protocol number of the routes. Default: {}.")
+    metric: int = option(2087, _whole(1, 2**32 - 1), "N", "Metric of the routes. Default: {}.")
+    export_table: int | None = option(
+        None, _whole(1, 2**32 - 1), "N", "Routing table for a BGP daemon. Default: none."
+    )
+    """A routing table for this node's own ranges; None for no such table."""
+    interfaces: tuple[str, ...] = option(
+        (), _patterns, "REGEX", "Announce Services only on these; repeatable."
+    )
+    """Regular expressions for the whole names of interfaces that get addresses of Services. Empty: all."""
+    service_device: str = option(
+        "kube-lb0", _device, "NAME", "For remote addresses of Services. Default: {}."
+    )
+    gratuitous: bool = switch("Tell neighbours when an address moves here.", default=True)
+    probe: bool = switch("First ask whether another host has that address.", default=True)
+    ignore_exclude_label: bool = switch(
+        "Announce in spite of the label exclude-from-external-load-balancers."
+    )
+    remote_needs_endpoints: bool = switch("Withdraw a remote address while no endpoint is ready.")
+    cni_version: str = choice(
+        CNI_VERSIONS[0], CNI_VERSIONS, "Its latest version, as for cni install. Default: {}."
+    )
+    """The latest version in the network configuration that `--install-cni` writes."""
+
+
+def load_routes(
+    flags: Mapping[str, object], environ: Mapping[str, str], file: Path | None, *, may_be_none: bool = False
+) -> RoutesConfig:
+    """As `Section.read`, but raises ConfigError for problems. With `may_be_none`, `pools` may be empty."""
+    problems: list[str] = []
+    values = ROUTES.read(flags, environ, file, problems)
+    if not problems and not values.get("pools") and not may_be_none:
+        problems.append(
+            "no pool is to be routed: name one with --pool, $WEAVEIPAM_ROUTES_POOLS, or pools in the table "
+            "[routes] of the configuration file"
+        )
+    if problems:
+        raise ConfigError("\n".join(problems))
+    return RoutesConfig(**values)
+
+
+ROUTES = Section("routes", options_of(RoutesConfig))

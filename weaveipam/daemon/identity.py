@@ -112,7 +112,7 @@ def _report_new_identity(config: Config, opened: Opened, peer: Peer, reporter: R
     level = Level.INFO if opened.set_aside is None else Level.ERROR
     detail = "there was no store, so the daemon has a new identity and owns nothing yet"
     reporter(Report(level, "new-incarnation", (("identity", str(peer)), ("detail", detail))))
-    if (config.name in config.seeds or config.consensus) and not config.pools:
+    if (config.name in config.init.seeds or config.init.consensus) and not config.pools:
         detail = (
             "no pool is configured, so a new cluster has no addresses. Create one with weaveipam pool create"
         )

@@ -153,7 +153,7 @@ class Reloader:
         if "join" in todo.applied:
             await self._ask(SetJoin(read.join))
         if "init" in todo.applied:
-            await self._ask(SetInit(read.seeds, read.consensus))
+            await self._ask(SetInit(read.init.seeds, read.init.consensus))
         before, after = self.running, applied_to(self.running, read, taken)
         # Stored now, so that a pool removed from the file is still known as removed if this reload is
         # cancelled or refused.

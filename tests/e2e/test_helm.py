@@ -6,7 +6,6 @@ import json
 import os
 import re
 import shutil
-import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +14,7 @@ import pytest
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.kubernetes.programs import program
 from support.chart import ROOT, needs_helm
-from support.kubernetes_page import sections
+from support.kubernetes_page import Shell, sections
 from support.releases import PREVIOUS, check_out
 from weaveipam import __version__
 
@@ -46,7 +45,7 @@ WRITTEN: dict[str, dict[str, Any]] = {
 """Data as the daemons and the controller write it."""
 
 
-class Administrator:
+class Administrator(Shell):
     """A user with a checkout, and an API server without nodes."""
 
     def __init__(self, server: ApiServer, checkout: Path) -> None:
@@ -58,19 +57,6 @@ class Administrator:
             "KUBECONFIG": str(server.kubeconfig),
             "KUBECACHEDIR": str(checkout / "cache"),
         }
-
-    def run(self, commands: str, *, fails: bool = False) -> str:
-        """The output of some commands, or their errors if they must fail."""
-        done = subprocess.run(
-            ["bash", "-euc", commands],
-            cwd=self.checkout,
-            env=self.environ,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        assert fails == (done.returncode != 0), f"{commands}\n{done.stdout}{done.stderr}"
-        return done.stderr if fails else done.stdout
 
     def follow(self, section: str, block: int = 0) -> str:
         """Runs a block of docs/kubernetes.md, without the commands that need nodes."""

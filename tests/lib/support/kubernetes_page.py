@@ -58,16 +58,14 @@ def sections() -> dict[str, list[str]]:
     return found
 
 
-class User:
-    """A user with a checkout, kubectl, and a cluster without a network."""
+class Shell:
+    """Runs commands in a checkout."""
 
-    def __init__(self, cluster: Cluster, checkout: Path) -> None:
-        self.cluster = cluster
-        self.checkout = checkout
-        self.environ = os.environ | {"PATH": f"{cluster.layout.directory}:{os.environ['PATH']}"}
+    checkout: Path
+    environ: dict[str, str]
 
-    def run(self, commands: str) -> str:
-        """The output of these commands, which must succeed."""
+    def run(self, commands: str, *, fails: bool = False) -> str:
+        """The output of some commands, or their errors if they must fail."""
         done = subprocess.run(
             ["bash", "-euc", commands],
             cwd=self.checkout,
@@ -77,8 +75,17 @@ class User:
             timeout=600,
             check=False,
         )
-        assert done.returncode == 0, f"{commands}\n{done.stdout}{done.stderr}"
-        return done.stdout
+        assert fails == (done.returncode != 0), f"{commands}\n{done.stdout}{done.stderr}"
+        return done.stderr if fails else done.stdout
+
+
+class User(Shell):
+    """A user with a checkout, kubectl, and a cluster without a network."""
+
+    def __init__(self, cluster: Cluster, checkout: Path) -> None:
+        self.cluster = cluster
+        self.checkout = checkout
+        self.environ = os.environ | {"PATH": f"{cluster.layout.directory}:{os.environ['PATH']}"}
 
     @property
     def nodes(self) -> list[Node]:

@@ -7,8 +7,7 @@ import platform
 import re
 import shlex
 import shutil
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -24,6 +23,7 @@ from simulations.testbeds.kubernetes.entering import in_network
 from simulations.testbeds.kubernetes.image import NAME
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.netbox.server import TOKEN, NetBoxServer
+from support.management import until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.sources, pytest.mark.root, pytest.mark.usefixtures("built")]
 
@@ -67,14 +67,6 @@ def run(docker: Engine, options: str, *arguments: str) -> str:
     """The output of a container, which must succeed."""
     command = ["docker", "run", "--rm", "--network=none", *shlex.split(options), NAME, *arguments]
     return docker.run(command, _PATIENCE_S)
-
-
-def wait_until(holds: Callable[[], object]) -> None:
-    """Returns when a condition holds."""
-    deadline = time.monotonic() + _PATIENCE_S
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.5)
 
 
 def test_the_manual_states_its_size() -> None:
@@ -128,7 +120,7 @@ def test_a_daemon_needs_no_root(docker: Engine) -> None:
         docker, "--detach --cap-drop=ALL", "agent", "--bind=127.0.0.1:6783", "--pool=a=10.9.0.0/24"
     )
     ready = f"exec {container} sh -c 'weaveipam allocate --key one || true'"
-    wait_until(lambda: "10.9.0." in docker.docker(ready))
+    until(lambda: "10.9.0." in docker.docker(ready), _PATIENCE_S)
     (settings,) = json.loads(docker.docker(f"inspect {NAME}"))
 
     assert docker.docker(f"exec {container} stat --format=%u /proc/1") == "65532"
@@ -194,7 +186,7 @@ def integrations_work(cluster: Cluster, copy: Path) -> None:
         for directory in (copy, ROOT / "deploy" / "grpc"):
             kubectl(cluster, f"apply --kustomize {directory}")
         wait_rolled_out(cluster, "deployment/weaveipam-netbox", "deployment/weaveipam-grpc")
-        wait_until(lambda: ("POST", "/api/ipam/ip-addresses/") in netbox.requests)
+        until(lambda: ("POST", "/api/ipam/ip-addresses/") in netbox.requests, _PATIENCE_S)
         statuses = [
             status
             for pod in looking.objects(cluster, "pods")
@@ -221,7 +213,7 @@ def test_it_runs_on_a_cluster(cluster: Cluster, tmp_path: Path) -> None:
         cluster, "-n kube-system exec daemonset/weaveipam -c weaveipam -- weaveipam status -o json"
     )
     assert json.loads(status)["sealed"]
-    wait_until(lambda: looking.objects(cluster, "weavepools"))
+    until(lambda: looking.objects(cluster, "weavepools"), _PATIENCE_S)
 
     for name in PLUGINS:
         assert "not a dynamic executable" in cluster.node(2).run(["ldd", f"/opt/cni/bin/{name}"]).stderr
@@ -230,7 +222,7 @@ def test_it_runs_on_a_cluster(cluster: Cluster, tmp_path: Path) -> None:
     integrations_work(cluster, tmp_path / "netbox")
 
     kubectl(cluster, f"delete deployment {workload.NAME}")
-    wait_until(lambda: not looking.pods(cluster))
+    until(lambda: not looking.pods(cluster), _PATIENCE_S)
     kubectl(cluster, f"delete --kustomize {manifests}")
     kubectl(cluster, f"apply --kustomize {manifests / 'uninstall'}")
     wait_rolled_out(cluster, "daemonset/weaveipam-uninstall")

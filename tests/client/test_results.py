@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from weaveipam import IncompleteError, RefusedError
@@ -24,7 +26,8 @@ def test_unknown_and_missing_fields_are_no_error() -> None:
     more = {"addresses": [{**given, "later": 1}], "later": 1}
     found = [{**allocation, **more, **dict.fromkeys(("name", "ttl", "since", "expires_at"))}]
 
-    lookup = lookup_of({"found": found, "pool": "p", "owner": "n2", "unanswered": [SILENT], "later": 1})
+    answer: Any = {"found": found, "pool": "p", "owner": "n2", "unanswered": [SILENT], "later": 1}
+    lookup = lookup_of(answer)
 
     assert "10.0.0.9/24" == str(lookup.allocations[0].addresses[0].interface)
     assert "no answer from n2; run weaveipam check there" in IncompleteError(lookup.unanswered).detail
@@ -41,6 +44,13 @@ def test_an_unknown_reason_is_a_refusal() -> None:
 def test_a_range_is_written_as_the_daemon_writes_it(text: str) -> None:
     """So it can be given back in a request."""
     empty: dict[str, object] = dict.fromkeys(("excluded", "reserved", "gateways"), ())
-    pool = {"name": "p", "network": "default", "disabled": False, "definition": {}, **empty}
+    pool: Any = {
+        "name": "p",
+        "network": "default",
+        "disabled": False,
+        "definition": {},
+        "ranges": [text],
+        **empty,
+    }
 
-    assert text == str(pool_of({**pool, "ranges": [text]}).ranges[0])
+    assert text == str(pool_of(pool).ranges[0])

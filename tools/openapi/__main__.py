@@ -7,9 +7,9 @@ import sys
 from pathlib import Path
 
 from tools.openapi import pools
-from tools.openapi.answers import ANSWERS
-from tools.openapi.records import nullable, record, ref, schema_of
-from weaveipam.core.protocol.refusals import Cause, Reason
+from tools.openapi.answers import nullable, records, ref, schema_of
+from weaveipam.client import answers
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.daemon.http.application import BODY_BYTES_MAX
 from weaveipam.daemon.http.documents import PROBLEMS
 from weaveipam.daemon.http.fields import Body, Field, Schema
@@ -38,11 +38,6 @@ REASONS = {
     Reason.OVERLOADED: "too many requests wait",
     Reason.INVALID: "the request has an error, and the message names the field",
 }
-CAUSES = {
-    Cause.UNKNOWN_MEMBER: "the daemon does not know the member in `subject`",
-    Cause.UNUSABLE_ADDRESS: "`subject` is set aside, or is in another pool or another node's block",
-    Cause.NODE_LIMIT: "the node has reached the `node_limit` of its pools",
-}
 OTHER_ERRORS = {
     401: "`unauthorized`: the token is missing, wrong or revoked.",
     403: "`forbidden`: the request is outside the scope of the token.",
@@ -59,21 +54,6 @@ ERRORS = {
     500: "Internal",
     503: "Unavailable",
 }
-REFUSAL = record(
-    "A problem document (RFC 9457). Decide by `type` and `cause`. The wording of `detail` can change.",
-    None,
-    "cause subject errors",
-    type=(str, "The kind of error. Each status lists its types."),
-    title=(str, "The same for people."),
-    status=(int, "The status of the answer."),
-    detail=(str, "A sentence with the cause and its remedy."),
-    cause=(
-        str,
-        " ".join(f"`{cause}`: {CAUSES[cause]}." for cause in Cause) + " Later releases can have more.",
-    ),
-    subject=(str, "The subject of `cause`."),
-    errors=([str], "After a reload: all errors of the configuration."),
-)
 
 
 def error(status: int) -> Schema:
@@ -116,11 +96,8 @@ def parameter(name: str, field: Field, place: str) -> Schema:
 def described(name: str, tag: str, operation: Operation) -> Schema:
     """One operation."""
     summary, _, more = operation.description.partition(". ")
-    answer = operation.answer
-    schema = schema_of([answer[1:-1]] if answer.startswith("[") else answer)
-    media, schema = (
-        ("text/plain", {"type": "string"}) if answer == "Metrics" else ("application/json", schema)
-    )
+    media = "text/plain" if operation.answer is str else "application/json"
+    schema = schema_of(operation.answer)
     statuses = sorted({400, 401, 403, 500, 503, *operation.refusals, *([413] if operation.body else [])})
     found: Schema = {
         "operationId": name,
@@ -155,7 +132,9 @@ def document() -> Schema:
             methods = paths.setdefault(operation.path.replace(":.+", ""), {})
             methods[operation.method.lower()] = described(name, tag, operation)
     report = {"description": "The report of `weaveipam routes`. Releases can change it.", "type": "object"}
-    schemas = {**ANSWERS, **pools.schemas(), "Refusal": REFUSAL, "NodeReport": report}
+    itself = {"description": "This document.", "type": "object"}
+    schemas = records(answers.Refusal, *(operation.answer for operation in OPERATIONS.values()))
+    schemas |= {**pools.schemas(), "NodeReport": report, "OpenApi": itself}
     for operation in OPERATIONS.values():
         if operation.body and operation.body.form:
             schemas |= bodies(operation.body)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple, cast
 
-from weaveipam.client import operations, watch
+from weaveipam.client import answers, operations, watch
 from weaveipam.client.async_client import AsyncClient, method_of
 from weaveipam.client.async_transport import AsyncTransport
-from weaveipam.client.documents import Document, Pool, PoolChanges, Run, Status
+from weaveipam.client.documents import Document
 from weaveipam.client.endpoint import Endpoint
 from weaveipam.client.errors import NotFoundError
 from weaveipam.client.operations import Call
@@ -37,9 +37,9 @@ class Daemon(AsyncClient):
 
     # State
 
-    async def status(self) -> Status:
+    async def status(self) -> answers.Status:
         """The state of the daemon, with all pools."""
-        return cast("Status", await self._call("GET", "status"))
+        return cast("answers.Status", await self._call("GET", "status"))
 
     async def require_ready(self) -> None:
         """Raises unless the daemon can allocate."""
@@ -47,38 +47,41 @@ class Daemon(AsyncClient):
 
     async def last_event(self, after: int | None = None, wait_s: float = 0.0) -> int:
         """The id of the daemon's latest event. With `after`, it first waits for a later one."""
-        return int((await self._call("GET", "events", after=after, wait_s=wait_s))["last"])
+        events: answers.Events = await self._call("GET", "events", after=after, wait_s=wait_s)
+        return events["last"]
 
-    async def announcements(self) -> Document:
+    async def announcements(self) -> answers.Announcements:
         """The nodes that announce the addresses of Services."""
-        return cast("Document", await self._call("GET", "announcements"))
+        return cast("answers.Announcements", await self._call("GET", "announcements"))
 
-    async def changes(self, after: str | None = None, wait_s: float | None = None) -> Document:
+    async def changes(
+        self, after: str | None = None, wait_s: float | None = None
+    ) -> answers.AllocationChanges:
         """The changes of this daemon's allocations after a position, and `last`, the next position."""
         return await self._run(watch.changes(after, wait_s))
 
-    async def ring(self, network: str | None = None) -> list[Run]:
+    async def ring(self, network: str | None = None) -> list[answers.Run]:
         """The owners of addresses, in one network or in all."""
-        return cast("list[Run]", await self._call("GET", "ring", network=network))
+        return cast("list[answers.Run]", await self._call("GET", "ring", network=network))
 
     # Members
 
-    async def members(self) -> list[Document]:
+    async def members(self) -> list[answers.Member]:
         """All members that the daemon knows, including removed ones."""
-        return cast("list[Document]", await self._call("GET", "members"))
+        return cast("list[answers.Member]", await self._call("GET", "members"))
 
-    async def decisions(self) -> Document:
+    async def decisions(self) -> answers.RollCall:
         """The progress of removals and of changes of pools: a roll call."""
-        return cast("Document", await self._call("GET", "decisions"))
+        return cast("answers.RollCall", await self._call("GET", "decisions"))
 
-    async def remove_members(self, names: Sequence[str], survivors: Sequence[str] = ()) -> Document:
+    async def remove_members(self, names: Sequence[str], survivors: Sequence[str] = ()) -> answers.RollCall:
         """
         Begins or repeats the removal of at least one identity, and returns `decisions`.
 
         `survivors` are the names of all other daemons. They are needed if most electors are removed.
         """
         body = {"also": names[1:], **({"survivors": survivors} if survivors else {})}
-        return cast("Document", await self._call("POST", "peers", names[0], "remove", body=body))
+        return cast("answers.RollCall", await self._call("POST", "peers", names[0], "remove", body=body))
 
     async def replace_electors(self, names: Sequence[str]) -> None:
         """Chooses other electors than these members."""
@@ -90,7 +93,9 @@ class Daemon(AsyncClient):
 
     async def listing(self, **arguments: Any) -> Listed:
         """All of `allocations` at once. It is no error if members do not answer."""
-        answer = await self.document(operations.allocations(**arguments).request())
+        answer: answers.ClusterAllocations = await self.document(
+            operations.allocations(**arguments).request()
+        )
         found, silent = map(allocation_of, answer["allocations"]), map(silent_member_of, answer["unanswered"])
         return Listed([*found], [*silent])
 
@@ -103,20 +108,22 @@ class Daemon(AsyncClient):
 
     # Pools
 
-    async def pool_documents(self) -> list[Pool]:
+    async def pool_documents(self) -> list[answers.Pool]:
         """As `pools`, with the blocks and counts of this daemon."""
-        return cast("list[Pool]", await self.document(operations.pools()))
+        return cast("list[answers.Pool]", await self.document(operations.pools()))
 
-    async def usage_document(self, wait_s: float | None = None) -> Document:
+    async def usage_document(self, wait_s: float | None = None) -> answers.ClusterPools:
         """As `usage`, with the counts of each member in `pools`, and with `unanswered`."""
-        return cast("Document", await self.document(operations.usage(wait=wait_s)))
+        return cast("answers.ClusterPools", await self.document(operations.usage(wait=wait_s)))
 
-    async def pool_changes(self, after: str | None = None) -> PoolChanges:
+    async def pool_changes(self, after: str | None = None) -> answers.PoolChanges:
         """The changes after `last` of an earlier answer, or after `ALL_POOLS`. None: only the state."""
         try:
-            return cast("PoolChanges", await self._call("GET", "changes", "pools", after=after))
+            return cast("answers.PoolChanges", await self._call("GET", "changes", "pools", after=after))
         except NotFoundError:  # an earlier release lacks the route
-            return cast("PoolChanges", {**await self.status(), "deleted": [], "complete": True, "last": ""})
+            return cast(
+                "answers.PoolChanges", {**await self.status(), "deleted": [], "complete": True, "last": ""}
+            )
 
     # Any request
 

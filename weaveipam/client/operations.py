@@ -12,7 +12,7 @@ import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from ipaddress import ip_address, ip_network
-from typing import Any, Generic, Literal, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypeVar
 
 from weaveipam.client.blocking import target_of
 from weaveipam.client.documents import Document
@@ -29,6 +29,7 @@ from weaveipam.client.results import (
     SilentMember,
     allocation_of,
     history_of,
+    local_lookup_of,
     lookup_of,
     plain,
     pool_of,
@@ -36,6 +37,9 @@ from weaveipam.client.results import (
     usage_of,
 )
 from weaveipam.core.protocol.refusals import Reason
+
+if TYPE_CHECKING:  # so that the client starts sooner
+    from weaveipam.client import answers
 
 T = TypeVar("T")
 WAIT_S_MAX = 86_400.0
@@ -77,7 +81,11 @@ def call(
     return Call(method, target_of(*path, wait_s=wait, **query), read, plain(body), wait)
 
 
-OWN_NAME: Call[str] = Call("GET", target_of("status"), lambda status: status["name"])
+def _own_name(status: answers.Status) -> str:
+    return status["name"]
+
+
+OWN_NAME: Call[str] = Call("GET", target_of("status"), _own_name)
 """The name of the daemon that is asked."""
 
 
@@ -220,7 +228,7 @@ def release(
 def _release_at_holder(allocation: Allocation, network: str, wait: float | None) -> Call[Allocation | None]:
     """Looks up the address, and releases the key at the daemon where it still has it."""
 
-    def read(answer: Document) -> Call[Allocation | None] | None:
+    def read(answer: answers.ClusterFinding) -> Call[Allocation | None] | None:
         found = lookup_of(answer)
         for held in found.allocations:
             if held.key == allocation.key:
@@ -240,17 +248,17 @@ def release_at(
     if isinstance(key, Allocation):
         network, node, key = network or key.network, node or key.node, key.key
     if not node:
-        return call(_released, "DELETE", "allocations", key, network=network, wait=None)
+        return call(_first_released, "DELETE", "allocations", key, network=network, wait=None)
     return call(_released, "DELETE", "cluster", "allocations", key, network=network, node=node, wait=wait)
 
 
-def _released(answer: Document) -> Allocation | None:
-    if answer.get("unanswered"):
+def _released(answer: answers.ClusterReleased) -> Allocation | None:
+    if answer["unanswered"]:
         raise IncompleteError([*map(silent_member_of, answer["unanswered"])])
     return _first_released(answer)
 
 
-def _first_released(answer: Document) -> Allocation | None:
+def _first_released(answer: answers.Released) -> Allocation | None:
     return next(map(allocation_of, answer["released"]), None)
 
 
@@ -278,7 +286,7 @@ def lookup(
         IncompleteError: see `partial`.
     """
 
-    def read(answer: Document) -> Lookup:
+    def read(answer: answers.ClusterFinding) -> Lookup:
         found = lookup_of(answer)
         if found.unanswered and not found.allocations and not partial:
             error = IncompleteError([*found.unanswered])
@@ -289,7 +297,7 @@ def lookup(
 
     if not local:
         return call(read, "GET", "cluster", "lookup", str(subject), network=network, wait=wait)
-    here = call(lookup_of, "GET", "lookup", str(subject), network=network, wait=None)
+    here = call(local_lookup_of, "GET", "lookup", str(subject), network=network, wait=None)
     try:
         ip_address(str(subject))
     except ValueError:
@@ -336,7 +344,7 @@ class Listing:
         query = {**self._query, "node": own_name} if own_name else self._query
         return call(dict, "GET", "cluster", "allocations", wait=self._wait, **query)
 
-    def read(self, name: str, entry: Document) -> Iterator[Allocation]:
+    def read(self, name: str, entry: Any) -> Iterator[Allocation]:
         """The allocation, if an entry of the list of this name is one."""
         if name == "allocations":
             self.has_begun = True
@@ -396,7 +404,7 @@ def pools() -> Call[list[Pool]]:
 def pool(name: str) -> Call[Pool]:
     """One pool. Raises NoSuchPoolError if there is none of this name."""
 
-    def read(answer: Sequence[Document]) -> Pool:
+    def read(answer: Sequence[answers.Pool]) -> Pool:
         for document in answer:
             if document["name"] == name:
                 return pool_of(document)
@@ -408,7 +416,11 @@ def pool(name: str) -> Call[Pool]:
 
 def usage(*, wait: float | None = None) -> Call[list[PoolUsage]]:
     """How full each pool is, in each family. The other daemons have `wait` seconds to answer; default: 2."""
-    return call(lambda answer: [*map(usage_of, answer["pools"])], "GET", "cluster", "pools", wait=wait)
+
+    def read(answer: answers.ClusterPools) -> list[PoolUsage]:
+        return [*map(usage_of, answer["pools"])]
+
+    return call(read, "GET", "cluster", "pools", wait=wait)
 
 
 def create_pool(name: str, ranges: object, *, wait: float | None = None, **settings: object) -> Call[Pool]:
@@ -469,7 +481,8 @@ def delete_network(name: str, *, wait: float | None = None) -> Call[None]:
     return call(_nothing, "DELETE", "networks", name, wait=wait)
 
 
-def _changed(answer: Document) -> Pool:
+def _changed(answer: answers.PoolChanged) -> Pool:
+    assert answer["pool"] is not None, "only a deletion has no pool"
     return pool_of(answer["pool"])
 
 

@@ -21,9 +21,10 @@ from ipaddress import (
     ip_interface,
     ip_network,
 )
-from typing import Any, Literal, NoReturn, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias
 
-from weaveipam.client.documents import Document
+if TYPE_CHECKING:  # so that the client starts sooner
+    from weaveipam.client import answers
 
 IPAddress: TypeAlias = IPv4Address | IPv6Address
 IPNetwork: TypeAlias = IPv4Network | IPv6Network
@@ -258,7 +259,7 @@ class PoolUsage:
     unreachable: int
 
 
-def allocation_of(document: Document) -> Allocation:
+def allocation_of(document: answers.Allocation) -> Allocation:
     """Reads an *allocation*."""
     return Allocation(
         key=document["key"],
@@ -275,7 +276,7 @@ def allocation_of(document: Document) -> Allocation:
     )
 
 
-def _address_of(document: Document) -> Address:
+def _address_of(document: answers.Address) -> Address:
     block = ip_network(document["range"])
     return Address(
         address=block.network_address,
@@ -292,7 +293,7 @@ def _address_of(document: Document) -> Address:
     )
 
 
-def _dns_of(document: Document) -> Dns:
+def _dns_of(document: answers.Dns) -> Dns:
     return Dns(
         nameservers=tuple(map(ip_address, document.get("nameservers", ()))),
         domain=document.get("domain"),
@@ -310,27 +311,34 @@ def _time_of(text: str | None) -> datetime | None:
     return datetime.fromisoformat(text) if text else None
 
 
-def silent_member_of(document: Document) -> SilentMember:
+def silent_member_of(document: answers.SilentMember) -> SilentMember:
     """Reads an entry of `unanswered`."""
     return SilentMember(
-        **{name: document[name] for name in ("name", "incarnation", "state", "why")},
+        name=document["name"],
+        incarnation=document["incarnation"],
+        state=document["state"],
+        why=document["why"],
         earlier=document.get("earlier", False),
         advice=document.get("advice", ""),
     )
 
 
-def lookup_of(document: Document) -> Lookup:
-    """Reads a *finding* of one daemon, or of the whole cluster."""
-    found = document["found"] if "found" in document else filter(None, [document["allocation"]])
+def lookup_of(document: answers.ClusterFinding) -> Lookup:
+    """Reads a *finding* of the whole cluster."""
     return Lookup(
-        allocations=tuple(map(allocation_of, found)),
+        allocations=tuple(map(allocation_of, document["found"])),
         pool=document["pool"],
         owner=document["owner"],
-        unanswered=tuple(map(silent_member_of, document.get("unanswered", ()))),
+        unanswered=tuple(map(silent_member_of, document["unanswered"])),
     )
 
 
-def history_of(document: Document) -> History:
+def local_lookup_of(document: answers.Finding) -> Lookup:
+    """Reads a *finding* of one daemon."""
+    return lookup_of({**document, "found": [*filter(None, [document["allocation"]])], "unanswered": []})
+
+
+def history_of(document: answers.History) -> History:
     """Reads a *history*."""
     entries = (
         HistoryEntry(
@@ -346,7 +354,7 @@ def history_of(document: Document) -> History:
     )
 
 
-def pool_of(document: Document) -> Pool:
+def pool_of(document: answers.ChangedPool) -> Pool:
     """Reads a *pool*."""
     return Pool(
         name=document["name"],
@@ -360,9 +368,18 @@ def pool_of(document: Document) -> Pool:
     )
 
 
-def usage_of(document: Document) -> PoolUsage:
+def usage_of(document: answers.ClusterPool) -> PoolUsage:
     """Reads a *cluster pool*."""
-    return PoolUsage(**{name: document[name] for name in PoolUsage.__dataclass_fields__})
+    return PoolUsage(
+        name=document["name"],
+        family=document["family"],
+        size=document["size"],
+        used=document["used"],
+        free=document["free"],
+        cooling=document["cooling"],
+        set_apart=document["set_apart"],
+        unreachable=document["unreachable"],
+    )
 
 
 def _range_of(text: str) -> AddressRange:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import TYPE_CHECKING, cast
 
 from weaveipam.client.blocking import Transport, target_of
-from weaveipam.client.documents import Document, Status
+from weaveipam.client.documents import Document
 from weaveipam.client.operations import release_at
 from weaveipam.client.sync_client import Client, method_of
+
+if TYPE_CHECKING:  # so that the client starts sooner
+    from weaveipam.client import answers
 
 
 class RoutesClient(Client):
@@ -19,24 +22,24 @@ class RoutesClient(Client):
 
     release = method_of(release_at)  # its keys are at no other daemon
 
-    def status(self) -> Status:
+    def status(self) -> answers.Status:
         """The state of the daemon."""
-        return cast("Status", self._transport.ask("GET", target_of("status")))
+        return cast("answers.Status", self._transport.ask("GET", target_of("status")))
 
-    def config(self) -> Any:
+    def config(self) -> answers.Configuration:
         """The daemon's configuration."""
-        return self._transport.ask("GET", target_of("config"))
+        return cast("answers.Configuration", self._transport.ask("GET", target_of("config")))
 
-    def routes(self, pools: str, after: str | None, wait_s: float) -> Any:
+    def routes(self, pools: str, after: str | None, wait_s: float) -> answers.RoutingView:
         """The routing view of some pools. With `after`, it first waits for another version."""
         target = target_of("routes", pools=pools, after=after, wait_s=wait_s if after else None)
-        return self._transport.ask("GET", target, waits_s=wait_s)
+        return cast("answers.RoutingView", self._transport.ask("GET", target, waits_s=wait_s))
 
-    def announcements(self, after: str | None, wait_s: float) -> Any:
+    def announcements(self, after: str | None, wait_s: float) -> answers.Announcements:
         """The nodes that announce the addresses of Services. `after` is as in `routes`."""
         target = target_of("announcements", after=after, wait_s=wait_s)
-        return self._transport.ask("GET", target, waits_s=wait_s)
+        return cast("answers.Announcements", self._transport.ask("GET", target, waits_s=wait_s))
 
-    def report_abilities(self, report: Document) -> Any:
+    def report_abilities(self, report: Document) -> answers.Announcements:
         """Tells the daemon which addresses this host can announce, and returns `announcements`."""
-        return self._transport.ask("POST", target_of("announcements"), report)
+        return cast("answers.Announcements", self._transport.ask("POST", target_of("announcements"), report))

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from typing import Any, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from weaveipam.client import operations
-from weaveipam.client.documents import Document
 from weaveipam.client.errors import (
     ConflictError,
     DaemonError,
@@ -19,6 +18,9 @@ from weaveipam.client.operations import Call
 from weaveipam.client.results import Allocation, Change, allocation_of
 from weaveipam.core.protocol.refusals import Reason
 
+if TYPE_CHECKING:  # so that the client starts sooner
+    from weaveipam.client import answers
+
 POLL_S = 30.0
 """How long one request waits at the daemon. A host that has lost its power is noticed a timeout later."""
 PAUSE_S = 0.5
@@ -28,9 +30,9 @@ _Copy: TypeAlias = dict[tuple[str, str], Allocation]
 """By network and key."""
 
 
-def changes(after: str | None = None, wait: float | None = None) -> Call[Document]:
+def changes(after: str | None = None, wait: float | None = None) -> Call[answers.AllocationChanges]:
     """The changes after a position, and `last`, the next position."""
-    return operations.call(dict, "GET", "changes", after=after, wait=wait)
+    return operations.call(lambda answer: answer, "GET", "changes", after=after, wait=wait)
 
 
 class Watch:
@@ -61,7 +63,7 @@ class Watch:
         # The position comes before the list, so that no change is between them.
         return _step(changes(), self._read_position)
 
-    def _read_position(self, answer: Document) -> list[Change]:
+    def _read_position(self, answer: answers.AllocationChanges) -> list[Change]:
         self._position = answer["last"]
         self.next = _step(operations.OWN_NAME, self._read_name)
         return []
@@ -73,7 +75,7 @@ class Watch:
         self.next = _step(listing.request(), self._read_list)
         return []
 
-    def _read_list(self, answer: Document) -> list[Change]:
+    def _read_list(self, answer: answers.ClusterAllocations) -> list[Change]:
         if answer["unanswered"]:
             raise NotReadyError(Reason.NOT_READY.value, answer["unanswered"][0]["why"])
         selected = filter(None, map(self._selected, answer["allocations"]))
@@ -81,7 +83,7 @@ class Watch:
         self.next = _step(changes(self._position, 0.0), self._catch_up)
         return []
 
-    def _catch_up(self, answer: Document) -> list[Change]:
+    def _catch_up(self, answer: answers.AllocationChanges) -> list[Change]:
         """Applies the changes during the list. They can be older than the list, so they are not reported."""
         self._apply(answer, self._listed)
         if answer["more"]:
@@ -95,12 +97,12 @@ class Watch:
         keys = [key for key in before if key not in self._told] + [*self._told]
         return [change for key in keys for change in _difference(before.get(key), self._told.get(key))]
 
-    def _follow(self, answer: Document) -> list[Change]:
+    def _follow(self, answer: answers.AllocationChanges) -> list[Change]:
         found = self._apply(answer, self._listed)
         self.next = _step(changes(self._position, POLL_S), self._follow)
         return found
 
-    def _apply(self, answer: Document, copy: _Copy) -> list[Change]:
+    def _apply(self, answer: answers.AllocationChanges, copy: _Copy) -> list[Change]:
         found: list[Change] = []
         for change in answer["changes"]:
             key = change["network"], change["key"]
@@ -111,7 +113,7 @@ class Watch:
         self._position = answer["last"]
         return found
 
-    def _selected(self, document: Document | None) -> Allocation | None:
+    def _selected(self, document: answers.Allocation | None) -> Allocation | None:
         if document is None or self._network not in {None, document["network"]}:
             return None
         if self._pool is not None and all(given["pool"] != self._pool for given in document["addresses"]):

@@ -13,8 +13,9 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from typing import Literal
 
+from weaveipam.client.answers import PoolChanges
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.client.documents import ALL_POOLS, Document, PoolChanges
+from weaveipam.client.documents import ALL_POOLS, Document
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.results import Allocation, Pool, plain
 from weaveipam.controller.log import Log

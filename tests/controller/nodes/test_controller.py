@@ -44,9 +44,9 @@ def test_a_released_daemon_is_of_no_use() -> None:
 
     The controller then logs the reason, and another one leads.
     """
-    row = {"name": "n1", "incarnation": "0123456789abcdef", "state": "alive", "seconds_in_state": 0.0}
+    row: Any = {"name": "n1", "incarnation": "0123456789abcdef", "state": "alive", "seconds_in_state": 0.0}
 
     with pytest.raises(RefusedError, match="older than this controller"):
         members_of([row])
 
-    assert [MemberInfo("n1", "0123456789abcdef", "alive")] == members_of([{**row, "removed": False}])
+    assert [MemberInfo("n1", "0123456789abcdef", "alive")] == members_of([row | {"removed": False}])

@@ -15,7 +15,7 @@ from datetime import datetime
 from functools import partial
 from itertools import islice
 
-from weaveipam.client.documents import Document
+from weaveipam.client.answers import Member, RollCall
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.nodes import bindings
@@ -184,7 +184,7 @@ class NodeController:
         members: Collection[MemberInfo],
         nodes: Collection[NodeInfo],
         stored: NodesConfigMap,
-        view: Document,
+        view: RollCall,
     ) -> RemovalPlan:
         absent = identities(view.get("absent", ()))  # earlier releases do not list them
         now, wall_s = self._clock.now(), self._clock.wall().timestamp()
@@ -198,7 +198,7 @@ class NodeController:
         plan: RemovalPlan,
         members: Collection[MemberInfo],
         nodes: Collection[NodeInfo],
-        view: Document,
+        view: RollCall,
         names: Collection[str],
         others: Collection[str],
     ) -> Survivors | None:
@@ -230,7 +230,7 @@ class NodeController:
                 found[identity] = pods
         return found
 
-    async def _remove(self, names: Sequence[str], survivors: Survivors | None) -> Document:
+    async def _remove(self, names: Sequence[str], survivors: Survivors | None) -> RollCall:
         """Begins or repeats the removal of some identities. Returns a *roll call* of the HTTP API."""
         named = survivors.names if survivors is not None and survivors.are_all else ()
         try:
@@ -253,7 +253,7 @@ def _foreign(stored: str, cluster: str) -> Event:
     )
 
 
-def members_of(rows: Collection[Document]) -> list[MemberInfo]:
+def members_of(rows: Collection[Member]) -> list[MemberInfo]:
     """
     Converts the members from the HTTP API.
 

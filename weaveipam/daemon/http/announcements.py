@@ -9,8 +9,10 @@ from typing import NamedTuple, TypeAlias
 
 from aiohttp import web
 
+from weaveipam.client import answers
 from weaveipam.client.documents import is_outage
 from weaveipam.core.protocol.abilities import Abilities, abilities_of
+from weaveipam.daemon.http.documents import without_version
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import versioned
@@ -43,16 +45,24 @@ def routes() -> list[web.RouteDef]:
 
 def encoded_answer(
     name: str,
-    addresses: Sequence[Mapping[str, object]] | None = None,
+    addresses: Sequence[answers.Announcement] | None = None,
     members: str = "",
     why: str = "",
     in_use: Mapping[str, str] | None = None,
-    watched: Sequence[Mapping[str, object]] = (),
+    watched: Sequence[answers.WatchedLink] = (),
 ) -> EncodedAnswer:
     """The answer with these fields. `addresses` is None if they are not known."""
-    known = addresses is not None
-    document = {"name": name, "known": known, "why": why, "members": members, "addresses": addresses or []}
-    text = json.dumps({**document, "in_use": in_use or {}, "watched": watched})
+    document: answers.Announcements = {
+        "version": "",
+        "name": name,
+        "known": addresses is not None,
+        "why": why,
+        "members": members,
+        "addresses": list(addresses or ()),
+        "in_use": dict(in_use or {}),
+        "watched": list(watched),
+    }
+    text = json.dumps(without_version(document))
     outages = None if addresses is None else sum(map(is_outage, addresses))
     return EncodedAnswer(*versioned(text), outages)
 

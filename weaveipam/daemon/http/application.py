@@ -20,6 +20,7 @@ from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage
 
 from ring.address import Family
+from weaveipam.client import answers
 from weaveipam.config.file_formats import parse_body
 from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal, Request
@@ -333,14 +334,14 @@ class _Handlers:
     async def healthz(self, _request: web.Request, _query: Fields) -> web.Response:
         """A daemon that answers is healthy, even if it is not ready."""
         await self.ask(GetStatus(only_pools=()))
-        return as_json({"status": "ok"})
+        return as_json(answers.Health(status="ok"))
 
     async def readyz(self, _request: web.Request, _query: Fields) -> web.Response:
         status = await self.ask(GetStatus(only_pools=()))
         if not isinstance(status, Status):
             return await reply(status)  # the daemon is stopping
         if status.ready:
-            return as_json({"ready": True, "state": status.state})
+            return as_json(answers.Readiness(ready=True, state=status.state))
         return await reply(Refusal(Reason.NOT_READY, f"{status.state}: {status.why_not_ready}"))
 
     async def metrics(self, _request: web.Request, _query: Fields) -> web.Response:
@@ -380,7 +381,7 @@ async def _answer_or_problem(
         return problem_reply({"type": "internal", "title": "Internal error", "status": 500, "detail": detail})
 
 
-def _of_http(request: web.Request, error: web.HTTPException) -> dict[str, object]:
+def _of_http(request: web.Request, error: web.HTTPException) -> answers.Refusal:
     """The problem document for an error that aiohttp found."""
     details = {
         404: (Reason.NOT_FOUND, f"there is no route {request.path}"),
@@ -424,7 +425,7 @@ def _authorization(
             return login.form()
         detail = "send the header Authorization: Bearer TOKEN, or use the unix socket, which needs none"
         detail = f"the token is wrong or revoked; {detail}" if header else detail
-        document = {"type": "unauthorized", "title": "Unauthorized", "status": 401, "detail": detail}
+        document = answers.Refusal(type="unauthorized", title="Unauthorized", status=401, detail=detail)
         return problem_reply(document, {"WWW-Authenticate": "Bearer"})
 
     return check

@@ -4,20 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from dataclasses import replace
 from functools import partial
-from typing import Any
 
 from aiohttp import web
 
+from weaveipam.client import answers
 from weaveipam.core.protocol.name_pools import is_automatic_name
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.daemon.changes import KEPT_MAX, Change, RecentChanges, RecentPools
-from weaveipam.daemon.http.documents import allocation_document, answer_document
+from weaveipam.daemon.http.documents import (
+    allocation_document,
+    pool_documents,
+    state_document,
+)
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import as_json, long_reply, pool_documents, reply
+from weaveipam.daemon.http.replies import as_json, long_reply, reply
 from weaveipam.daemon.http.routes import TURNED
 
 PAGE = 1000
@@ -27,7 +30,6 @@ CHANGES: web.AppKey[RecentChanges] = web.AppKey("changes", RecentChanges)
 """Key in an application, which must have it and `TURNED` before `/v1/changes` is requested."""
 POOL_CHANGES: web.AppKey[RecentPools] = web.AppKey("pool changes", RecentPools)
 """The same for `/v1/changes/pools`."""
-_OF_STATUS = ("state", "why_not_ready", "cluster_id", "members_alive", "members_total", "pools")
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
@@ -47,13 +49,15 @@ async def _pool_changes(ask: Ask, request: web.Request, query: Fields) -> web.Re
             return await reply(status)
         if recent.after(last, 0) is not None:  # otherwise other pools may have changed meanwhile
             break
-    document = answer_document(replace(status, pools=()))
-    assert isinstance(document, dict), document
     deleted = sorted(names - {use.pool.name for use in status.pools}) if names else []
-    more = {"deleted": deleted, "complete": names is None, "last": last}
-    return long_reply(
-        status.pools, pool_documents, {**{field: document[field] for field in _OF_STATUS}, **more}
-    )
+    around: answers.PoolChanges = {
+        **state_document(status),
+        "pools": [],
+        "deleted": deleted,
+        "complete": names is None,
+        "last": last,
+    }
+    return long_reply(status.pools, pool_documents, around)
 
 
 async def _changes(request: web.Request, query: Fields) -> web.Response:
@@ -74,9 +78,10 @@ async def _changes(request: web.Request, query: Fields) -> web.Response:
     changes, last = page
     if recent.ended and not changes:
         return await reply(Refusal(Reason.NOT_READY, "the daemon is stopping"))
-    return as_json({"changes": [*map(_document, changes)], "last": last, "more": last != recent.position()})
+    more = last != recent.position()
+    return as_json(answers.AllocationChanges(changes=[*map(_document, changes)], last=last, more=more))
 
 
-def _document(change: Change) -> dict[str, Any]:
+def _document(change: Change) -> answers.AllocationChange:
     allocation = None if change.allocation is None else allocation_document(change.allocation)
     return {"network": change.network, "key": change.key, "allocation": allocation}

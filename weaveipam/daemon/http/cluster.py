@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import Any
 
 from aiohttp import web
 
 from ring.address import Family
 from ring.ring import Peer
+from weaveipam.client import answers
 from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, LookupResult, Released
 from weaveipam.core.protocol.requests.history import ENDED_MAX, FOR_EVER, GetHistory, History
@@ -33,10 +33,16 @@ from weaveipam.core.protocol.requests.remote import (
 )
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.findings import Find
+from weaveipam.daemon.findings import Find, Finding
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.check import find_of
-from weaveipam.daemon.http.documents import allocation_document, answer_document, peer_document, time_text
+from weaveipam.daemon.http.documents import (
+    allocation_document,
+    finding_document,
+    identity,
+    incarnation_of,
+    time_text,
+)
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import NodeRefusalError, answer_of, as_json, long_reply, reply
@@ -80,11 +86,10 @@ class _Handlers:
             query = GetAllocations(key=wanted.key, network=asked.get("network"))
             if not isinstance(here, LookupResult):
                 here = LookupResult(None, None, None)
-        finding = answer_document(here)
-        assert isinstance(finding, dict), finding
-        answers = await self._members(AskMembers(query, wait_s=asked["wait"]))
-        found = [document for answer in answers.answers for document in _allocations(answer)]
-        return as_json({**finding, "found": found, "unanswered": _unanswered(answers)})
+        finding = finding_document(here, datetime.now(UTC))
+        replies = await self._members(AskMembers(query, wait_s=asked["wait"]))
+        found = [document for answer in replies.answers for document in _allocations(answer)]
+        return as_json(answers.ClusterFinding(**finding, found=found, unanswered=_unanswered(replies)))
 
     async def history(self, request: web.Request, asked: Fields) -> web.Response:
         """Merges the histories of all members."""
@@ -92,9 +97,8 @@ class _Handlers:
         end = next((asked[name] for name in ("until", "at") if name in asked), FOR_EVER)
         query = GetHistory(subject.key, subject.address, *sorted((asked["at"] or 0, end)))
         names = ((await answer_of(self.ask, GetStatus(()), Status)).peer.name,) if asked["local"] else ()
-        answers = await self._members(AskMembers(query, names, asked["wait"]))
-        found = {each.peer: each.answer for each in answers.answers if isinstance(each.answer, History)}
-        return as_json({**_history(found), "unanswered": _unanswered(answers)})
+        replies = await self._members(AskMembers(query, names, asked["wait"]))
+        return as_json(_history(replies))
 
     async def release(self, request: web.Request, asked: Fields) -> web.Response:
         """Releases the addresses of a key, or an address, at one member."""
@@ -114,19 +118,19 @@ class _Handlers:
         peers, unanswered = await self._peers(asked["node"], everywhere="range" not in asked)
         pages = self._pages(peers, query, asked["wait"])
         # Before the answer begins, because an unknown member is refused.
-        answers: MemberAnswers | None = await anext(pages)
+        replies: MemberAnswers | None = await anext(pages)
         response = web.StreamResponse(headers={"Content-Type": "application/json; charset=utf-8"})
         await response.prepare(request)
         await response.write(b'{"allocations": [')
         separator = b""
-        while answers is not None:
-            unanswered += _unanswered(answers)
-            page = [document for answer in answers.answers for document in _allocations(answer)]
+        while replies is not None:
+            unanswered += _unanswered(replies)
+            page = [document for answer in replies.answers for document in _allocations(answer)]
             if page:
                 await response.write(separator + json.dumps(page, sort_keys=True).encode()[1:-1])
                 separator = b", "
             await give_way()
-            answers = await anext(pages, None)
+            replies = await anext(pages, None)
         await response.write(f'], "unanswered": {json.dumps(unanswered, sort_keys=True)}}}'.encode())
         await response.write_eof()
         return response
@@ -134,9 +138,9 @@ class _Handlers:
     async def pools(self, _request: web.Request, asked: Fields) -> web.Response:
         """How full each pool is in the whole cluster, and on each member."""
         here = await answer_of(self.ask, GetReport(all_pools=True), MemberReport)
-        answers = await self._members(AskMembers(GetReport(), wait_s=asked["wait"]))
+        replies = await self._members(AskMembers(GetReport(), wait_s=asked["wait"]))
         owners: dict[tuple[str, Family], list[tuple[Peer, PoolCount]]] = {}
-        for answer in answers.answers:
+        for answer in replies.answers:
             if isinstance(answer.answer, MemberReport):
                 for count in answer.answer.counts:
                     owners.setdefault((count.pool, count.family), []).append((answer.peer, count))
@@ -144,7 +148,7 @@ class _Handlers:
         return long_reply(
             here.counts,
             lambda some: [_pool(count, owners.get((count.pool, count.family), [])) for count in some],
-            {"unanswered": _unanswered(answers)},
+            answers.ClusterPools(pools=[], unanswered=_unanswered(replies)),
         )
 
     async def check(self, request: web.Request, asked: Fields) -> web.Response:
@@ -158,22 +162,24 @@ class _Handlers:
 
     async def _inspected(self, inspection: Inspection, wait_s: float, find: Find) -> web.Response:
         query = GetReport(check=True, inspection=inspection)
-        answers, findings = await asyncio.gather(
+        replies, findings = await asyncio.gather(
             inspect_members(self.ask, AskMembers(query, wait_s=wait_s)),
             find(cached=inspection.depth is Depth.LAST),
         )
-        if isinstance(answers, Refusal):
-            return await reply(answers)
+        if isinstance(replies, Refusal):
+            return await reply(replies)
         has_probes = inspection.depth is Depth.PACKETS
         members = [
-            {**peer_document(answer.peer), **_report(report), **(_probes(report) if has_probes else {})}
-            for answer in answers.answers
+            _report(answer.peer, report, has_probes=has_probes)
+            for answer in replies.answers
             if isinstance(report := answer.answer, MemberReport)
         ]
-        found = [{**finding._asdict(), "detail": finding.detail} for finding in findings]
-        return as_json({"members": members, "unanswered": _unanswered(answers), "findings": found})
+        found = [*map(_finding, findings)]
+        return as_json(answers.ClusterCheck(members=members, unanswered=_unanswered(replies), findings=found))
 
-    async def _peers(self, node: str | None, *, everywhere: bool) -> tuple[list[Peer], list[dict[str, Any]]]:
+    async def _peers(
+        self, node: str | None, *, everywhere: bool
+    ) -> tuple[list[Peer], list[answers.SilentMember]]:
         """The members to list, and those that are gone and may still have allocations."""
         if node is not None:
             return [Peer(node, 0)], []  # whatever its identity is
@@ -215,11 +221,11 @@ class _Handlers:
         """The pages of a member after its first one."""
         while isinstance(answer.answer, Allocations) and answer.answer.more:
             last = answer.answer.allocations[-1]
-            answers = await self._page(answer.peer, replace(query, after=(last.network, last.key)), wait_s)
-            yield answers
-            if not answers.answers:
+            replies = await self._page(answer.peer, replace(query, after=(last.network, last.key)), wait_s)
+            yield replies
+            if not replies.answers:
                 return
-            answer = answers.answers[0]
+            answer = replies.answers[0]
 
     async def _page(self, peer: Peer, query: GetAllocations, wait_s: float) -> MemberAnswers:
         """A page of one member. If this daemon refuses to ask it, that is its answer."""
@@ -233,13 +239,13 @@ class _Handlers:
         return await answer_of(self.ask, asked, MemberAnswers)
 
 
-def released_document(answers: MemberAnswers) -> dict[str, Any]:
+def released_document(replies: MemberAnswers) -> answers.ClusterReleased:
     """The answer to a release at members."""
-    released = [document for answer in answers.answers for document in _allocations(answer)]
-    return {"released": released, "unanswered": _unanswered(answers)}
+    released = [document for answer in replies.answers for document in _allocations(answer)]
+    return {"released": released, "unanswered": _unanswered(replies)}
 
 
-def _allocations(answer: MemberAnswer) -> Iterator[dict[str, Any]]:
+def _allocations(answer: MemberAnswer) -> Iterator[answers.Allocation]:
     """The allocations of a member, each with its name."""
     now = datetime.now(UTC)
     match answer.answer:
@@ -250,39 +256,44 @@ def _allocations(answer: MemberAnswer) -> Iterator[dict[str, Any]]:
         case MemberReport() | History() | Refused():
             return
     for allocation, each_s in zip(allocations, ends, strict=True):
-        yield {**allocation_document(allocation, each_s, now), **peer_document(answer.peer, "node")}
+        yield allocation_document(allocation, each_s, now, answer.peer)
 
 
-def _history(found: Mapping[Peer, History]) -> dict[str, Any]:
+def _history(replies: MemberAnswers) -> answers.History:
     """The newest entries of all members, without a gap."""
+    found = {each.peer: each.answer for each in replies.answers if isinstance(each.answer, History)}
     entries = [(entry, peer) for peer, history in found.items() for entry in history.entries]
     entries.sort(key=lambda pair: (pair[0].until or FOR_EVER, pair[0].allocation.since), reverse=True)
     count = ENDED_MAX + sum(entry.until is None for entry, _ in entries)
     return {
         "entries": [
             {
-                "allocation": {**allocation_document(entry.allocation), **peer_document(peer, "node")},
-                "until": time_text(entry.until),
+                "allocation": allocation_document(entry.allocation, node=peer),
+                "until": time_text(entry.until) if entry.until else None,
                 "ended": entry.ending or None,
             }
             for entry, peer in entries[:count]
         ],
         "more": len(entries) > count or any(history.more for history in found.values()),
-        "members": [{**peer_document(peer), "since": time_text(each.since)} for peer, each in found.items()],
+        "members": [{**identity(peer), "since": time_text(each.since)} for peer, each in found.items()],
+        "unanswered": _unanswered(replies),
     }
 
 
-_COUNTED = ("used", "cooling", "free")
-
-
-def _pool(whole: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> dict[str, Any]:
+def _pool(whole: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> answers.ClusterPool:
     """A pool in one family: sums over the members that have answered, and the counts of each."""
     owned = sum(count.owned for _, count in owners)
-    sums = {name: sum(getattr(count, name) for _, count in owners) for name in _COUNTED}
-    nodes = [
+    used = sum(count.used for _, count in owners)
+    cooling = sum(count.cooling for _, count in owners)
+    free = sum(count.free for _, count in owners)
+    nodes: list[answers.PoolShare] = [
         {
-            **peer_document(peer),
-            **{name: getattr(count, name) for name in (*_COUNTED, "owned", "refill_below")},
+            **identity(peer),
+            "owned": count.owned,
+            "used": count.used,
+            "cooling": count.cooling,
+            "free": count.free,
+            "refill_below": count.refill_below,
         }
         for peer, count in owners
     ]
@@ -291,16 +302,31 @@ def _pool(whole: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> dict[st
         "family": int(whole.family),
         "size": whole.size,
         "reserved": whole.reserved,
-        **sums,
-        "set_apart": owned - sum(sums.values()),
+        "used": used,
+        "cooling": cooling,
+        "free": free,
+        "set_apart": owned - used - cooling - free,
         "unreachable": max(0, whole.size - owned),  # addresses in transfer can be counted at both members
         "nodes": nodes,
     }
 
 
-def _report(report: MemberReport) -> dict[str, Any]:
-    """The state of a member."""
+def _finding(finding: Finding) -> answers.KubernetesFinding:
     return {
+        "kind": finding.kind,
+        "cure": finding.cure,
+        "cause": finding.cause,
+        "detail": finding.detail,
+        "nodes": list(finding.nodes),
+        "services": list(finding.services),
+    }
+
+
+def _report(peer: Peer, report: MemberReport, *, has_probes: bool) -> answers.MemberReport:
+    """The state of a member."""
+    document: answers.MemberReport = {
+        "name": peer.name,
+        "incarnation": incarnation_of(peer),
         "version": report.version,
         "state": report.state,
         "why_not_ready": report.why_not_ready,
@@ -309,14 +335,17 @@ def _report(report: MemberReport) -> dict[str, Any]:
         "routes": dict(report.network.settings) if report.network is not None else {},
         "problems": [{"kind": problem.kind, "detail": problem.detail} for problem in report.problems],
     }
+    if has_probes:
+        document["probing"], document["probes"] = _probes(report)
+    return document
 
 
-def _probes(report: MemberReport) -> dict[str, Any]:
-    """The results of a member's probes, or why there are none."""
+def _probes(report: MemberReport) -> tuple[str, list[answers.Probe]]:
+    """How a member's probes ended, and their results."""
     network = report.network
     if network is None or report.inspecting:
-        return {"probing": "earlier-release" if network is None else "unfinished", "probes": []}
-    probes = [
+        return "earlier-release" if network is None else "unfinished", []
+    probes: list[answers.Probe] = [
         {
             "to": probe.node,
             "family": int(probe.family),
@@ -327,14 +356,14 @@ def _probes(report: MemberReport) -> dict[str, Any]:
         }
         for probe in network.probes
     ]
-    return {"probing": "done" if network.routes else "no-routes", "probes": probes}
+    return "done" if network.routes else "no-routes", probes
 
 
-def _unanswered(answers: MemberAnswers) -> list[dict[str, Any]]:
+def _unanswered(replies: MemberAnswers) -> list[answers.SilentMember]:
     """The members that did not answer, or could not."""
-    refused = [
+    refused: list[answers.SilentMember] = [
         {
-            **peer_document(answer.peer),
+            **identity(answer.peer),
             "state": "alive",
             "seconds_in_state": None,
             "why": answer.answer.detail,
@@ -342,15 +371,15 @@ def _unanswered(answers: MemberAnswers) -> list[dict[str, Any]]:
             "closed": False,
             "advice": "",
         }
-        for answer in answers.answers
+        for answer in replies.answers
         if isinstance(answer.answer, Refused)
     ]
-    return refused + [_silent(member) for member in answers.silent]
+    return refused + [_silent(member) for member in replies.silent]
 
 
-def _silent(member: SilentMember) -> dict[str, Any]:
+def _silent(member: SilentMember) -> answers.SilentMember:
     return {
-        **peer_document(member.peer),
+        **identity(member.peer),
         "state": member.state.name.lower(),
         "seconds_in_state": round(member.since_s, 3),
         "why": "it did not answer",

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from aiohttp import web
 
+from weaveipam.client import answers
 from weaveipam.config.config import Config
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.reload_plan import Difference, option_values
@@ -50,10 +50,10 @@ class _Handlers:
             return problem_reply({**problem(refusal), "errors": errors})
         if isinstance(done, Refusal):
             return await reply(done)
-        pools: list[dict[str, Any]] = [
+        pools: list[answers.PoolOutcome] = [
             {"name": pool.name, "outcome": pool.outcome, "detail": pool.detail} for pool in done.pools
         ]
-        answer: dict[str, Any] = {
+        answer: answers.Reload = {
             "applied": list(done.applied),
             "restart": list(done.restart),
             "pools": pools,
@@ -67,7 +67,7 @@ class _Handlers:
 
 def config_document(
     running: Config, pools: Sequence[Pool] | None, restart: Sequence[str] = ()
-) -> dict[str, Any]:
+) -> answers.Configuration:
     """
     The configuration of a daemon as JSON. It has no keys, only the names of their files.
 
@@ -76,7 +76,7 @@ def config_document(
         pools: Those of the cluster. None: there is no cluster.
         restart: Options that have new values after a restart.
     """
-    options: dict[str, Any] = {}
+    options: dict[str, answers.Option] = {}
     for key, value in option_values(running).items():
         option = running.options[key]
         where = "" if option.source == "default" else option.where
@@ -89,5 +89,5 @@ def config_document(
     }
 
 
-def _changes(differences: Iterable[Difference]) -> list[dict[str, Any]]:
-    return [change._asdict() for change in differences]
+def _changes(differences: Iterable[Difference]) -> list[answers.Difference]:
+    return [{"key": change.key, "before": change.before, "after": change.after} for change in differences]

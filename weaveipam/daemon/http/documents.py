@@ -1,5 +1,5 @@
 """
-Converts answers to JSON documents. `tools/openapi/answers.py` describes them for users.
+Converts answers to JSON documents. `weaveipam.client.answers` declares them.
 
 Addresses, ranges and endpoints are strings. Incarnations and cluster ids have 16 hexadecimal digits. Families
 are the numbers 4 and 6.  Counts of addresses are plain JSON numbers, which can exceed 2^53 for IPv6.
@@ -8,14 +8,14 @@ are the numbers 4 and 6.  Counts of addresses are plain JSON numbers, which can 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import fields, replace
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from types import MappingProxyType
-from typing import Any, Final, TypeAlias, assert_never
+from typing import Any, Final, TypeAlias, assert_never, cast
 
 from ring.address import Range, format_address, format_range, subtract
 from ring.ring import Peer, Run
+from weaveipam.client import answers
 from weaveipam.config.pool_printer import attributes_table, pool_table
 from weaveipam.config.range_drafts import written_of
 from weaveipam.core.protocol.abilities import Abilities, abilities_in
@@ -27,13 +27,10 @@ from weaveipam.core.protocol.requests.conflicts import (
     Conflicts,
     Foreign,
     KeyHolder,
-    LentOut,
-    Problem,
     Resolution,
-    UsedTwice,
 )
 from weaveipam.core.protocol.requests.history import History
-from weaveipam.core.protocol.requests.membership import DecisionProgress, LeaveProgress, PlannedTransfer
+from weaveipam.core.protocol.requests.membership import DecisionProgress, LeaveProgress
 from weaveipam.core.protocol.requests.pools import (
     NetworkChanged,
     Networks,
@@ -44,7 +41,7 @@ from weaveipam.core.protocol.requests.pools import (
 )
 from weaveipam.core.protocol.requests.remote import MemberAnswers, MemberReport
 from weaveipam.core.protocol.requests.routing import MemberAddresses, RoutingView
-from weaveipam.core.protocol.requests.settings import Keyring, KeyView
+from weaveipam.core.protocol.requests.settings import Keyring
 from weaveipam.core.protocol.requests.status import (
     Forming,
     MemberList,
@@ -55,7 +52,7 @@ from weaveipam.core.protocol.requests.status import (
 )
 from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, Pool, PoolRange, RingId
 
-Document: TypeAlias = dict[str, Any] | list[Any]
+Document: TypeAlias = Mapping[str, Any] | list[Any]
 """A value for `json.dumps`."""
 
 PROBLEMS: Final[Mapping[Reason, tuple[int, str]]] = MappingProxyType(
@@ -87,44 +84,42 @@ def answer_document(answer: Answer, at: datetime | None = None) -> Document:  # 
         case Refusal():
             return problem(answer)
         case Allocated(allocation, left_s, node):
-            elsewhere = {} if node is None else peer_document(node, "node")
-            return {**allocation_document(allocation, left_s, at), **elsewhere}
+            return allocation_document(allocation, left_s, at, node)
         case Allocations(allocations, left_s):
             pairs = zip(allocations, left_s or (None,) * len(allocations), strict=True)
             return [allocation_document(allocation, each_s, at) for allocation, each_s in pairs]
         case Released(allocations):
-            return {"released": _plain(allocations)}
-        case LookupResult(allocation, owner, pool, left_s):
-            document = None if allocation is None else allocation_document(allocation, left_s, at)
-            return {"allocation": document, **peer_document(owner, "owner"), "pool": pool}
+            return answers.Released(released=[*map(allocation_document, allocations)])
+        case LookupResult():
+            return finding_document(answer, at)
         case Status():
-            pools = _listed(answer.pools)
-            return {**peer_document(answer.peer), **_fields(answer, "peer", "pools"), "pools": pools}
+            return _status(answer)
         case PoolList(uses):
-            return _listed(uses)
-        case MemberList(views) | Networks(views) | Keyring(views) | Check(views):
-            return [_plain(view) for view in views]
+            return pool_documents(uses)
+        case MemberList(members):
+            return [*map(_member, members)]
+        case Networks(networks):
+            return [*map(_network, networks)]
+        case Keyring(keys):
+            return [answers.Key(id=key.id, used=key.used, members=list(key.members)) for key in keys]
+        case Check(problems):
+            return [answers.Problem(kind=each.kind, detail=each.detail) for each in problems]
         case RingView():
             return [_run(answer.ring, run) for whole in answer.runs for run in _without_names(whole)]
         case PoolChanged(pool):
-            return {"pool": None if pool is None else _pool_of(pool)}
+            return answers.PoolChanged(pool=None if pool is None else _pool_of(pool))
         case DecisionProgress():
-            return {"decisions": answer.number, **_fields(answer, "number")}
+            return _roll_call(answer)
         case Conflicts():
-            return {"contested": [], **_fields(answer)}
-        case NetworkChanged() | Resolution():
-            return _fields(answer)
+            return _conflicts(answer)
+        case NetworkChanged():
+            return answers.NetworkChanged(name=answer.name, exists=answer.exists)
+        case Resolution():
+            return answers.Resolution(detail=answer.detail)
         case LeaveProgress():
-            waits = dict(answer.unacknowledged)
-            shown = replace(
-                answer, gifts=tuple(gift for gift in answer.gifts if not NAMES.covers(gift.range))
-            )
-            return {**peer_document(answer.peer), **_fields(shown, "peer"), "unacknowledged": waits}
+            return _departure(answer)
         case RoutingView():
-            unrouted = dict(answer.unrouted)
-            pools = [_routed_pool(pool) for pool in answer.pools]
-            ready = answer.state == "ready"
-            return {**_fields(answer, "pools"), "ready": ready, "pools": pools, "unrouted": unrouted}
+            return without_version(_routing_view(answer))
         case MemberAnswers() | MemberReport() | History() | ServicePools():
             raise AssertionError("no route returns it as it is: `api.cluster` writes the answers of members")
         case Forming():
@@ -134,68 +129,164 @@ def answer_document(answer: Answer, at: datetime | None = None) -> Document:  # 
             assert_never(answer)
 
 
-def _plain(value: Any) -> Any:  # noqa: C901 - one case for each kind of value
-    """Converts a part of an answer."""
-    match value:
-        case Peer():
-            return peer_document(value)
-        case Allocation():
-            return allocation_document(value)
-        case MemberView():
-            return _member(value)
-        case NetworkView():
-            return {**_fields(value, "rings"), "families": [int(ring.family) for ring in value.rings]}
-        case PlannedTransfer():
-            return {"heir": value.heir.name, **_place(value.ring, value.range), "leases": value.leases}
-        case Foreign():
-            more = {"key": value.key, "adopted": value.adopted}
-            return {**_place(value.ring, value.range), **peer_document(value.owner, "owner"), **more}
-        case LentOut():
-            return {**_place(value.ring, value.range), **_holder(value.holder)}
-        case UsedTwice():
-            holders = [_holder(value.one), _holder(value.other)]
-            return {**_place(value.ring, value.range), "holders": holders}
-        case MemberAddresses():
-            owned, lent = (
-                [format_range(family, addresses) for family, addresses in ranges]
-                for ranges in (value.owned, value.lent)
-            )
-            return {"name": value.name, "host": value.host, "owned": owned, "lent": lent}
-        case Problem() | KeyView():
-            return _fields(value)
-        case tuple():
-            return [_plain(item) for item in value]
-    return value
-
-
-def problem(refusal: Refusal) -> dict[str, Any]:
+def problem(refusal: Refusal) -> answers.Refusal:
     """The problem document (RFC 9457) of a refusal."""
     status, title = PROBLEMS[refusal.reason]
-    document = {"type": refusal.reason.value, "title": title, "status": status, "detail": refusal.detail}
-    optional = {"cause": refusal.cause, "subject": refusal.subject}
-    return document | {name: str(value) for name, value in optional.items() if value}
+    document = answers.Refusal(type=refusal.reason.value, title=title, status=status, detail=refusal.detail)
+    if refusal.cause:
+        document["cause"] = str(refusal.cause)
+    if refusal.subject:
+        document["subject"] = refusal.subject
+    return document
 
 
-def _fields(view: Any, *others: str) -> dict[str, Any]:
-    """The fields of a dataclass, whose names are therefore part of the API. `others` are left out."""
+def without_version(document: answers.RoutingView | answers.Announcements) -> dict[str, object]:
+    """The fields whose text `replies.versioned` takes."""
+    return {name: value for name, value in document.items() if name != "version"}
+
+
+def identity(peer: Peer) -> answers.Identity:
+    """Name and incarnation of a daemon."""
+    return {"name": peer.name, "incarnation": incarnation_of(peer)}
+
+
+def incarnation_of(peer: Peer) -> str:
+    """The number of an identity, as text."""
+    return f"{peer.incarnation:016x}"
+
+
+def finding_document(found: LookupResult, at: datetime) -> answers.Finding:
+    """The result of a lookup at this time."""
+    allocation, owner = found.allocation, found.owner
     return {
-        field.name: _plain(getattr(view, field.name)) for field in fields(view) if field.name not in others
+        "allocation": None if allocation is None else allocation_document(allocation, found.expires_in_s, at),
+        "owner": None if owner is None else owner.name,
+        "owner_incarnation": None if owner is None else incarnation_of(owner),
+        "pool": found.pool,
     }
 
 
-def peer_document(peer: Peer | None, role: str = "") -> dict[str, str | None]:
-    """
-    Name and incarnation of a daemon.
+def state_document(status: Status) -> answers.DaemonState:
+    """The part of a status that says whether the daemon is ready."""
+    return {
+        "state": status.state,
+        "why_not_ready": status.why_not_ready,
+        "cluster_id": status.cluster_id,
+        "members_alive": status.members_alive,
+        "members_total": status.members_total,
+    }
 
-    With a role they are called, for example, `owner` and `owner_incarnation`.
-    """
-    names = (role, f"{role}_incarnation") if role else ("name", "incarnation")
-    return dict(
-        zip(names, (None, None) if peer is None else (peer.name, f"{peer.incarnation:016x}"), strict=True)
-    )
+
+def _status(status: Status) -> answers.Status:
+    return {
+        **identity(status.peer),
+        "ready": status.ready,
+        **state_document(status),
+        "pending": status.pending,
+        "outgoing": status.outgoing,
+        "conflicts": list(status.conflicts),
+        "version": status.version,
+        "sealed": status.sealed,
+        "contested": status.contested,
+        "foreign": status.foreign,
+        "unadopted": status.unadopted,
+        "lent": status.lent,
+        "twice": status.twice,
+        "closed": [*map(identity, status.closed)],
+        "pools": pool_documents(status.pools),
+    }
 
 
-def _place(ring: RingId, addresses: Range) -> dict[str, Any]:
+def _network(network: NetworkView) -> answers.Network:
+    return {
+        "name": network.name,
+        "pools": list(network.pools),
+        "size": network.size,
+        "owned": network.owned,
+        "used": network.used,
+        "families": [int(ring.family) for ring in network.rings],
+    }
+
+
+def _roll_call(progress: DecisionProgress) -> answers.RollCall:
+    return {
+        "decisions": progress.number,
+        "busy": progress.busy,
+        "fenced": [*map(identity, progress.fenced)],
+        "awaited": list(progress.awaited),
+        "agreed": progress.agreed,
+        "detail": progress.detail,
+        "electors": [*map(identity, progress.electors)],
+        "removed": [*map(identity, progress.removed)],
+        "absent": [*map(identity, progress.absent)],
+        "closed": [*map(identity, progress.closed)],
+        "advice": progress.advice,
+        "stalled": progress.stalled,
+        "needs_survivors": progress.needs_survivors,
+    }
+
+
+def _departure(leave: LeaveProgress) -> answers.Departure:
+    return {
+        **identity(leave.peer),
+        "state": leave.state,
+        "why": leave.why,
+        "obstacles": [*map(allocation_document, leave.obstacles)],
+        "addresses": leave.addresses,
+        "ranges": leave.ranges,
+        "gifts": [
+            {"heir": gift.heir.name, **_place(gift.ring, gift.range), "leases": gift.leases}
+            for gift in leave.gifts
+            if not NAMES.covers(gift.range)
+        ],
+        "unacknowledged": dict(leave.unacknowledged),
+        "unheard": list(leave.unheard),
+    }
+
+
+def _conflicts(conflicts: Conflicts) -> answers.Conflicts:
+    return {
+        "contested": [],
+        "foreign": [*map(_foreign, conflicts.foreign)],
+        "lent": [{**_place(lent.ring, lent.range), **_holder(lent.holder)} for lent in conflicts.lent],
+        "twice": [
+            {**_place(twice.ring, twice.range), "holders": [_holder(twice.one), _holder(twice.other)]}
+            for twice in conflicts.twice
+        ],
+    }
+
+
+def _foreign(foreign: Foreign) -> answers.ForeignAddresses:
+    return {
+        **_place(foreign.ring, foreign.range),
+        "owner": foreign.owner.name,
+        "owner_incarnation": incarnation_of(foreign.owner),
+        "key": foreign.key,
+        "adopted": foreign.adopted,
+    }
+
+
+def _routing_view(view: RoutingView) -> answers.RoutingView:
+    return {
+        "version": "",
+        "name": view.name,
+        "state": view.state,
+        "known": view.known,
+        "unrouted": dict(view.unrouted),
+        "members": [*map(_member_addresses, view.members)],
+        "older": list(view.older),
+        "missing": list(view.missing),
+        "ready": view.state == "ready",
+        "pools": [*map(_routed_pool, view.pools)],
+    }
+
+
+def _member_addresses(member: MemberAddresses) -> answers.MemberAddresses:
+    owned, lent = ([format_range(*each) for each in ranges] for ranges in (member.owned, member.lent))
+    return {"name": member.name, "host": member.host, "owned": owned, "lent": lent}
+
+
+def _place(ring: RingId, addresses: Range) -> answers.Place:
     return {
         "network": ring.network,
         "family": int(ring.family),
@@ -205,11 +296,11 @@ def _place(ring: RingId, addresses: Range) -> dict[str, Any]:
 
 
 def allocation_document(
-    allocation: Allocation, left_s: float | None = None, at: datetime | None = None
-) -> dict[str, Any]:
-    """An allocation. `left_s` are the seconds until it expires, if it has a time limit."""
+    allocation: Allocation, left_s: float | None = None, at: datetime | None = None, node: Peer | None = None
+) -> answers.Allocation:
+    """An allocation. `left_s` are the seconds until it expires, and `node` is the daemon that has it."""
     ends_at = None if left_s is None or at is None else at.astimezone(UTC) + timedelta(seconds=left_s)
-    return {
+    document: answers.Allocation = {
         "key": allocation.key,
         "network": allocation.network,
         "addresses": [_assigned(assigned) for assigned in allocation.given],
@@ -218,36 +309,40 @@ def allocation_document(
         "durable": allocation.durable,
         "labels": dict(allocation.labels),
         "ttl": allocation.ttl_s,
-        "since": time_text(allocation.since),
+        "since": time_text(allocation.since) if allocation.since else None,
         "expires_in": None if left_s is None else round(left_s, 3),
         "expires_at": None if ends_at is None else f"{ends_at:%Y-%m-%dT%H:%M:%SZ}",
     }
+    if node is not None:
+        document["node"], document["node_incarnation"] = node.name, incarnation_of(node)
+    return document
 
 
-def time_text(seconds: int | None) -> str | None:
-    """Seconds since 1970 as in RFC 3339. None for no time, which can be zero."""
-    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}" if seconds else None
+def time_text(seconds: int) -> str:
+    """Seconds since 1970 as in RFC 3339."""
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def _assigned(given: Assigned) -> dict[str, Any]:
-    return {
+def _assigned(given: Assigned) -> answers.Address:
+    document: answers.Address = {
         "address": format_address(given.family, given.range.start),
         "range": format_range(given.family, given.range),
         "family": int(given.family),
         "prefix_length": given.prefix_length,
         "gateway": _gateway(given),
         "pool": given.pool,
-        **attributes_table(given.attributes),
     }
+    document.update(cast("answers.Address", attributes_table(given.attributes)))  # settings of the pool
+    return document
 
 
 def _gateway(given: Assigned | PoolRange) -> str | None:
     return None if given.gateway is None else format_address(given.family, given.gateway)
 
 
-def _member(member: MemberView) -> dict[str, Any]:
+def _member(member: MemberView) -> answers.Member:
     return {
-        **peer_document(member.peer),
+        **identity(member.peer),
         "endpoint": str(member.endpoint),
         "state": member.state.name.lower(),
         "seconds_in_state": round(member.seconds_in_state, 3),
@@ -266,14 +361,20 @@ def _interface_addresses(profile: bytes) -> tuple[str, ...]:
     return tuple(str(own.ip) for link in links for own in link.addresses)
 
 
-def _run(ring: RingId, run: Run) -> dict[str, Any]:
+def _run(ring: RingId, run: Run) -> answers.Run:
     """The owner of a range, and the daemon that has set it."""
-    token = {"generation": run.token.generation, "epoch": run.token.epoch}
-    place = _place(ring, Range(run.start, run.stop))
-    return {**place, **peer_document(run.owner, "owner"), **token, **peer_document(run.author, "author")}
+    return {
+        **_place(ring, Range(run.start, run.stop)),
+        "owner": run.owner.name,
+        "owner_incarnation": incarnation_of(run.owner),
+        "generation": run.token.generation,
+        "epoch": run.token.epoch,
+        "author": run.author.name,
+        "author_incarnation": incarnation_of(run.author),
+    }
 
 
-def _pool_of(pool: Pool) -> dict[str, Any]:
+def _pool_of(pool: Pool) -> answers.ChangedPool:
     ranges = pool.ranges
     return {
         "name": pool.name,
@@ -288,7 +389,7 @@ def _pool_of(pool: Pool) -> dict[str, Any]:
     }
 
 
-def _listed(uses: Iterable[PoolUse]) -> list[dict[str, Any]]:
+def pool_documents(uses: Iterable[PoolUse]) -> list[answers.Pool]:
     """All pools except the automatic ones for names."""
     return [_pool(use) for use in uses if not is_automatic(use.pool)]
 
@@ -298,13 +399,19 @@ def _without_names(run: Run) -> list[Run]:
     return [run.clipped(part.start, part.stop) for part in subtract([Range(run.start, run.stop)], [NAMES])]
 
 
-def _pool(use: PoolUse) -> dict[str, Any]:
+def _pool(use: PoolUse) -> answers.Pool:
     blocks: dict[str, list[str]] = {}
     for block in use.blocks:
         blocks.setdefault(block.peer.name, []).append(format_range(block.family, block.range))
     return {
         **_pool_of(use.pool),
-        **_fields(use, "pool", "reserved", "parent", "blocks"),
+        "size": use.size,
+        "owned": use.owned,
+        "used": use.used,
+        "cooling": use.cooling,
+        "unreachable": use.unreachable,
+        "withheld": use.withheld,
+        "spare": use.spare,
         "set_apart": use.reserved,
         "free": use.free,
         "parent": use.parent or None,
@@ -312,8 +419,8 @@ def _pool(use: PoolUse) -> dict[str, Any]:
     }
 
 
-def _routed_pool(pool: Pool) -> dict[str, Any]:
-    ranges = [
+def _routed_pool(pool: Pool) -> answers.RoutedPool:
+    ranges: list[answers.RoutedRange] = [
         {
             "family": int(part.family),
             "range": format_range(part.family, part.range),
@@ -322,10 +429,16 @@ def _routed_pool(pool: Pool) -> dict[str, Any]:
         }
         for part in pool.ranges
     ]
-    settings = {"masquerade": pool.masquerade, "manual": pool.manual}
     reserve = [format_range(part.family, kept) for part in pool.ranges for kept in written_of(part).reserve]
-    return {"name": pool.name, "network": pool.network, "ranges": ranges, "reserve": reserve, **settings}
+    return {
+        "name": pool.name,
+        "network": pool.network,
+        "ranges": ranges,
+        "reserve": reserve,
+        "masquerade": pool.masquerade,
+        "manual": pool.manual,
+    }
 
 
-def _holder(holder: KeyHolder) -> dict[str, Any]:
-    return {"key": holder.key, **peer_document(holder.peer, "holder")}
+def _holder(holder: KeyHolder) -> answers.Holder:
+    return {"key": holder.key, "holder": holder.peer.name, "holder_incarnation": incarnation_of(holder.peer)}

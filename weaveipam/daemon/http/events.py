@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from datetime import UTC, datetime
-from typing import Any
 
 from aiohttp import web
 
+from weaveipam.client import answers
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.daemon.events import RecentEvent, RecentEvents
 from weaveipam.daemon.http.fields import Fields
@@ -35,10 +35,10 @@ async def _events(request: web.Request, query: Fields) -> web.Response:
     events = recent.after(after)
     if recent.ended and not events:
         return await reply(Refusal(Reason.NOT_READY, "the daemon is stopping"))
-    return as_json({"events": [event_document(event) for event in events], "last": recent.last_id})
+    return as_json(answers.Events(events=[*map(event_document, events)], last=recent.last_id))
 
 
-def event_document(event: RecentEvent) -> dict[str, Any]:
+def event_document(event: RecentEvent) -> answers.Event:
     """An event as JSON."""
     at = datetime.fromtimestamp(event.at, UTC)
     return {

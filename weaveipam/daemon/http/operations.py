@@ -12,6 +12,7 @@ from typing import NamedTuple, TypeAlias
 
 from aiohttp import web
 
+from weaveipam.client import answers
 from weaveipam.daemon.http import parameters, schema
 from weaveipam.daemon.http.fields import NO_FIELDS, Body, Fields, Form, flag, line, query_of, text
 from weaveipam.daemon.http.scopes import SCOPE
@@ -25,8 +26,8 @@ class Operation(NamedTuple):
 
     route: str
     """The method and the path. A variable `{name:.+}` can contain slashes."""
-    answer: str
-    """The name of its schema in `tools/openapi/answers.py`. `[NAME]` is a list."""
+    answer: object
+    """The type of its JSON. `str`: plain text."""
     description: str
     """The first sentence is the summary."""
     query: Form = NO_FIELDS
@@ -70,7 +71,7 @@ _POOL_KEEPS = {**_DECISION, "drain": parameters.DRAIN.about("It has no effect: t
 _ALLOCATIONS = {
     "allocate": Operation(
         "POST /v1/allocations",
-        "Allocation",
+        answers.Allocation,
         "Allocate addresses. A key that has an allocation already gets the same answer, and its `ttl` begins"
         " anew. So you can safely repeat the request.",
         {"wait": parameters.WAIT_FOR_ADDRESSES},
@@ -79,14 +80,14 @@ _ALLOCATIONS = {
     ),
     "list_allocations": Operation(
         "GET /v1/allocations",
-        "[Allocation]",
+        list[answers.Allocation],
         "List the allocations of this daemon.",
         {"pool": schema.FILTERS["pool"]},
         refusals=(404,),
     ),
     "release": Operation(
         "DELETE /v1/allocations/{key:.+}",
-        "Released",
+        answers.Released,
         "Release the addresses of a key. It is no error if the key has none.",
         _BY_KEY,
         variables=_KEY,
@@ -94,14 +95,14 @@ _ALLOCATIONS = {
     ),
     "release_address": Operation(
         "DELETE /v1/allocations",
-        "Released",
+        answers.Released,
         "Release the allocation that contains an address.",
         _BY_ADDRESS,
         refusals=(404, 409),
     ),
     "look_up": Operation(
         "GET /v1/lookup/{subject:.+}",
-        "Finding",
+        answers.Finding,
         "Look up a key or an address at this daemon.",
         {"network": schema.NETWORK},
         variables={"subject": schema.KEY.about(f"An address or a key. {_SLASHES}")},
@@ -109,7 +110,7 @@ _ALLOCATIONS = {
     ),
     "follow_allocations": Operation(
         "GET /v1/changes",
-        "AllocationChanges",
+        answers.AllocationChanges,
         "Follow the changes of this daemon's allocations. Without `after`, the answer only has the present"
         " position. After a restart of the daemon, or if you are more than 10,000 changes behind, the answer"
         " is `conflict`.",
@@ -120,7 +121,7 @@ _ALLOCATIONS = {
 _CLUSTER = {
     "look_up_in_cluster": Operation(
         "GET /v1/cluster/lookup/{subject:.+}",
-        "ClusterFinding",
+        answers.ClusterFinding,
         "Look up an address, a key or a pod at all members.",
         {"network": schema.NETWORK.about("The network. Default: all for a key, else `default`."), **_MEMBERS},
         variables={"subject": schema.KEY.about(f"An address, a key, or `NAMESPACE/POD`. {_SLASHES}")},
@@ -128,7 +129,7 @@ _CLUSTER = {
     ),
     "get_history": Operation(
         "GET /v1/cluster/history/{subject:.+}",
-        "History",
+        answers.History,
         "List the present and the ended allocations of an address, a key, a pod or a container.",
         {
             "at": parameters.TIME.about("Only those that existed in this second."),
@@ -140,7 +141,7 @@ _CLUSTER = {
     ),
     "list_cluster_allocations": Operation(
         "GET /v1/cluster/allocations",
-        "ClusterAllocations",
+        answers.ClusterAllocations,
         "List the allocations of all members. A long list arrives page by page, in one answer.",
         {
             **{name: schema.FILTERS[name] for name in ("pool", "network", "namespace", "label")},
@@ -152,7 +153,7 @@ _CLUSTER = {
     ),
     "release_at_member": Operation(
         "DELETE /v1/cluster/allocations/{key:.+}",
-        "ClusterReleased",
+        answers.ClusterReleased,
         "Release the addresses of a key at any member.",
         {**_BY_KEY, **_AT_MEMBER},
         variables=_KEY,
@@ -160,14 +161,14 @@ _CLUSTER = {
     ),
     "release_address_at_member": Operation(
         "DELETE /v1/cluster/allocations",
-        "ClusterReleased",
+        answers.ClusterReleased,
         "Release the allocation that contains an address at any member.",
         {**_BY_ADDRESS, **_AT_MEMBER},
         refusals=(404, 409),
     ),
     "release_anywhere": Operation(
         "DELETE /v1/cluster/keys/{key:.+}",
-        "ClusterReleased",
+        answers.ClusterReleased,
         "Release an allocation without naming its member. Without `address`, it is this daemon's key, or else"
         " the cluster-wide one.",
         {**_BY_KEY, "address": schema.ADDRESS.about("Only if the key has this address."), **_MEMBERS},
@@ -175,27 +176,30 @@ _CLUSTER = {
         refusals=(409,),
     ),
     "list_cluster_pools": Operation(
-        "GET /v1/cluster/pools", "ClusterPools", "Count the addresses of each pool at all members.", _MEMBERS
+        "GET /v1/cluster/pools",
+        answers.ClusterPools,
+        "Count the addresses of each pool at all members.",
+        _MEMBERS,
     ),
     "check_cluster": Operation(
         "GET /v1/cluster/check",
-        "ClusterCheck",
+        answers.ClusterCheck,
         "List the state and the problems of all members. Each member first looks at its network again.",
         {**_MEMBERS, "cached": flag("Whether the members answer with what they found last time.")},
     ),
     "probe_cluster": Operation(
         "POST /v1/cluster/probe",
-        "ClusterCheck",
+        answers.ClusterCheck,
         "Check all members, and the paths between them. Each member sends packets to some others, which it"
         " chooses itself. It takes up to 20 seconds.",
         _MEMBERS,
     ),
 }
 _POOLS = {
-    "list_pools": Operation("GET /v1/pools", "[Pool]", "List the pools."),
+    "list_pools": Operation("GET /v1/pools", list[answers.Pool], "List the pools."),
     "create_pool": Operation(
         "POST /v1/pools",
-        "PoolChanged",
+        answers.PoolChanged,
         'Create a pool. It is no error to repeat the request. With `"ranges": "/26"` and `parent` or'
         " `selector`, the pool is a free block of another pool.",
         _POOL_KEEPS,
@@ -204,7 +208,7 @@ _POOLS = {
     ),
     "replace_pool": Operation(
         "PUT /v1/pools/{name}",
-        "PoolChanged",
+        answers.PoolChanged,
         "Replace all settings of a pool. `name`, `network`, `kind` and `disabled` stay if the body does not"
         " have them.",
         _POOL_CHANGE,
@@ -214,7 +218,7 @@ _POOLS = {
     ),
     "change_pool": Operation(
         "PATCH /v1/pools/{name}",
-        "PoolChanged",
+        answers.PoolChanged,
         "Change some settings of a pool. They apply to all its ranges. `null` returns a setting to its"
         " default. Entries of `labels`, `preallocate` and `dns` are changed one by one. If the body has"
         " `ranges`, repeat the settings that belong to them, such as `gateway` and `exclude`.",
@@ -225,7 +229,7 @@ _POOLS = {
     ),
     "delete_pool": Operation(
         "DELETE /v1/pools/{name}",
-        "PoolChanged",
+        answers.PoolChanged,
         "Delete a pool. It is no error if it does not exist.",
         _POOL_CHANGE,
         variables=_POOL,
@@ -233,7 +237,7 @@ _POOLS = {
     ),
     "disable_pool": Operation(
         "POST /v1/pools/{name}/disable",
-        "PoolChanged",
+        answers.PoolChanged,
         "Stop allocating the addresses of a pool. Its allocations stay.",
         _POOL_KEEPS,
         variables=_POOL,
@@ -241,7 +245,7 @@ _POOLS = {
     ),
     "enable_pool": Operation(
         "POST /v1/pools/{name}/enable",
-        "PoolChanged",
+        answers.PoolChanged,
         "Allocate the addresses of a pool again.",
         _POOL_KEEPS,
         variables=_POOL,
@@ -249,14 +253,14 @@ _POOLS = {
     ),
     "follow_pools": Operation(
         "GET /v1/changes/pools",
-        "PoolChanges",
+        answers.PoolChanges,
         "List the pools that have changed. It costs the same with few and many pools, and does not wait.",
         {"after": parameters.POSITION.about("`last` of the answer before. Begin with `0`.").like("0")},
     ),
-    "list_networks": Operation("GET /v1/networks", "[Network]", "List the networks."),
+    "list_networks": Operation("GET /v1/networks", list[answers.Network], "List the networks."),
     "create_network": Operation(
         "POST /v1/networks",
-        "NetworkChanged",
+        answers.NetworkChanged,
         "Create a network. It is no error if it exists.",
         _DECISION,
         schema.NEW_NETWORK,
@@ -264,7 +268,7 @@ _POOLS = {
     ),
     "delete_network": Operation(
         "DELETE /v1/networks/{name}",
-        "NetworkChanged",
+        answers.NetworkChanged,
         "Delete a network. It is no error if it does not exist. While it has pools, the answer is `in-use`.",
         _DECISION,
         variables={"name": text("The name of the network.")},
@@ -272,64 +276,68 @@ _POOLS = {
     ),
 }
 _STATE = {
-    "get_status": Operation("GET /v1/status", "Status", "Show the state of this daemon."),
+    "get_status": Operation("GET /v1/status", answers.Status, "Show the state of this daemon."),
     "list_runs": Operation(
         "GET /v1/ring",
-        "[Run]",
+        list[answers.Run],
         "List the owners of addresses.",
         {"network": line("Only this network.", absent=None), "family": parameters.FAMILY},
         refusals=(404,),
     ),
     "check": Operation(
-        "GET /v1/check", "[Problem]", "List the problems of this daemon. The list is empty if all is well."
+        "GET /v1/check",
+        list[answers.Problem],
+        "List the problems of this daemon. The list is empty if all is well.",
     ),
     "list_conflicts": Operation(
-        "GET /v1/conflicts", "Conflicts", "List the conflicts that this daemon knows."
+        "GET /v1/conflicts", answers.Conflicts, "List the conflicts that this daemon knows."
     ),
     "resolve_conflict": Operation(
         "POST /v1/conflicts/resolve",
-        "Resolution",
+        answers.Resolution,
         "Say who owns a range. It changes nothing.",
         body=schema.RESOLUTION,
         refusals=(404, 409),
     ),
     "list_events": Operation(
         "GET /v1/events",
-        "Events",
+        answers.Events,
         "List the latest events of this daemon, up to 1,000.",
         {"after": parameters.EVENT_ID, "wait": parameters.WAIT_FOR_NEWS},
     ),
     "get_health": Operation(
-        "GET /healthz", "Health", "Ask whether the daemon works. It need not be ready.", is_public=True
+        "GET /healthz", answers.Health, "Ask whether the daemon works. It need not be ready.", is_public=True
     ),
     "get_readiness": Operation(
         "GET /readyz",
-        "Readiness",
+        answers.Readiness,
         "Ask whether the daemon can allocate. If it cannot, the answer is 503 with the reason.",
         is_public=True,
     ),
-    "get_metrics": Operation("GET /metrics", "Metrics", "Read the metrics for Prometheus.", is_public=True),
-    "get_openapi": Operation("GET /v1/openapi.json", "OpenApi", "Read this description of the API."),
+    "get_metrics": Operation("GET /metrics", str, "Read the metrics for Prometheus.", is_public=True),
+    "get_openapi": Operation("GET /v1/openapi.json", answers.OpenApi, "Read this description of the API."),
 }
 _ROUTING = {
     "get_routes": Operation(
         "GET /v1/routes",
-        "RoutingView",
+        answers.RoutingView,
         "Show which member has which addresses, for programs that keep routes.",
         {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_NEWS, "pools": parameters.POOL_NAMES},
     ),
     "get_announcements": Operation(
         "GET /v1/announcements",
-        "Announcements",
+        answers.Announcements,
         "Show which node announces each address of a Service. Each daemon answers for the whole cluster.",
         {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_NEWS, "links": parameters.LINKS},
     ),
 }
 _MEMBERSHIP = {
-    "list_members": Operation("GET /v1/members", "[Member]", "List the members that this daemon knows."),
+    "list_members": Operation(
+        "GET /v1/members", list[answers.Member], "List the members that this daemon knows."
+    ),
     "remove_member": Operation(
         "POST /v1/peers/{name}/remove",
-        "RollCall",
+        answers.RollCall,
         "Remove a daemon that is gone for good. Repeat the request until the daemon is in `removed`, and not"
         " in `awaited`.",
         body=schema.REMOVAL,
@@ -337,44 +345,50 @@ _MEMBERSHIP = {
         refusals=(404, 409),
     ),
     "get_decisions": Operation(
-        "GET /v1/decisions", "RollCall", "Show the progress of removals, and of changes of pools."
+        "GET /v1/decisions", answers.RollCall, "Show the progress of removals, and of changes of pools."
     ),
     "replace_electors": Operation(
         "POST /v1/electors/replace",
-        "RollCall",
+        answers.RollCall,
         "Choose other electors, before most of the present ones go.",
         body=schema.ELECTORS,
         refusals=(404, 409),
     ),
     "get_departure": Operation(
-        "GET /v1/leave", "Departure", "Show which members would get the addresses, or what a leave waits for."
+        "GET /v1/leave",
+        answers.Departure,
+        "Show which members would get the addresses, or what a leave waits for.",
     ),
     "leave": Operation(
         "POST /v1/leave",
-        "Departure",
+        answers.Departure,
         "Begin to leave the cluster. If something is in the way, the answer is `conflict`.",
         refusals=(409,),
     ),
-    "cancel_leave": Operation("DELETE /v1/leave", "Departure", "Cancel a leave.", refusals=(409,)),
-    "join": Operation("POST /v1/join", "Status", "Join again after a leave on Kubernetes.", refusals=(409,)),
+    "cancel_leave": Operation("DELETE /v1/leave", answers.Departure, "Cancel a leave.", refusals=(409,)),
+    "join": Operation(
+        "POST /v1/join", answers.Status, "Join again after a leave on Kubernetes.", refusals=(409,)
+    ),
 }
 _CONFIGURATION = {
     "get_configuration": Operation(
-        "GET /v1/config", "Configuration", "Show the options and the pools. Keys are never shown."
+        "GET /v1/config", answers.Configuration, "Show the options and the pools. Keys are never shown."
     ),
     "reload": Operation(
         "POST /v1/reload",
-        "Reload",
+        answers.Reload,
         "Read the configuration again. If it is wrong, the answer is `invalid` with a list of `errors`.",
         {**_DECISION, "dry_run": flag("Whether to show the changes, and make none.")},
         refusals=(409,),
     ),
     "list_keys": Operation(
-        "GET /v1/keyring", "[Key]", "List the keys that encrypt packets. The one in use is the first."
+        "GET /v1/keyring",
+        list[answers.Key],
+        "List the keys that encrypt packets. The one in use is the first.",
     ),
     "add_key": Operation(
         "POST /v1/keyring/keys",
-        "[Key]",
+        list[answers.Key],
         "Accept one more key.",
         body=schema.NEW_KEY,
         refusals=(404, 409),
@@ -382,7 +396,7 @@ _CONFIGURATION = {
     ),
     "use_key": Operation(
         "PUT /v1/keyring/used",
-        "[Key]",
+        list[answers.Key],
         "Send with a key.",
         body=schema.KEY_CHOICE,
         refusals=(404, 409),
@@ -390,21 +404,25 @@ _CONFIGURATION = {
     ),
     "remove_key": Operation(
         "DELETE /v1/keyring/keys/{id}",
-        "[Key]",
+        list[answers.Key],
         "Stop accepting a key.",
         variables={"id": text("The id of the key.")},
         refusals=(404, 409),
         is_local=True,
     ),
     "reload_keys": Operation(
-        "POST /v1/keyring/reload", "[Key]", "Read the key file again.", refusals=(404, 409), is_local=True
+        "POST /v1/keyring/reload",
+        list[answers.Key],
+        "Read the key file again.",
+        refusals=(404, 409),
+        is_local=True,
     ),
     "list_tokens": Operation(
-        "GET /v1/tokens", "[Token]", "List the named tokens.", refusals=(404,), is_local=True
+        "GET /v1/tokens", list[answers.Token], "List the named tokens.", refusals=(404,), is_local=True
     ),
     "create_token": Operation(
         "POST /v1/tokens",
-        "Token",
+        answers.Token,
         "Create a token for the port of this daemon.",
         body=schema.NEW_TOKEN,
         refusals=(404, 409),
@@ -412,7 +430,7 @@ _CONFIGURATION = {
     ),
     "revoke_token": Operation(
         "DELETE /v1/tokens/{name}",
-        "[Token]",
+        list[answers.Token],
         "Revoke a token. Its running requests end.",
         variables={"name": text("The name of the token.")},
         refusals=(404,),
@@ -422,7 +440,7 @@ _CONFIGURATION = {
 _INTERNAL = {
     "report_node": Operation(
         "POST /v1/announcements",
-        "Announcements",
+        answers.Announcements,
         "Report the interfaces of the node, and what its probes have found. The daemon publishes this to all"
         " members.",
         body=Body("NodeReport"),

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
 
 from aiohttp import web
 
 from ring.address import Family
+from weaveipam.client import answers
 from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
@@ -36,11 +36,11 @@ async def _handle(ask: Ask, request: web.Request, asked: Fields) -> web.Response
             raise
         here = ()
     if here:
-        return as_json({"released": [*map(allocation_document, here)], "unanswered": []})
+        return as_json(answers.ClusterReleased(released=[*map(allocation_document, here)], unanswered=[]))
     return as_json(await _release_elsewhere(ask, release, asked["wait"]))
 
 
-async def _release_elsewhere(ask: Ask, release: Release, wait_s: float) -> dict[str, Any]:
+async def _release_elsewhere(ask: Ask, release: Release, wait_s: float) -> answers.ClusterReleased:
     """Finds the member by the address, or else by the name of a cluster-wide key."""
     address = release.address or (Family.V6, name_address(cluster_name(release.key or "")).start)
     query = GetAllocations(address=address, network=release.network)

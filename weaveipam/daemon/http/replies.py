@@ -13,11 +13,12 @@ from typing import Any, TypeVar
 
 from aiohttp import web
 
+from weaveipam.client import answers
 from weaveipam.core.protocol.requests import Answer, Ask, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocations
-from weaveipam.core.protocol.requests.pools import PoolChanged, PoolList, PoolUse
+from weaveipam.core.protocol.requests.pools import PoolChanged, PoolList
 from weaveipam.core.protocol.requests.status import Status
-from weaveipam.daemon.http.documents import allocation_document, answer_document, problem
+from weaveipam.daemon.http.documents import allocation_document, answer_document, pool_documents, problem
 from weaveipam.daemon.paging import pieces
 
 T = TypeVar("T")
@@ -66,11 +67,6 @@ async def reply(answer: Answer) -> web.Response:
     return _response(answer)
 
 
-def pool_documents(uses: Sequence[PoolUse]) -> list[Any]:
-    """The entries of a list of pools."""
-    return list(answer_document(PoolList(tuple(uses))))
-
-
 def long_reply(
     items: Sequence[T], convert: Callable[[Sequence[T]], list[Any]], around: Mapping[str, Any] | None = None
 ) -> web.Response:
@@ -108,10 +104,9 @@ def versioned(text: str) -> tuple[str, bytes]:
     return version, f'{text[:-1]}, "version": "{version}"}}'.encode()
 
 
-def problem_reply(document: dict[str, object], headers: dict[str, str] | None = None) -> web.Response:
+def problem_reply(document: answers.Refusal, headers: dict[str, str] | None = None) -> web.Response:
     """The response with a problem document."""
     status = document["status"]
-    assert isinstance(status, int)
     if status == web.HTTPServiceUnavailable.status_code:
         headers = {"Retry-After": str(RETRY_AFTER_S)}
     return as_json(document, status=status, headers=headers, content_type=_PROBLEM_JSON)

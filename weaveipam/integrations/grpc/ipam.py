@@ -94,7 +94,7 @@ class _Calls:
         return _fields("ListPoolsResponse", {"pools": labelled})
 
     async def usage(self, request: Message) -> Fields:
-        answer = await self._daemon.usage_document(**_query(request, members=True))
+        answer: Document = await self._daemon.usage_document(**_query(request, members=True))
         for pool in answer["pools"]:
             pool.update({name: str(pool[name]) for name in _COUNTS})
         return _fields("GetUsageResponse", answer)

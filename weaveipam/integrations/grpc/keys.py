@@ -9,8 +9,8 @@ from typing import Any
 
 from ring.address import Family, format_address, format_range, parse_range
 from weaveipam.client import operations
+from weaveipam.client.answers import Pool
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.client.documents import Pool
 from weaveipam.client.errors import DaemonError, IncompleteError, RefusedError
 from weaveipam.client.results import SilentMember
 from weaveipam.client.unanswered import advice_about

@@ -8,8 +8,9 @@ from ipaddress import IPv6Address, ip_network
 from typing import Any, NamedTuple
 
 from ring.address import Range, parse_range
+from weaveipam.client.answers import Pool, PoolChanges
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.client.documents import ALL_POOLS, Pool, PoolChanges
+from weaveipam.client.documents import ALL_POOLS
 from weaveipam.client.errors import IncompleteError, RefusedError
 from weaveipam.client.results import Allocation, SilentMember
 from weaveipam.client.unanswered import advice_about
@@ -43,7 +44,7 @@ class Listed(NamedTuple):
 class _KnownPool(NamedTuple):
     """The meaning of a pool for plans."""
 
-    kind: str
+    kind: str | None
     is_managed: bool
     """Whether a planner has made it."""
     prefix: PlanPrefix | None

@@ -13,8 +13,8 @@ from ipaddress import ip_network
 from typing import NamedTuple
 
 from ring.address import Family, Range, format_range, subtract, union
+from weaveipam.client.answers import ClusterPool, Pool
 from weaveipam.client.asynchronous import Daemon
-from weaveipam.client.documents import Document, Pool
 from weaveipam.client.errors import NoSuchPoolError
 from weaveipam.config.netbox import NetBoxConfig, Source
 from weaveipam.integrations.address_manager import FullError, ManagerError
@@ -42,7 +42,7 @@ class PoolSnapshot(NamedTuple):
     """The pools of the cluster at one time."""
 
     by_name: dict[str, Pool]
-    counts: list[Document]
+    counts: list[ClusterPool]
     silent: list[str]
     """Members that did not answer."""
 

@@ -11,6 +11,7 @@ from functools import cached_property, lru_cache
 from ipaddress import ip_address, ip_network
 from typing import Literal, NamedTuple
 
+from weaveipam.client import answers
 from weaveipam.core.protocol.abilities import Abilities, Address, Network
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, Candidates, PoolRules, Rule, Segment
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence
@@ -44,7 +45,7 @@ class AnnouncedService(NamedTuple):
 
 
 class NodeChoice(NamedTuple):
-    """The node that announces one address. `openapi.json` describes the fields."""
+    """The node that announces one address. `answers.Announcement` describes the fields."""
 
     address: str
     services: Sequence[str]
@@ -64,6 +65,29 @@ class NodeChoice(NamedTuple):
     second: str | None = None
     is_fast: bool = False
     rechecks: bool = False
+
+    def document(self) -> answers.Announcement:
+        """The choice in answers."""
+        return {
+            "address": self.address,
+            "services": list(self.services),
+            "mode": self.mode,
+            "length": self.length,
+            "skips_dad": self.skips_dad,
+            "ports": None if self.ports is None else list(self.ports),
+            "node": self.node,
+            "here": self.here,
+            "why": self.why,
+            "announced": self.announced,
+            "reason": self.reason,
+            "chosen": self.chosen,
+            "device": self.device,
+            "owner": self.owner,
+            "previous": self.previous,
+            "second": self.second,
+            "is_fast": self.is_fast,
+            "rechecks": self.rechecks,
+        }
 
 
 class NodeElection:

@@ -223,8 +223,8 @@ class ElectionState:
         }
         choices = [election.with_previous(choice, last.get(choice.address)) for choice in choices]
         digest = hashlib.sha256(json.dumps(election.disturbances() if choices else []).encode()).hexdigest()
-        watched = [link._asdict() for link in election.watched(choices)]
-        return write([choice._asdict() for choice in choices], digest[:16], why, watched=watched), profile
+        watched = [link.document() for link in election.watched(choices)]
+        return write([choice.document() for choice in choices], digest[:16], why, watched=watched), profile
 
     def _prepare(self, inputs: Inputs, moment: _Moment) -> tuple[NodeElection, bytes]:
         """The election among the present nodes, and this daemon's profile."""

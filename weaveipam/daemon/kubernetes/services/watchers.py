@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 from zlib import crc32
 
+from weaveipam.client import answers
 from weaveipam.core.protocol.abilities import Address, Link, Network
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence, has_any
 
@@ -14,7 +15,7 @@ WATCHERS = 2
 
 
 class WatchedLink(NamedTuple):
-    """A link of another host that this node asks. `openapi.json` describes the fields."""
+    """A link of another host that this node asks. `answers.WatchedLink` describes the fields."""
 
     node: str
     address: str
@@ -23,6 +24,18 @@ class WatchedLink(NamedTuple):
     source: str
     is_needed: bool
     is_fast: bool = False
+
+    def document(self) -> answers.WatchedLink:
+        """The link in answers."""
+        return {
+            "node": self.node,
+            "address": self.address,
+            "hardware": self.hardware,
+            "device": self.device,
+            "source": self.source,
+            "is_needed": self.is_needed,
+            "is_fast": self.is_fast,
+        }
 
 
 class _Place(NamedTuple):

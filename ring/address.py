@@ -14,6 +14,8 @@ from operator import attrgetter
 
 import netaddr
 
+from ring.limits import Address
+
 
 class Family(IntEnum):
     """An address family. Its value is the IP version."""
@@ -43,8 +45,8 @@ class Range:
     Addresses are plain integers. The context tells the family: a ring, or the range of a pool.
     """
 
-    start: int
-    stop: int
+    start: Address
+    stop: Address
 
     def __post_init__(self) -> None:
         assert 0 <= self.start < self.stop, f"empty or reversed range [{self.start}, {self.stop})"
@@ -65,6 +67,10 @@ class Range:
     def covers(self, other: Range) -> bool:
         """Whether every address of `other` is in this range."""
         return self.start <= other.start and other.stop <= self.stop
+
+    def is_consistent(self) -> bool:
+        """Whether it is not empty."""
+        return self.start < self.stop
 
 
 _START, _STOP = attrgetter("start"), attrgetter("stop")

@@ -6,9 +6,10 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import accumulate, pairwise
-from typing import NamedTuple, TypeAlias
+from typing import Annotated, NamedTuple, TypeAlias
 
 from ring.address import Range, union
+from ring.limits import NAME_BYTES_MAX, Address, Between
 
 CHUNK_RUNS_MAX = 256
 """
@@ -29,7 +30,7 @@ class Peer(NamedTuple):
     `incarnation` is 0 to 2^64 - 1, and never used twice with one name. A newer identity has a higher one.
     """
 
-    name: str
+    name: Annotated[str, Between(1, NAME_BYTES_MAX)]
     incarnation: int
 
     def __str__(self) -> str:
@@ -54,8 +55,8 @@ class Token(NamedTuple):
 class Run(NamedTuple):
     """Neighbouring addresses `[start, stop)` with the same statement."""
 
-    start: int
-    stop: int
+    start: Address
+    stop: Address
     token: Token
     owner: Peer
     author: Peer
@@ -79,6 +80,10 @@ class Run(NamedTuple):
     def continues(self, before: Run) -> bool:
         """Whether this run starts where `before` stops, with the same statement."""
         return before.stop == self.start and before[2:] == self[2:]
+
+    def is_consistent(self) -> bool:
+        """Whether it is not empty."""
+        return self.start < self.stop
 
 
 def joined(runs: Iterable[Run]) -> tuple[Run, ...]:

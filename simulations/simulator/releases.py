@@ -9,14 +9,13 @@ from __future__ import annotations
 
 from typing import Literal, TypeAlias
 
-from weaveipam.core.protocol.codec import WIRE_VERSION, Schema, Wire
+from weaveipam.core.protocol.codec import SCHEMA, WIRE_VERSION, Schema, Wire
 from weaveipam.core.protocol.messages import Header, Message
-from weaveipam.core.protocol.versions import SINCE
 
 Release: TypeAlias = Literal["older", "newer"]
 
 _SINCE = {
-    **SINCE,
+    **SCHEMA.since,
     "PingRequest": WIRE_VERSION + 1,
     "Ping.hints": WIRE_VERSION + 1,
     "Ping.stream": WIRE_VERSION + 1,

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from hashlib import blake2b
-from typing import Any, NamedTuple, TypeVar, get_type_hints
+from typing import Annotated, Any, ClassVar, NamedTuple, TypeVar
 from zlib import crc32
 
 import msgpack
@@ -15,9 +14,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ring.address import Family, Range
+from ring.limits import NAME_BYTES_MAX, Between
 from ring.ring import Peer, Run, Token
-from weaveipam.core.protocol import codec, decisions, fields, records, versions
+from weaveipam.core.protocol import codec, decisions, fields, records
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX
+from weaveipam.core.protocol.marks import Mark, Since
 from weaveipam.core.protocol.messages import (
     Header,
     Message,
@@ -36,7 +37,6 @@ from weaveipam.core.protocol.messages.transfer import Need, RefusalReason
 from weaveipam.core.protocol.records import Record
 from weaveipam.core.protocol.requests import allocation as requests
 from weaveipam.core.protocol.requests.conflicts import Problem
-from weaveipam.core.protocol.requests.history import GetHistory
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount, Refused
 from weaveipam.core.protocol.values import (
     ROUND_MAX,
@@ -52,7 +52,6 @@ from weaveipam.core.protocol.values import (
     MemberState,
     Pool,
     PoolRange,
-    Preallocation,
     RingId,
     RingRuns,
     Route,
@@ -69,7 +68,7 @@ def some(one: st.SearchStrategy[T], least: int = 0) -> st.SearchStrategy[tuple[T
 
 LETTERS = st.characters(exclude_categories=["Cs"])
 TEXT = st.text(LETTERS, max_size=12)
-NAME = st.text(LETTERS, min_size=1, max_size=fields.NAME_BYTES_MAX // 4)
+NAME = st.text(LETTERS, min_size=1, max_size=NAME_BYTES_MAX // 4)
 U64 = st.integers(0, fields.U64_MAX) | st.sampled_from([0, 127, 128, 1 << 32, fields.U64_MAX])
 PEER = st.builds(Peer, NAME, U64)
 ENDPOINT = st.builds(Endpoint, NAME, st.integers(1, 65535))
@@ -627,7 +626,7 @@ class Inside(NamedTuple):
     """A value with a new field in version 3."""
 
     name: str
-    more: int = 5
+    more: Annotated[int, Since(3)] = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -636,19 +635,21 @@ class Grown:
 
     one: Inside
     many: tuple[Inside, ...]
-    perhaps: Inside | None = None
-    late: int = 7
+    perhaps: Annotated[Inside, Since(2)] | None = None
+    late: Annotated[int, Since(2), Mark.NEEDED] = 7
 
 
 @dataclass(frozen=True, slots=True)
 class Fresh:
     """A message that version 3 brought."""
 
+    SINCE: ClassVar[int] = 3
+
     number: int
 
 
 TABLES = {1: membership.Ping, 4: membership.Rumour, 100: Grown, 101: Fresh}
-GROWTH = {"Inside.more": 3, "Grown.perhaps": 2, "Grown.late": 2, "Fresh": 3, "Header.speaks": 2}
+GROWTH = {**fields.versions_of(Grown, Fresh), "Header.speaks": 2}
 WIRES = {version: codec.Wire(codec.Schema(version, TABLES, GROWTH)) for version in (1, 2, 3, 4)}
 """Successive releases. They have the same tables, but no release uses a later version."""
 FULL: Any = Grown(Inside("a", 1), (Inside("b", 2), Inside("c")), Inside("d", 4), 8)
@@ -698,7 +699,9 @@ class TestVersions:
 
     def test_a_needed_field_is_not_left_out(self) -> None:
         """A message is not sent in a version that lacks a field which it needs."""
-        schema = codec.Schema(2, TABLES, {"Grown.perhaps": 2, "Grown.late": 2}, frozenset(("Grown.late",)))
+        schema = codec.Schema(
+            2, TABLES, {"Grown.perhaps": 2, "Grown.late": 2}, fields.marked(Mark.NEEDED, Grown)
+        )
         wire = codec.Wire(schema)
         usual: Any = Grown(Inside("a"), (), Inside("d"))
 
@@ -742,16 +745,10 @@ class TestVersions:
             with pytest.raises(AssertionError, match="new fields must be last"):
                 codec.Wire(codec.Schema(2, {100: Grown}, since))
 
-    def test_the_tables_of_versions_are_correct(self) -> None:
-        """All their entries exist, with a version up to the present one."""
-        classes = [Range, Run, Peer, Token, Endpoint, RingId, Header, Birth, Pool, PoolRange, FreeHint]
-        classes += [records.Lent, Allocation, decisions.Command, decisions.ClusterConfig]
-        classes += [decisions.NameRecord, GetReport, MemberReport, *codec._MESSAGES.values()]
-        names = {message.__name__ for message in codec._MESSAGES.values()}
-        names |= {f"{message.__name__}.{name}" for message in classes for name in get_type_hints(message)}
-
-        assert versions.NEEDED <= set(versions.SINCE) <= names
-        assert all(1 < version <= codec.WIRE_VERSION for version in versions.SINCE.values())
+    def test_the_marks_of_versions_are_correct(self) -> None:
+        """Each needed field has a version, and no version is later than the present one."""
+        assert codec.SCHEMA.needed <= set(codec.SCHEMA.since)
+        assert all(1 < version <= codec.WIRE_VERSION for version in codec.SCHEMA.since.values())
 
 
 class TestHostilePackets:
@@ -864,16 +861,6 @@ class TestEncoding:
         assert tuple(most) == codec.decode_packet(codec.encode_packet(HERE, most))[1]
         with pytest.raises(ValueError, match="more than 65534 messages"):
             codec.encode_packet(HERE, [*most, transfer.GrantAck(1)])
-
-
-@pytest.mark.parametrize("of", fields._RULES, ids=lambda of: of.__name__)
-def test_rules_accept_missing_last_fields(of: type) -> None:
-    """Otherwise the shortest valid message would end the receiving daemon."""
-    parameters = inspect.signature(of).parameters.values()
-    required = sum(parameter.default is inspect.Parameter.empty for parameter in parameters)
-
-    for count in range(required, len(parameters) + 1):
-        inspect.signature(fields._RULES[of]).bind(*range(count))
 
 
 class TestRecords:
@@ -1015,30 +1002,6 @@ class TestDigests:
         assert 2 == len(digests) == len(dict(digests))
 
 
-def test_limits_name_fields_that_exist() -> None:
-    """Every limit belongs to a field of a class, so that renaming a field loses no limit."""
-    classes = [Range, Run, Peer, Endpoint, RingId, Header, Birth, BirthBallot]
-    classes += [
-        requests.GetAllocations,
-        requests.Release,
-        GetHistory,
-        PoolCount,
-        MemberReport,
-        Refused,
-        Problem,
-        Pool,
-        PoolRange,
-        Attributes,
-        Preallocation,
-        Assigned,
-        FreeHint,
-    ]
-    classes += [*codec._MESSAGES.values(), *codec._RECORDS.values()]
-    names = {f"{message.__name__}.{name}" for message in classes for name in get_type_hints(message)}
-
-    assert {*fields._INTEGERS, *fields._TEXTS, *fields._BINARIES} <= names
-
-
 def test_reports_can_name_all_members() -> None:
     """Sentences in a report are much longer than other texts if a cluster is large."""
     names = ", ".join(f"node-{number}" for number in range(5000))
@@ -1046,3 +1009,10 @@ def test_reports_can_name_all_members() -> None:
     answers = [remote.RemoteAnswer(1, report=report), remote.RemoteAnswer(2, Refused("not-ready", names))]
 
     assert codec.decode_packet(codec.encode_packet(HERE, answers)) == (HERE, tuple(answers))
+
+
+@pytest.mark.parametrize("hint", [bytes, Annotated[int | None, Between(1, 2)]])
+def test_a_missing_or_misplaced_limit_is_found(hint: Any) -> None:
+    """Such a class gets no codec, so the daemon does not start."""
+    with pytest.raises(AssertionError, match=r"Wrong\.value: bytes need `Between`"):
+        fields.codec_of(make_dataclass("Wrong", [("value", hint)]))

@@ -13,8 +13,8 @@ SHAPES = {1: "0ae1a28d6cee9564", 2: "11c941f6e7528f51", 3: "e54d3197e4d425d9", 4
 """
 Digests of the messages' shapes, by version.
 
-When this test fails a message has changed. If the version has been in a release, raise `WIRE_VERSION`, write
-into `SINCE` what is new, and add a line here; otherwise put the new digest in place of the old one.
+When this test fails a message has changed. If the version has been in a release, raise `WIRE_VERSION`, mark
+what is new with it, and add a line here; otherwise put the new digest in place of the old one.
 Do the same for a last field that earlier releases may skip; docs/design/compatibility.md says which.
 """
 

@@ -27,7 +27,6 @@ from weaveipam.core.protocol.messages.voting import (
 )
 from weaveipam.core.protocol.name_pools import is_automatic_name
 from weaveipam.core.protocol.requests.conflicts import Problem
-from weaveipam.core.protocol.versions import SINCE
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import Neighbours
@@ -85,7 +84,7 @@ class Splits:
 
     def summary(self, header: Header) -> list[Tell]:
         """The `ConfigSum` for a member; empty if its release does not know this message."""
-        if header.speaks < SINCE["ConfigSum"]:
+        if header.speaks < ConfigSum.SINCE:
             return []
         state = self._acceptor.state
         return [Tell(header.endpoint, ConfigSum(state.config.number, self.digest, state.vote is not None))]

@@ -5,11 +5,12 @@ The content of a packet is one version byte and a msgpack array `[header, messag
 field, ...]`. In an unencrypted packet four bytes of checksum follow the version byte. A record is one
 version byte, eight bytes of digest and a msgpack array `[tag, field, ...]`.
 
-To change a message, raise `WIRE_VERSION`, and list what is new in `SINCE`: a message with a new tag, or
-fields with defaults after the other fields of a class. A `Wire` reads and writes this version and the one
-before, for which it leaves out what is new. If a value has another meaning without a new field, list that
-field in `NEEDED` too. A message with such a value is then not sent in the version before. The frame and the
-header never change, except for new last fields of the header. List new fields of a `Birth` in `_UNHASHED`.
+To change a message, raise `WIRE_VERSION`. A new message has a new tag, and that version as its `SINCE`. A new
+field has a default and `Since`, and stands after the other fields of its class. A `Wire` reads and writes
+this version and the one before, for which it leaves out what is new. If a value has another meaning without a
+new field, give that field `Mark.NEEDED` too. A message with such a value is then not sent in the version
+before. The frame and the header never change, except for new last fields of the header. Give new fields of a
+`Birth` `Mark.UNHASHED`.
 
 To change a record, append a field with a default. The default then never changes, as last fields with their
 defaults are not written. List a new kind of record in `OPTIONAL_KINDS`. Anything else that the previous
@@ -30,18 +31,21 @@ from zlib import crc32
 
 import msgpack
 
+from ring.limits import NAME_BYTES_MAX
 from ring.ring import Peer, Run
 from weaveipam.core.protocol import records
 from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
 from weaveipam.core.protocol.fields import (
     ENTRIES_MAX,
-    NAME_BYTES_MAX,
     U64_MAX,
     Codec,
     Style,
     UnsayableError,
     codec_of,
+    marked,
+    versions_of,
 )
+from weaveipam.core.protocol.marks import Mark
 from weaveipam.core.protocol.messages import (
     Header,
     Message,
@@ -60,7 +64,6 @@ from weaveipam.core.protocol.messages.membership import Rumour
 from weaveipam.core.protocol.records import Record
 from weaveipam.core.protocol.requests.history import HistoryEntry
 from weaveipam.core.protocol.values import Birth, Endpoint, Pool, RingId
-from weaveipam.core.protocol.versions import NEEDED, SINCE
 from weaveipam.errors import OtherReleaseError, PeerError, StorageError
 
 WIRE_VERSION = 4
@@ -69,11 +72,6 @@ First byte of a packet's content, below 128 (see `gossip.seal`).
 
 Only this version and the one before are read.
 """
-
-_UNHASHED = frozenset(
-    ("Pool.per_node", "Pool.block_size", "Pool.pod_cidr", "Pool.keeps_families", "PoolRange.written")
-) | {"Birth.by_majority"}
-"""Fields in a `Birth` that came after version 1. Its hash leaves them out, or clusters would get new ids."""
 
 CHECKSUM_BYTES = 4
 """
@@ -193,7 +191,9 @@ _RECORDS: Mapping[int, type] = {
 }
 """Tags of records. A tag is never used again for another record."""
 
-OPTIONAL_KINDS = frozenset(("StoredName", "EndedName", "NamesListed", "Cooled"))
+OPTIONAL_KINDS = frozenset(
+    kind.__name__ for kind in (records.StoredName, records.EndedName, records.NamesListed, records.Cooled)
+)
 """
 Kinds of records, as in `RecordKey`, that a release may not know. A released kind never changes sides.
 
@@ -242,12 +242,12 @@ class Schema:
     """1 to 127."""
     messages: Mapping[int, type] = field(default_factory=lambda: _MESSAGES)
     """Classes by tag. Tags are below 128, and never used again for another class."""
-    since: Mapping[str, int] = field(default_factory=lambda: SINCE)
-    """As `SINCE`. The tables describe this version and the one before."""
-    needed: frozenset[str] = NEEDED
+    since: Mapping[str, int] = field(default_factory=lambda: versions_of(Header, *_MESSAGES.values()))
+    """The version that brought a message (`Grant`) or a field (`Peer.name`), if it is new."""
+    needed: frozenset[str] = field(default_factory=lambda: marked(Mark.NEEDED, *_MESSAGES.values()))
 
     def lacks(self, version: int) -> frozenset[str]:
-        """The names of the messages and fields that a version does not have, as in `SINCE`."""
+        """The names of the messages and fields that a version does not have, as in `since`."""
         return frozenset(name for name, since in self.since.items() if since > version)
 
 
@@ -469,8 +469,8 @@ encode_packet = WIRE.own.encode_packet
 encode_content = WIRE.own.encode_content
 decode_packet = WIRE.decode_packet
 decode_content = WIRE.decode_content
-_BIRTH = codec_of(Birth, Style(_UNHASHED))
-_COMPARED = Style(frozenset(("Pool.keeps_families", "PoolRange.written")), terse=True)
+_BIRTH = codec_of(Birth, Style(marked(Mark.UNHASHED, Birth)))
+_COMPARED = Style(marked(Mark.UNCOMPARED, Pool), terse=True)
 
 
 def encode_history(entry: HistoryEntry) -> bytes:

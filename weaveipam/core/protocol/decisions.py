@@ -11,11 +11,12 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from itertools import compress, count
 from operator import attrgetter, is_not
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 from ring.address import Range, subtract, union
 from ring.merge import merge
 from ring.ring import Peer, Ring, Run, Token
+from weaveipam.core.protocol.marks import Since
 from weaveipam.core.protocol.values import (
     DEFAULT_NETWORK,
     Allocation,
@@ -24,6 +25,7 @@ from weaveipam.core.protocol.values import (
     RingId,
     RingRuns,
     by_ring,
+    inside,
     is_identical,
 )
 
@@ -63,6 +65,10 @@ class RingRanges:
     ranges: tuple[Range, ...]
     """Sorted, disjoint."""
 
+    def is_consistent(self) -> bool:
+        """Whether its addresses are of its family."""
+        return inside(self.ring.family, self.ranges)
+
 
 @dataclass(frozen=True, slots=True)
 class NameRecord:
@@ -75,13 +81,17 @@ class NameRecord:
     """The token of this address when its owner sent the record. A later use has a higher one."""
     kept: Allocation | None = None
     """The addresses of a sticky name, as they are kept while no container uses them."""
-    number: int = 0
+    number: Annotated[int, Since(4)] = 0
     """The number of the next decision when an elector stored it. 0: none has, or one of release 0.2.0."""
 
     @property
     def place(self) -> tuple[RingId, Range]:
         """The ring and the address."""
         return self.ring, self.address
+
+    def is_consistent(self) -> bool:
+        """Whether it has one address, of its family."""
+        return self.address.size == 1 and inside(self.ring.family, (self.address,))
 
 
 @dataclass(frozen=True, slots=True)

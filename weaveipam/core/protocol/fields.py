@@ -1,8 +1,9 @@
 """
 Converts values to and from arrays of integers, text, bytes, booleans and None, by their type hints.
 
-Each class becomes the array of its fields, in the order of their definition. The type hints and the tables
-of limits below determine how each field is written and checked. `codec` adds tags and versions.
+Each class becomes the array of its fields, in the order of their definition. The type hints, with their
+`Between`, determine how each field is written and checked. A condition on several fields is the method
+`is_consistent` of their class. `codec` adds tags and versions.
 """
 
 from __future__ import annotations
@@ -13,21 +14,18 @@ from dataclasses import MISSING, fields, is_dataclass
 from enum import IntEnum
 from functools import cache, lru_cache
 from types import UnionType
-from typing import Any, NamedTuple, Union, cast, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, NamedTuple, Union, cast, get_args, get_origin, get_type_hints
 
-from ring.address import Family, Range
+from ring.limits import Address, Between
 from ring.ring import Peer, Run, Token
-from weaveipam.core.protocol import decisions, records, runs, values
-from weaveipam.core.protocol.messages import anti_entropy, membership, profiles, transfer, voting
-from weaveipam.core.protocol.requests import history
+from weaveipam.core.protocol import runs, values
+from weaveipam.core.protocol.marks import Mark, Since
+from weaveipam.core.protocol.messages import membership
 
 # Limits. They are checked in both directions, so that everything that is sent or stored can be read.
 
-NAME_BYTES_MAX = 253
-"""UTF-8 bytes of a peer's name and of an endpoint's host: the longest DNS name (RFC 1035, section 2.3.4)."""
-
 TEXT_BYTES_MAX = 4096
-"""UTF-8 bytes of any other text: twice the longest key (512 characters of 4 bytes)."""
+"""UTF-8 bytes of a text without own limits: twice the longest key (512 characters of 4 bytes)."""
 
 ENTRIES_MAX = 1 << 22
 """Entries of any tuple, and integers of runs: seven times the 100,000 runs that a ring is designed for."""
@@ -35,129 +33,7 @@ ENTRIES_MAX = 1 << 22
 U64_MAX = (1 << 64) - 1
 """The highest integer of msgpack, and of any field without limits of its own."""
 
-_ADDRESS = (0, 1 << 128)
-"""An address, or the end of a range, in either family."""
-
-_INTEGERS: Mapping[str, tuple[int, int]] = {
-    "Range.start": _ADDRESS,
-    "Range.stop": _ADDRESS,
-    "Run.start": _ADDRESS,
-    "Run.stop": _ADDRESS,
-    "TableDigest.low": _ADDRESS,
-    "TableDigest.lengths": (1, 1 << 128),
-    "RingShare.low": _ADDRESS,
-    "RingShare.high": _ADDRESS,
-    "PoolRange.gateway": _ADDRESS,
-    "Assigned.gateway": _ADDRESS,
-    "Preallocation.address": _ADDRESS,
-    "GetAllocations.address": _ADDRESS,
-    "Release.address": _ADDRESS,
-    "GetHistory.address": _ADDRESS,
-    "GetHistory.start": (0, history.FOR_EVER),
-    "GetHistory.end": (0, history.FOR_EVER),
-    **{f"PoolCount.{count}": _ADDRESS for count in ("size", "owned", "used", "cooling", "free", "reserved")},
-    "Attributes.vlan": (1, 4094),
-    "Pool.limit": (1, 1 << 128),
-    "Pool.node_limit": (1, 1 << 128),
-    "SpaceRequest.size": (1, 1 << 128),
-    "Endpoint.port": (1, 65535),
-    "Header.speaks": (1, 255),
-    "FreeHint.bucket": (0, 129),
-    "BirthBallot.round": (1, values.ROUND_MAX),
-    "PoolRange.prefix_length": (0, 128),
-    "Assigned.prefix_length": (0, 128),
-}
-"""Lowest and highest value of integers that have fewer than 64 bits, or more."""
-
-_SENTENCE = (0, 1 << 24)
-"""For sentences that can name all members of a large cluster."""
-
-_TEXTS: Mapping[str, tuple[int, int]] = {
-    "Peer.name": (1, NAME_BYTES_MAX),
-    "Endpoint.host": (1, NAME_BYTES_MAX),
-    "Rumour.accuser": (0, NAME_BYTES_MAX),
-    "MemberReport.why_not_ready": _SENTENCE,
-    "Problem.detail": _SENTENCE,
-    "Refused.detail": _SENTENCE,
-}
-"""Shortest and longest UTF-8 length of text with other limits than `TEXT_BYTES_MAX`."""
-
-PARTS_MAX = 1024
-"""Parts of a `TableDigest`. With more it would be as long as the entries that it saves."""
-
-_BINARIES: Mapping[str, tuple[int, int]] = {
-    "Header.cluster_id": (8, 8),
-    "Birth.nonce": (16, 16),
-    "Profile.content": (0, profiles.CONTENT_BYTES_MAX),
-    "TableDigest.prints": (anti_entropy.PRINT_BYTES, anti_entropy.PRINT_BYTES * PARTS_MAX),
-}
-"""Shortest and longest length of every bytes field."""
-
-
-def _inside(family: Family, ranges: Iterable[Range | Run]) -> bool:
-    """Whether all of the ranges are addresses of the family."""
-    size = family.size
-    return all(addresses.stop <= size for addresses in ranges)
-
-
-def _is_pool_range(*entries: Any) -> bool:
-    """Whether all addresses and the prefix length in the fields of a `PoolRange` are of its family."""
-    part = values.PoolRange(*entries)
-    written = () if part.written is None else (*part.written.exclude, *part.written.reserve)
-    return (
-        _inside(part.family, (part.range, *part.excluded, *part.reserved, *part.beyond_limit, *written))
-        and part.prefix_length <= part.family.bits
-        and (part.gateway or 0) < part.family.size
-    )
-
-
-_RULES: Mapping[type, Callable[..., bool]] = {
-    Range: lambda start, stop: start < stop,
-    Run: lambda start, stop, *_: start < stop,
-    values.PoolRange: _is_pool_range,
-    values.Assigned: lambda _pool, family, within, length, gateway, *_: (
-        within.stop <= family.size and length <= family.bits and (gateway or 0) < family.size
-    ),
-    values.Allocation: lambda _key, _network, _addresses, _durable, _labels=(), ttl_s=None, *_: (
-        ttl_s is None or 1 <= ttl_s <= values.TTL_MAX_S
-    ),
-    values.Preallocation: lambda _name, family, address: address < family.size,
-    values.NodeBlock: lambda family, length, _gateway=True: length <= family.bits,
-    values.Loan: lambda ring, addresses, _key: _inside(ring.family, (addresses,)),
-    values.RingRuns: lambda ring, runs: _inside(ring.family, runs),
-    values.CoolingRange: lambda ring, cooling: _inside(ring.family, (cooling,)),
-    anti_entropy.Ownership: lambda ring, runs: _inside(ring.family, runs),
-    anti_entropy.TableDigest: lambda _ring, _low, lengths, prints: (
-        len(prints) == anti_entropy.PRINT_BYTES * len(lengths)
-    ),
-    anti_entropy.RingShare: lambda low, high, _asks, ring, runs: low < high and _inside(ring.family, runs),
-    anti_entropy.MemberShare: lambda low, high, *_: low < high,
-    transfer.Grant: lambda _grant, _request, ring, given, *_: _inside(ring.family, given),
-    transfer.SpaceRequest: lambda _request, _pool, ring, within, size, _need, key="", *_: (
-        _inside(ring.family, within)
-        and size <= ring.family.size
-        and size & (size - 1) == 0
-        and (not key or len(within) <= 1)
-    ),
-    decisions.RingRanges: lambda ring, ranges: _inside(ring.family, ranges),
-    decisions.NameRecord: lambda ring, address, *_: address.size == 1 and _inside(ring.family, (address,)),
-    voting.AddressUse: lambda _key, ring, used: _inside(ring.family, (used,)),
-    transfer.PieceSurvey: lambda _request, _pool, ring, pieces: (
-        _inside(ring.family, pieces) and len(pieces) <= transfer.PIECES_MAX
-    ),
-    transfer.PieceFindings: lambda _request, free: len(free) <= transfer.PIECES_MAX,
-    transfer.PieceRequest: lambda _request, _pool, ring, piece: _inside(ring.family, (piece,)),
-    history.GetHistory: lambda _user=None, address=None, *_: address is None or address[1] < address[0].size,
-    records.Owned: lambda ring, run: _inside(ring.family, (run,)),
-    records.Cooling: lambda ring, cooling: _inside(ring.family, (cooling,)),
-    records.BirthVote: lambda _promised, accepted, birth: (accepted is None) == (birth is None),
-    records.Frozen: lambda ring, addresses, mine=None, theirs=None, _stage=0: _inside(
-        ring.family, [part for part in (addresses, mine, theirs) if part is not None]
-    ),
-    records.PendingGrant: lambda _grant, _receiver, ring, given, *_: _inside(ring.family, given),
-}
-"""Conditions on several fields of a class together, which get the fields in their order."""
-
+_USUAL_LIMITS = {int: Between(0, U64_MAX), str: Between(0, TEXT_BYTES_MAX)}
 
 _SHARED = frozenset((Peer, Token, Run, values.Endpoint, values.RingId, values.Attributes, membership.Rumour))
 """Values that are decoded again and again. Equal ones are one object, which saves memory and time."""
@@ -199,12 +75,13 @@ class Codec(NamedTuple):
 
 def _codec(hint: Any, where: str, style: Style) -> Codec:
     """The codec of a type hint, for the field `where`."""
-    if hint is int:
-        return _integer(*_INTEGERS.get(where, (0, U64_MAX)), where)
-    if hint is str:
-        return _text(*_TEXTS.get(where, (0, TEXT_BYTES_MAX)), where)
-    if hint is bytes:
-        return _binary(*_BINARIES[where], where)
+    hint, *marks = get_args(hint) if get_origin(hint) is Annotated else (hint,)
+    limits = next((mark for mark in marks if isinstance(mark, Between)), _USUAL_LIMITS.get(hint))
+    assert (limits is not None) == (hint in {int, str, bytes}), (
+        f"{where}: bytes need `Between`, and only int and str can have it too"
+    )
+    if limits is not None:
+        return {int: _integer, str: _text, bytes: _binary}[hint](*limits, where)
     if hint in {bool, float}:
         return _boolean(where) if hint is bool else _seconds(where)
     arguments = get_args(hint)
@@ -312,7 +189,7 @@ def _enumeration(members: type[IntEnum], where: str) -> Codec:
 
 def _runs(where: str) -> Codec:
     """Sorted, disjoint runs in the format of `runs`: peers, then integers."""
-    peers, integer = _tuple(codec_of(Peer), where), _integer(*_ADDRESS, where)
+    peers, integer = _tuple(codec_of(Peer), where), _codec(Address, where, FULL)
 
     def encode(value: Any) -> list[Any]:
         if type(value) is not tuple or len(value) > ENTRIES_MAX // runs.INTEGERS:
@@ -389,9 +266,47 @@ FULL = Style()
 
 
 @cache
+def _hints(of: type) -> dict[str, Any]:
+    return get_type_hints(of, include_extras=True)
+
+
+@cache
+def _marks(hint: Any) -> frozenset[tuple[str, object]]:
+    """The marks of all fields in a type, at any depth, each with its `Class.field`."""
+    if not isinstance(hint, type) or not (is_dataclass(hint) or issubclass(hint, tuple)):
+        return frozenset().union(*map(_marks, get_args(hint)))
+    hints = _hints(hint)
+    own = [(name, mark) for name in hints for mark in _written_in(hints[name])]
+    if is_dataclass(hint):
+        own += [(field.name, Mark.UNCOMPARED) for field in fields(hint) if not field.compare]
+    named = frozenset((f"{hint.__name__}.{name}", mark) for name, mark in own)
+    return named.union(*map(_marks, hints.values()))
+
+
+def _written_in(hint: Any) -> list[object]:
+    """The marks of one field, wherever they stand in its type hint."""
+    return (
+        [hint]
+        if isinstance(hint, Since | Mark)
+        else [mark for part in get_args(hint) for mark in _written_in(part)]
+    )
+
+
+def marked(mark: Mark, *classes: type) -> frozenset[str]:
+    """The fields with a mark in these classes, at any depth, as `Style` takes them."""
+    return frozenset(name for of in classes for name, found in _marks(of) if found is mark)
+
+
+def versions_of(*classes: type) -> dict[str, int]:
+    """The version of each of these classes that has `SINCE`, and of each field in them that has `Since`."""
+    found = {name: mark.version for of in classes for name, mark in _marks(of) if isinstance(mark, Since)}
+    return found | {of.__name__: of.SINCE for of in classes if hasattr(of, "SINCE")}
+
+
+@cache
 def codec_of(of: type, style: Style = FULL) -> Codec:
     """The codec of a dataclass or NamedTuple."""
-    hints = get_type_hints(of)
+    hints = _hints(of)
     if is_dataclass(of):
         names = [field.name for field in fields(of)]
         defaults = {field.name: field.default for field in fields(of) if field.default is not MISSING}
@@ -423,7 +338,7 @@ def _array(of: type, parts: Sequence[Codec], required: int, where: str, names: S
     plain = [part.plain for part in parts]
     encoders = cache(lambda: _entrywise([part.encode for part in parts], plain))
     decoders = cache(lambda count: _entrywise([part.decode for part in parts[:count]], plain[:count]))
-    rule = _RULES.get(of)
+    rule = getattr(of, "is_consistent", None)
     build = _builder(of)
     entries_of: Callable[[Any], tuple[Any, ...]]
     if issubclass(of, tuple) and len(getattr(of, "_fields", parts)) == len(parts):
@@ -436,9 +351,8 @@ def _array(of: type, parts: Sequence[Codec], required: int, where: str, names: S
     def encode(value: Any) -> tuple[Any, ...]:
         if type(value) is not of:
             raise ValueError(f"{where} is something else")
-        entries = entries_of(value)
-        encoded = encoders()(*entries)
-        if rule is not None and not rule(*entries):
+        encoded = encoders()(*entries_of(value))
+        if rule is not None and not rule(value):
             raise ValueError(f"{where} contradicts itself")
         return encoded
 
@@ -446,9 +360,13 @@ def _array(of: type, parts: Sequence[Codec], required: int, where: str, names: S
         if type(raw) is not tuple or len(raw) < required:
             raise ValueError(f"{where} is not an array of at least {required}")
         entries = decoders(min(len(raw), len(parts)))(*raw)  # bounded, whatever a peer sends
-        if rule is not None and not rule(*entries):
+        try:
+            value = build(*entries)
+        except AssertionError as error:  # an empty `Range` cannot even be created
+            raise ValueError(f"{where} contradicts itself") from error
+        if rule is not None and not rule(value):
             raise ValueError(f"{where} contradicts itself")
-        return build(*entries)
+        return value
 
     return Codec(encode, decode)
 

@@ -22,6 +22,7 @@ from weaveipam.core.protocol.values import (
     Pool,
     RingId,
     RingRuns,
+    inside,
 )
 
 
@@ -81,6 +82,10 @@ class BirthVote(Single):
     birth: Birth | None
     """The birth of the accepted ballot."""
 
+    def is_consistent(self) -> bool:
+        """Whether it has both a ballot that it accepted and a birth, or neither."""
+        return (self.accepted is None) == (self.birth is None)
+
 
 @dataclass(frozen=True, slots=True)
 class KnownPeer:
@@ -106,6 +111,10 @@ class Owned:
     def record_key(self) -> RecordKey:
         """The start of the run. Runs of a ring never overlap."""
         return RecordKey("Owned", f"{self.ring}/{self.run.start:032x}")
+
+    def is_consistent(self) -> bool:
+        """Whether its addresses are of its family."""
+        return inside(self.ring.family, (self.run,))
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,6 +148,10 @@ class Cooling:
     def record_key(self) -> RecordKey:
         """The first address."""
         return RecordKey("Resting", f"{self.ring}/{self.range.start:032x}")
+
+    def is_consistent(self) -> bool:
+        """Whether its addresses are of its family."""
+        return inside(self.ring.family, (self.range,))
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,6 +187,12 @@ class Frozen:
         """Both ends and the other daemon, as such ranges may overlap."""
         by = "" if self.theirs is None else f"/{self.theirs.owner}"
         return RecordKey("Frozen", f"{self.ring}/{self.range.start:032x}-{self.range.stop:033x}{by}")
+
+    def is_consistent(self) -> bool:
+        """Whether its addresses are of its family."""
+        return inside(
+            self.ring.family, [part for part in (self.range, self.mine, self.theirs) if part is not None]
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,6 +253,10 @@ class PendingGrant:
     def record_key(self) -> RecordKey:
         """The grant's number."""
         return RecordKey("Outgoing", f"{self.grant:016x}")
+
+    def is_consistent(self) -> bool:
+        """Whether its addresses are of its family."""
+        return inside(self.ring.family, self.runs)
 
 
 @dataclass(frozen=True, slots=True)

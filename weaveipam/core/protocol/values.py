@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import NamedTuple, TypeVar
+from typing import Annotated, NamedTuple, TypeVar
 
 from ring.address import Family, Range, meeting
+from ring.limits import NAME_BYTES_MAX, Address, Between, PrefixLength, Size
 from ring.ring import Peer, Run
 from weaveipam.core.protocol.keys import CLUSTER, kept_key, shared_key
+from weaveipam.core.protocol.marks import Mark
 
 DEFAULT_NETWORK = "default"
 """The network that always exists."""
@@ -27,10 +29,9 @@ No interface ever has such an address, and no IPv4 address is as high.
 class Endpoint(NamedTuple):
     """Where a peer listens, for datagrams and streams."""
 
-    host: str
+    host: Annotated[str, Between(1, NAME_BYTES_MAX)]
     """A numeric IPv4 or IPv6 address, or a name that the daemon resolves; at most 253 characters."""
-    port: int
-    """1 to 65535."""
+    port: Annotated[int, Between(1, 65535)]
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
@@ -44,6 +45,12 @@ class RingId(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.network}/v{int(self.family)}"
+
+
+def inside(family: Family, ranges: Iterable[Range | Run]) -> bool:
+    """Whether all of the ranges are addresses of the family."""
+    size = family.size
+    return all(addresses.stop <= size for addresses in ranges)
 
 
 _T = TypeVar("_T")
@@ -78,7 +85,7 @@ class Attributes:
     resolver_options: tuple[str, ...] = ()
     """As in resolv.conf(5)."""
     routes: tuple[Route, ...] = ()
-    vlan: int | None = None
+    vlan: Annotated[int, Between(1, 4094)] | None = None
     """1 to 4094 (IEEE 802.1Q)."""
 
 
@@ -103,9 +110,9 @@ class PoolRange:
 
     family: Family
     range: Range
-    prefix_length: int
+    prefix_length: PrefixLength
     """Length of the on-link prefix. All bits of the family if it is not known."""
-    gateway: int | None = None
+    gateway: Address | None = None
     """Clients get it with each address. It is never allocated."""
     excluded: tuple[Range, ...] = ()
     """Never allocated: reserved network, broadcast, anycast and gateway addresses."""
@@ -116,12 +123,21 @@ class PoolRange:
     attributes: Attributes = NO_ATTRIBUTES
     beyond_limit: tuple[Range, ...] = ()
     """The addresses of `excluded` that are excluded only because of the pool's limit."""
-    written: Written | None = field(default=None, compare=False)
+    written: Annotated[Written | None, Mark.UNHASHED] = field(default=None, compare=False)
     """
     The settings from which `excluded` and `reserved` follow. None: these two show all of them.
 
     It changes no allocation. Earlier releases drop it, so `==` ignores it; see `is_identical`.
     """
+
+    def is_consistent(self) -> bool:
+        """Whether its addresses and its prefix length are of its family."""
+        written = () if self.written is None else (*self.written.exclude, *self.written.reserve)
+        return (
+            inside(self.family, (self.range, *self.excluded, *self.reserved, *self.beyond_limit, *written))
+            and self.prefix_length <= self.family.bits
+            and (self.gateway or 0) < self.family.size
+        )
 
 
 def is_default(part: PoolRange) -> bool:
@@ -185,7 +201,11 @@ class Preallocation(NamedTuple):
 
     name: str
     family: Family
-    address: int
+    address: Address
+
+    def is_consistent(self) -> bool:
+        """Whether its address is of its family."""
+        return self.address < self.family.size
 
 
 class NodeBlock(NamedTuple):
@@ -195,6 +215,10 @@ class NodeBlock(NamedTuple):
     prefix_length: int
     gateway: bool = True
     """Whether the first usable address of each block is the gateway of its node, and is not allocated."""
+
+    def is_consistent(self) -> bool:
+        """Whether its family has such a prefix length."""
+        return self.prefix_length <= self.family.bits
 
 
 class BlockSize(NamedTuple):
@@ -249,9 +273,9 @@ class Pool:
     """The same for pods."""
     cooldown_s: int | None = None
     """Whole seconds of cooldown after a release. None: the daemon's setting."""
-    limit: int | None = None
+    limit: Size | None = None
     """Addresses of each family that are allocated at most. The others are in `excluded`."""
-    node_limit: int | None = None
+    node_limit: Size | None = None
     """Addresses that one daemon allocates at most."""
     preallocations: tuple[Preallocation, ...] = ()
     """Sorted. At most one for each name and family, and for each address."""
@@ -263,7 +287,7 @@ class Pool:
 
     A pool with a kind has one range, which is a CIDR.
     """
-    per_node: tuple[NodeBlock, ...] = ()
+    per_node: Annotated[tuple[NodeBlock, ...], Mark.UNHASHED] = ()
     """
     The sizes of the blocks that each node has; sorted, at most one a family.
 
@@ -271,15 +295,15 @@ class Pool:
 
     Empty: a node allocates all addresses that it owns.
     """
-    block_size: tuple[BlockSize, ...] = ()
+    block_size: Annotated[tuple[BlockSize, ...], Mark.UNHASHED] = ()
     """
     The sizes of the blocks in which members exchange addresses while there are free ones; as `per_node`.
 
     A member can have several. Empty: members exchange any ranges.
     """
-    pod_cidr: bool = False
+    pod_cidr: Annotated[bool, Mark.UNHASHED] = False
     """Whether the block of each node is its `podCIDR` in Kubernetes. `per_node` is not empty then."""
-    keeps_families: bool = field(default=False, compare=False)
+    keeps_families: Annotated[bool, Mark.UNHASHED] = field(default=False, compare=False)
     """
     Whether it was created as an IPv6 pool that gives no second address to clients of IPv4 pools.
 
@@ -341,13 +365,13 @@ def _written(pool: Pool | None) -> list[Written | None]:
 class Birth:
     """The first state of a cluster. All members store it, and its hash is the cluster id."""
 
-    nonce: bytes
+    nonce: Annotated[bytes, Between(16, 16)]
     """16 random bytes, so that no two clusters are equal."""
     seeds: tuple[Peer, ...]
     """The daemons that share the addresses at first, in this order; sorted, not empty."""
     pools: tuple[Pool, ...]
     """Sorted by name; may be empty."""
-    by_majority: bool = field(default=False, compare=False)
+    by_majority: Annotated[bool, Mark.UNHASHED] = field(default=False, compare=False)
     """
     Whether the cluster begins with decision 1 made, so that no decision needs all members.
 
@@ -358,7 +382,7 @@ class Birth:
 class BirthBallot(NamedTuple):
     """A ballot about a `Birth`, as an earlier release stored it; see `records.BirthVote`."""
 
-    round: int
+    round: Annotated[int, Between(1, ROUND_MAX)]
     """1 to `ROUND_MAX`."""
     proposer: Peer
 
@@ -379,6 +403,10 @@ class Loan:
     range: Range
     key: str
 
+    def is_consistent(self) -> bool:
+        """Whether its addresses are of its family."""
+        return inside(self.ring.family, (self.range,))
+
 
 @dataclass(frozen=True, slots=True)
 class RingRuns:
@@ -387,6 +415,10 @@ class RingRuns:
     ring: RingId
     runs: tuple[Run, ...]
 
+    def is_consistent(self) -> bool:
+        """Whether its addresses are of its family."""
+        return inside(self.ring.family, self.runs)
+
 
 @dataclass(frozen=True, slots=True)
 class CoolingRange:
@@ -394,6 +426,10 @@ class CoolingRange:
 
     ring: RingId
     range: Range
+
+    def is_consistent(self) -> bool:
+        """Whether its addresses are of its family."""
+        return inside(self.ring.family, (self.range,))
 
 
 class MemberState(IntEnum):
@@ -411,11 +447,19 @@ class Assigned(NamedTuple):
     pool: str
     family: Family
     range: Range
-    prefix_length: int
+    prefix_length: PrefixLength
     """Length of the on-link prefix."""
-    gateway: int | None
+    gateway: Address | None
     attributes: Attributes = NO_ATTRIBUTES
     """Those of the pool's range at the time of the allocation."""
+
+    def is_consistent(self) -> bool:
+        """Whether its addresses and its prefix length are of its family."""
+        return (
+            self.range.stop <= self.family.size
+            and self.prefix_length <= self.family.bits
+            and (self.gateway or 0) < self.family.size
+        )
 
 
 KEY_BYTES_MAX = 512
@@ -443,7 +487,7 @@ class Allocation(NamedTuple):
     """Whether it survives a crash of the host, or only one of the daemon."""
     labels: tuple[tuple[str, str], ...] = ()
     """Sorted by name."""
-    ttl_s: int | None = None
+    ttl_s: Annotated[int, Between(1, TTL_MAX_S)] | None = None
     """Whole seconds, 1 to `TTL_MAX_S`, after which it ends unless the key asks again. None: no limit."""
     name: str = ""
     """

@@ -7,8 +7,9 @@ A packet has one header and any number of messages. `weaveipam.core.protocol.cod
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
+from ring.limits import Between
 from ring.ring import Peer
 from weaveipam.core.protocol.messages.anti_entropy import AntiEntropyMessage
 from weaveipam.core.protocol.messages.forming import FormingMessage
@@ -29,11 +30,11 @@ UNFORMED = bytes(8)
 class Header:
     """The sender, and where to answer it. The source address of the packet is used for neither."""
 
-    cluster_id: bytes
+    cluster_id: Annotated[bytes, Between(8, 8)]
     """8 bytes: the hash of the `Birth`, or `UNFORMED`."""
     sender: Peer
     endpoint: Endpoint
-    speaks: int = 1
+    speaks: Annotated[int, Between(1, 255)] = 1
     """
     The highest wire version that the sender supports. It supports the one before as well.
 

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
+from ring.limits import Address, Between, Size
 from ring.ring import Run
 from weaveipam.core.protocol.messages.membership import Rumour
-from weaveipam.core.protocol.values import RingId
+from weaveipam.core.protocol.values import RingId, inside
+
+PARTS_MAX = 1024
+"""Parts of a `TableDigest`. With more it would be as long as the entries that it saves."""
 
 PRINT_BYTES = 6
 """
@@ -28,6 +32,10 @@ class Ownership:
     ring: RingId
     runs: tuple[Run, ...]
 
+    def is_consistent(self) -> bool:
+        """Whether its addresses are of its family."""
+        return inside(self.ring.family, self.runs)
+
 
 @dataclass(frozen=True, slots=True)
 class TableDigest:
@@ -39,25 +47,33 @@ class TableDigest:
 
     ring: RingId | None
     """None: the table of members."""
-    low: int
+    low: Address
     """Where the first part begins."""
-    lengths: tuple[int, ...]
+    lengths: tuple[Size, ...]
     """The length of each part. The next part begins where it ends."""
-    prints: bytes
+    prints: Annotated[bytes, Between(PRINT_BYTES, PRINT_BYTES * PARTS_MAX)]
     """`PRINT_BYTES` for each part: the last bytes of the sum of its entries' digests, in network order."""
+
+    def is_consistent(self) -> bool:
+        """Whether each part has one print."""
+        return len(self.prints) == PRINT_BYTES * len(self.lengths)
 
 
 @dataclass(frozen=True, slots=True)
 class RingShare:
     """All that the sender knows of `[low, high)` in a ring, or only what the receiver lacks."""
 
-    low: int
-    high: int
+    low: Address
+    high: Address
     """Above `low`."""
     asks: bool
     """Whether the receiver shall answer with what the sender lacks."""
     ring: RingId
     runs: tuple[Run, ...]
+
+    def is_consistent(self) -> bool:
+        """Whether it covers something, and its addresses are of its family."""
+        return self.low < self.high and inside(self.ring.family, self.runs)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +84,10 @@ class MemberShare:
     high: int
     asks: bool
     rumours: tuple[Rumour, ...]
+
+    def is_consistent(self) -> bool:
+        """Whether it covers something."""
+        return self.low < self.high
 
 
 @dataclass(frozen=True, slots=True)

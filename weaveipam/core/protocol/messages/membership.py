@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
 from ring.address import Family
+from ring.limits import NAME_BYTES_MAX, Between
 from ring.ring import Peer
 from weaveipam.core.protocol.values import Endpoint, MemberState
 
@@ -16,7 +17,7 @@ class FreeHint:
 
     pool: str
     family: Family
-    bucket: int
+    bucket: Annotated[int, Between(0, 129)]
     """0: nothing is free.  n: at least 2^(n-1) addresses are."""
 
 
@@ -89,7 +90,7 @@ class Rumour:
     state: MemberState
     refutation: int
     """How often the member has refuted a suspicion. SWIM calls this the incarnation number."""
-    accuser: str = ""
+    accuser: Annotated[str, Between(0, NAME_BYTES_MAX)] = ""
     """The name of the member that suspects this one, so that accusers can be counted. Empty: not told."""
 
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
 from weaveipam.core.protocol.decisions import NameRecord
+from weaveipam.core.protocol.marks import Since
 from weaveipam.core.protocol.values import Allocation
 
 
@@ -58,9 +59,9 @@ class NameReply:
     """The numbers of the entries."""
     in_use: tuple[int, ...] = ()
     """Those of entries with `LOOK` whose name has a record."""
-    lost: tuple[Allocation, ...] = ()
+    lost: Annotated[tuple[Allocation, ...], Since(4)] = ()
     """Of names to store anew: the addresses that they had before, and could not keep."""
-    is_full: bool = False
+    is_full: Annotated[bool, Since(4)] = False
     """Whether the sender now has more records than a cluster may have names."""
 
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
+from ring.limits import Between
 from ring.ring import Peer
 
 CONTENT_BYTES_MAX = 1 << 15
@@ -17,7 +18,7 @@ class Profile:
 
     peer: Peer
     version: int
-    content: bytes
+    content: Annotated[bytes, Between(0, CONTENT_BYTES_MAX)]
     """Gossip does not read it. Empty: the member publishes nothing."""
 
 

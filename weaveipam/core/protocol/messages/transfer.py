@@ -7,9 +7,10 @@ from enum import IntEnum
 from typing import TypeAlias
 
 from ring.address import Range
+from ring.limits import Size
 from ring.ring import Run
 from weaveipam.core.protocol.records import Lent
-from weaveipam.core.protocol.values import Allocation, CoolingRange, RingId, RingRuns
+from weaveipam.core.protocol.values import Allocation, CoolingRange, RingId, RingRuns, inside
 
 PIECES_MAX = 24
 """Ranges in a `PieceSurvey`. More IPv6 ranges might not fit into a datagram."""
@@ -37,7 +38,7 @@ class SpaceRequest:
     ring: RingId
     within: tuple[Range, ...]
     """Only addresses in these ranges. Empty: anywhere in the pool."""
-    size: int
+    size: Size
     """
     Addresses that are needed now: a power of two. The range that is granted is aligned to it.
 
@@ -61,6 +62,15 @@ class SpaceRequest:
     name: str = ""
     """The sticky name of `key`. If the owner only keeps the range for this name, it lets the key have it."""
 
+    def is_consistent(self) -> bool:
+        """Whether it asks for a block that its family has, and for a key in at most one range."""
+        return (
+            inside(self.ring.family, self.within)
+            and self.size <= self.ring.family.size
+            and self.size & (self.size - 1) == 0
+            and (not self.key or len(self.within) <= 1)
+        )
+
 
 @dataclass(frozen=True, slots=True)
 class Grant:
@@ -80,6 +90,10 @@ class Grant:
     """Parts of these runs that were released recently, and must cool down."""
     lent: tuple[Lent, ...] = ()
     """Parts of these runs that keys at other members use. The receiver protects them."""
+
+    def is_consistent(self) -> bool:
+        """Whether its addresses are of its family."""
+        return inside(self.ring.family, self.runs)
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +140,10 @@ class PieceSurvey:
     pieces: tuple[Range, ...]
     """At most `PIECES_MAX` ranges that the receiver owns, as far as the sender knows."""
 
+    def is_consistent(self) -> bool:
+        """Whether it has at most `PIECES_MAX` pieces, all of its family."""
+        return inside(self.ring.family, self.pieces) and len(self.pieces) <= PIECES_MAX
+
 
 @dataclass(frozen=True, slots=True)
 class PieceFindings:
@@ -136,6 +154,10 @@ class PieceFindings:
     free: tuple[Range, ...]
     """The ranges of the survey that are free, or the one block that would be given."""
 
+    def is_consistent(self) -> bool:
+        """Whether it has at most `PIECES_MAX` pieces."""
+        return len(self.free) <= PIECES_MAX
+
 
 @dataclass(frozen=True, slots=True)
 class PieceRequest:
@@ -145,6 +167,10 @@ class PieceRequest:
     pool: str
     ring: RingId
     piece: Range
+
+    def is_consistent(self) -> bool:
+        """Whether its addresses are of its family."""
+        return inside(self.ring.family, (self.piece,))
 
 
 @dataclass(frozen=True, slots=True)

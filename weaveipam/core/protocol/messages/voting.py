@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import NamedTuple, TypeAlias
+from typing import Annotated, ClassVar, NamedTuple, TypeAlias
 
 from ring.address import Range
 from ring.ring import Peer
 from weaveipam.core.protocol.decisions import Ballot, ClusterConfig, Command, NameRecord, RingRanges, Vote
-from weaveipam.core.protocol.values import RingId, RingRuns
+from weaveipam.core.protocol.marks import Mark, Since
+from weaveipam.core.protocol.values import RingId, RingRuns, inside
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +51,8 @@ class AdmissionVote:
 class Candidacy:
     """Tells how well the sender suits as an elector."""
 
+    SINCE: ClassVar[int] = 4
+
     zone: str = ""
     """The members of a zone may fail together. Empty: it is not known."""
     control_plane: bool = False
@@ -61,6 +64,8 @@ class Candidacy:
 @dataclass(frozen=True, slots=True)
 class CandidacyQuery:
     """Asks for the receiver's `Candidacy`."""
+
+    SINCE: ClassVar[int] = 4
 
     leaves: bool = False
     """Whether a client has said that the receiver's host will be gone soon. It then tells the electors."""
@@ -98,9 +103,9 @@ class Prepare:
     """Addresses that will belong to no pool. No member allocates any of them until the decision."""
     names: bool = False
     """Whether to list the names in use, and to store and use no new ones until the decision."""
-    follows: int = 0
+    follows: Annotated[int, Since(4)] = 0
     """The digest of the proposer's configuration. A member with another one does not promise. 0: not told."""
-    fetches: bool = False
+    fetches: Annotated[bool, Since(4)] = False
     """Whether the proposer can fetch the names in pages."""
 
 
@@ -111,6 +116,10 @@ class AddressUse:
     key: str
     ring: RingId
     range: Range
+
+    def is_consistent(self) -> bool:
+        """Whether its addresses are of its family."""
+        return inside(self.ring.family, (self.range,))
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,15 +151,15 @@ class Promise:
     """Fenced members that the sender has just heard from, so that their addresses must not be taken yet."""
     names: tuple[NameRecord, ...] = ()
     """If asked for: the names that the sender stores as an elector, and those that it uses."""
-    ended: tuple[NameRecord, ...] = ()
+    ended: Annotated[tuple[NameRecord, ...], Since(4)] = ()
     """With `names`: the ends of names that the sender has stored since its last list."""
-    listed: int = 0
+    listed: Annotated[int, Since(4)] = 0
     """With `names`: the number of the decision for which a ballot gave it that list. 0: it has none."""
-    candidacy: Candidacy | None = None
+    candidacy: Annotated[Candidacy | None, Since(4)] = None
     """That of the sender."""
-    fetches: bool = False
+    fetches: Annotated[bool, Since(4)] = False
     """Whether the sender can fetch the names of the proposal in pages."""
-    offer: int = 0
+    offer: Annotated[int, Since(4), Mark.NEEDED] = 0
     """If not 0, `names` and `ended` must be fetched with this number."""
 
 
@@ -204,15 +213,17 @@ class Accept:
     """All members that any elector has admitted, sorted. Only sent to electors."""
     names: tuple[NameRecord, ...] = ()
     """All names in use, if the members were asked for them. Only sent to the next electors."""
-    lists_names: bool = False
+    lists_names: Annotated[bool, Since(4)] = False
     """Whether `names` replaces the records of the receiver. Otherwise it adds to them."""
-    offer: int = 0
+    offer: Annotated[int, Since(4), Mark.NEEDED] = 0
     """If not 0, `names` must be fetched with this number."""
 
 
 @dataclass(frozen=True, slots=True)
 class NamePageQuery:
     """Asks for a page of the names of a `Promise` or an `Accept`."""
+
+    SINCE: ClassVar[int] = 4
 
     offer: int
     index: int
@@ -222,6 +233,8 @@ class NamePageQuery:
 @dataclass(frozen=True, slots=True)
 class NamePage:
     """Answers `NamePageQuery`."""
+
+    SINCE: ClassVar[int] = 4
 
     offer: int
     index: int
@@ -233,6 +246,8 @@ class NamePage:
 @dataclass(frozen=True, slots=True)
 class Listing:
     """Tells that the pages of a ballot are on their way, so that the receiver begins no other ballot."""
+
+    SINCE: ClassVar[int] = 4
 
     number: int
     ballot: Ballot
@@ -267,13 +282,15 @@ class ConfigShare:
     """The result of all decisions so far, for a daemon that lacks some of them."""
 
     config: ClusterConfig
-    history: tuple[DecisionDigest, ...] = ()
+    history: Annotated[tuple[DecisionDigest, ...], Since(4)] = ()
     """Of this configuration and the last ones before it, as far as the sender knows them."""
 
 
 @dataclass(frozen=True, slots=True)
 class ConfigSum:
     """Tells which configuration the sender has. It comes with `PresenceReply`, and with some acks."""
+
+    SINCE: ClassVar[int] = 4
 
     number: int
     digest: int

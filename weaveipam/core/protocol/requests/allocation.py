@@ -7,6 +7,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from ring.address import Family, Range
+from ring.limits import Address
 from ring.ring import Peer
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, Assigned, RingId
 
@@ -193,7 +194,7 @@ class Release:
     """
 
     key: str | None = None
-    address: tuple[Family, int] | None = None
+    address: tuple[Family, Address] | None = None
     network: str = DEFAULT_NETWORK
 
 
@@ -233,7 +234,7 @@ class GetAllocations:
 
     If there is none, and the key is `NAMESPACE/POD`: the allocations of this pod.
     """
-    address: tuple[Family, int] | None = None
+    address: tuple[Family, Address] | None = None
     """The allocation that contains it. The network is then `default`, if it is not set."""
     labels: tuple[tuple[str, str], ...] = ()
     """All of them, such as `namespace` and `pod`."""

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from ring.address import Family, Range
 from ring.ring import Peer
+from weaveipam.core.protocol.marks import Sentence
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, RingId
 
 
@@ -115,7 +116,7 @@ class Problem:
 
     kind: str
     """A stable kebab-case name."""
-    detail: str
+    detail: Sentence
     """One sentence: what is wrong, and what to do."""
 
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 from ring.address import Family
+from ring.limits import Address, Between
 from weaveipam.core.protocol.values import Allocation, Endpoint
 
 ENDED_MAX = 100
@@ -53,10 +54,14 @@ class GetHistory:
 
     user: str | None = None
     """One of `user_names`."""
-    address: tuple[Family, int] | None = None
-    start: int = 0
-    end: int = FOR_EVER
+    address: tuple[Family, Address] | None = None
+    start: Annotated[int, Between(0, FOR_EVER)] = 0
+    end: Annotated[int, Between(0, FOR_EVER)] = FOR_EVER
     """Only those that existed at some time from `start` to `end`, both included."""
+
+    def is_consistent(self) -> bool:
+        """Whether its address is of its family."""
+        return self.address is None or self.address[1] < self.address[0].size
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
 from ring.address import Family
+from ring.limits import Count
 from ring.ring import Peer
+from weaveipam.core.protocol.marks import Sentence, Since
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
 from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.history import GetHistory, History
@@ -25,7 +27,7 @@ class GetReport:
     """Whether to count pools as well of which it owns nothing."""
     inspection: Inspection | None = None
     """Asks for the state of the network as well. Repeat the request while the answer says `inspecting`."""
-    page: PoolPage | None = None
+    page: Annotated[PoolPage | None, Since(4)] = None
     """The pools to count and to check. Problems of no single pool are in the first page."""
 
 
@@ -35,17 +37,17 @@ class PoolCount:
 
     pool: str
     family: Family
-    size: int
+    size: Count
     """Addresses of the whole cluster that can be allocated."""
-    owned: int
+    owned: Count
     """Addresses of `size` that the member owns."""
-    used: int
+    used: Count
     """Addresses of `owned` that are allocated."""
-    cooling: int
+    cooling: Count
     """Addresses of `owned` that were released and are cooling down."""
-    free: int
+    free: Count
     """Addresses of `owned` that any request can get."""
-    reserved: int = 0
+    reserved: Count = 0
     """Addresses of `size` that only requests for exactly this address, or in its name, can get."""
     refill_below: int = 0
     """With fewer free addresses, the member asks others for more. 0: it never does."""
@@ -59,7 +61,7 @@ class MemberReport:
     """The release that the member runs."""
     state: str
     """As in `Status`."""
-    why_not_ready: str
+    why_not_ready: Sentence
     counts: tuple[PoolCount, ...]
     """Sorted by pool and family."""
     keys: tuple[str, ...] = ()
@@ -71,7 +73,7 @@ class MemberReport:
     """None: it was not asked for, or the member runs an earlier release."""
     inspecting: bool = False
     """Whether the inspection is under way. Findings are then those from before it."""
-    last_pool: str = ""
+    last_pool: Annotated[str, Since(4)] = ""
     """The end of this page, if more may follow."""
 
 
@@ -109,7 +111,7 @@ class Refused:
 
     reason: str
     """The value of a `Reason`. A later release may have others."""
-    detail: str
+    detail: Sentence
 
 
 @dataclass(frozen=True, slots=True)

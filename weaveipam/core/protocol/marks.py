@@ -1,0 +1,32 @@
+"""What a field can say in `Annotated`, besides `ring.limits`. `codec` says how to change a message."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Annotated, NamedTuple, TypeAlias
+
+from ring.limits import Between
+
+Sentence: TypeAlias = Annotated[str, Between(0, 1 << 24)]
+"""A text that can name all members of a large cluster."""
+
+
+class Since(NamedTuple):
+    """The wire version that brought a field. Both supported versions have all other fields."""
+
+    version: int
+
+
+class Mark(Enum):
+    """A property of a field."""
+
+    NEEDED = auto()
+    """
+    Beside `Since`: it changes the meaning of its value, unless it has its default.
+
+    Otherwise two members could accept different pools in one decision, because one of them got fewer fields.
+    """
+    UNHASHED = auto()
+    """It came into a `Birth` after version 1. The hash leaves it out, or clusters would get new ids."""
+    UNCOMPARED = auto()
+    """`==` ignores it. A field has this mark by `field(compare=False)`."""

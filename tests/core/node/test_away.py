@@ -282,14 +282,14 @@ def test_a_vote_that_was_not_decided_is_dropped() -> None:
 @pytest.mark.parametrize("off_s", [0.0, NOTICED_S])
 def test_a_pool_loses_addresses_of_present_members_at_once(off_s: float) -> None:
     """It is shrunk, and another one is deleted."""
-    it = formed("abc")
+    it, small = formed("abc"), pool("q", "10.9.0.0/26")  # a larger one is divided among all three
     it.lose(SpaceRequest, of="c")
-    assert is_made(it, "a", ChangePool("q", None, Q))
+    assert is_made(it, "a", ChangePool("q", None, small))
     switch_off(it, "c", off_s)
     it.lose()
 
     assert is_made(it, "b", ChangePool("p", P, SHRUNK))
-    assert is_made(it, "b", ChangePool("q", Q, None))
+    assert is_made(it, "b", ChangePool("q", small, None))
     restart(it, "c")
     assert agree(it, "abc")
     assert addresses(SHRUNK) == exhaust(it, "abc")

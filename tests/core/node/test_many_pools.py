@@ -50,12 +50,14 @@ def crowded(count: int) -> Cluster:
 
 def calls_of(work: Callable[[], object]) -> int:
     """The number of Python functions that a function calls or resumes, except to encode and decode."""
-    count = 0
+    count = depth_in_codec = 0
 
     def note(frame: FrameType, event: str, _argument: object) -> None:
-        nonlocal count
+        nonlocal count, depth_in_codec
         # This cluster writes its whole configuration, unlike a store. Hints fill a ping up to their limit.
-        count += event == "call" and not frame.f_code.co_filename.endswith(("fields.py", "<string>"))
+        if frame.f_code.co_filename.endswith(("fields.py", "<string>")):
+            depth_in_codec += (event == "call") - (event == "return")
+        count += event == "call" and not depth_in_codec
 
     before = sys.getprofile()
     sys.setprofile(note)

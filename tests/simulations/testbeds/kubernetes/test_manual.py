@@ -76,6 +76,12 @@ def pods_were_moved(user: User) -> None:
     pods_reach_each_other(user, DEFAULT)
 
 
+def controller_has_seen_all_nodes(user: User) -> None:
+    """The controller begins about 20 s after an installation, and removes only daemons that it has seen."""
+    bindings = "kubectl -n kube-system get configmap weaveipam-nodes -o jsonpath={.data.bindings}"
+    user.repeat(f"test $({bindings} | wc -l) = {len(user.nodes)}")
+
+
 def addresses_are_back(user: User) -> None:
     """The deleted node was removed, and all its addresses have new owners."""
     removed = "kubectl -n kube-system get events --field-selector reason=NodeRemoved -o name"
@@ -92,6 +98,7 @@ def choose_addresses(user: User) -> None:
 
 BEFORE: dict[str, Callable[[User], object]] = {
     "Settings with kubectl": choose_addresses,
+    "Add and remove nodes": controller_has_seen_all_nodes,
     # Uninstalling waits until no pod has an address.
     "Uninstall with kubectl": lambda user: user.run("kubectl delete daemonset pods"),
     "Move from another network": other_network_is_used,

@@ -40,7 +40,7 @@ spec:
           type: spc_t
       containers:
         - name: netbox
-          image: weaveipam:0.2.0
+          image: weaveipam:0.3.0
           args:
             - netbox
             - sync

@@ -1,8 +1,8 @@
 # The controller gives the addresses of deleted nodes to the others, and keeps pools and their objects
 # equal.  Two of them run, and one works at a time.
 #
-# docs/kubernetes.md says what it needs each right for.  The Lease and the ConfigMap are here so that they are
-# deleted with the rest.  Applying this file again keeps their contents.
+# The Lease and the ConfigMap are here so that they are deleted with the rest.
+# Applying this file again keeps their contents.
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -19,6 +19,7 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-controller
 rules:
+  # To see which nodes are deleted.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list, watch]
@@ -30,15 +31,19 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
+  # To keep them equal to the pools of the cluster.
   - apiGroups: [weaveipam.io]
     resources: [weavepools]
     verbs: [list, watch, create, patch, delete]
+  # To reserve their addresses.
   - apiGroups: [weaveipam.io]
     resources: [weavereservations]
     verbs: [list, watch]
+  # To show counts, and why a change waits.
   - apiGroups: [weaveipam.io]
     resources: [weavepools/status, weavereservations/status]
     verbs: [patch]
+  # To keep the pools when weaveipam is uninstalled, and to know whether the cluster has IPAMClaims.
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
     resourceNames:
@@ -46,6 +51,7 @@ rules:
       - weavereservations.weaveipam.io
       - ipamclaims.k8s.cni.cncf.io
     verbs: [get]
+  # To free the addresses of deleted claims.
   - apiGroups: [k8s.cni.cncf.io]
     resources: [ipamclaims]
     verbs: [get, list, watch]
@@ -53,6 +59,7 @@ rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch]
+  # To give each policy without effect a warning event.
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
@@ -84,11 +91,13 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-controller
 rules:
-  # With create and patch, it makes these objects if they are missing.  Argo CD applies no Leases.
+  # To choose which controller works.  With create and patch, it makes the Lease if it is missing.
+  # Argo CD applies no Leases.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [weaveipam-controller]
     verbs: [get, update, create, patch]
+  # To store on which node each daemon runs, and the pools that it has last applied.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [weaveipam-nodes, weaveipam-pools]
@@ -98,6 +107,7 @@ rules:
     resources: [configmaps]
     resourceNames: [weaveipam]
     verbs: [list, watch]
+  # To let a new cluster begin after all nodes were deleted.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [weaveipam-cluster]
@@ -106,10 +116,12 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [watch]
+  # To attach its events to the DaemonSet, and to see how many nodes should have a daemon.
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [weaveipam]
     verbs: [get]
+  # To report removals and changes of pools, and what they wait for.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]
@@ -139,6 +151,7 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-controller
 rules:
+  # To report removals and changes of pools, and what they wait for.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]

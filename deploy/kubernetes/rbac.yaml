@@ -35,15 +35,17 @@ rules:
     resources: [secrets]
     resourceNames: [weaveipam-gossip]
     verbs: [get, update]
-  # `weaveipam check` sees whether a controller leads, and which Services it serves.
+  # `weaveipam check` sees whether a controller leads.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [weaveipam-controller]
     verbs: [get]
+  # It also sees whether the controller is scaled to 0.
   - apiGroups: [apps]
     resources: [deployments]
     resourceNames: [weaveipam-controller]
     verbs: [get]
+  # It also sees which Services the controller serves, and why a change of pools is not applied.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [weaveipam-services, weaveipam-pools]
@@ -89,6 +91,7 @@ rules:
   - apiGroups: [k8s.cni.cncf.io]
     resources: [ipamclaims]
     verbs: [get]
+  # To write these addresses.
   - apiGroups: [k8s.cni.cncf.io]
     resources: [ipamclaims/status]
     verbs: [patch]
@@ -130,6 +133,7 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam
 rules:
+  # To say why a node waits.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]

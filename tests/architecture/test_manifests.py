@@ -275,29 +275,14 @@ def test_containers_have_the_least_power() -> None:
     assert added == {"cni-install": ["DAC_OVERRIDE"], "weaveipam": [], "routes": ["NET_ADMIN", "NET_RAW"]}
 
 
-def rights(objects: Documents, account: str) -> set[tuple[str, str]]:
-    """The rights of a service account: resources, names of objects if they are limited, and verbs."""
-    found = set()
-    for (kind, _), binding in objects.items():
-        if kind.endswith("RoleBinding") and binding["subjects"][0]["name"] == account:
-            role = objects[binding["roleRef"]["kind"], binding["roleRef"]["name"]]
-            for rule in role["rules"]:
-                names = rule.get("resourceNames", [""])
-                things = {
-                    f"{resource}/{name}".rstrip("/") for resource in rule["resources"] for name in names
-                }
-                found |= {(thing, ", ".join(rule["verbs"])) for thing in things}
-    return found
+@pytest.mark.parametrize("name", ["rbac.yaml", "controller.yaml"])
+def test_every_right_has_a_reason(name: str) -> None:
+    """A comment stands above each rule of the daemons and the controller. The manual refers to them."""
+    text = (ROOT / "deploy" / "kubernetes" / name).read_text()
+    rules = [rule for item in yaml.safe_load_all(text) if item for rule in item.get("rules", ())]
 
-
-def test_every_right_has_a_reason() -> None:
-    """The page lists all rights of the daemons and the controller, with reasons."""
-    page = (ROOT / "docs" / "kubernetes.md").read_text()
-    tables = page.partition("## What it may do")[2].split("| object | verbs | why |")[1:]
-    row = re.compile(r"^\| `([\w./-]+)` \| ([\w, ]+) \| \w", re.MULTILINE)
-    listed = [set(row.findall(table.partition("\n\n")[0])) for table in tables]
-
-    assert listed == [rights(base(), "weaveipam"), rights(base(), "weaveipam-controller")]
+    assert rules
+    assert len(rules) == len(re.findall(r"^  # .+\n  - apiGroups:", text, re.MULTILINE))
 
 
 def test_the_preset_own_begins_with_the_default_settings() -> None:

@@ -178,7 +178,7 @@ def _shared(pool: str, count: int, *, owned: bool = True) -> View:
 
 
 def test_three_nodes_need_seven_routes() -> None:
-    """The table in docs/routes.md has these routes."""
+    """The table in docs/design/details.md has these routes."""
     routes = wanted(_shared("10.32.0.0/16", 3))
     assert {
         "10.32.0.0/16": None,

@@ -24,14 +24,14 @@ from support.kubernetes_page import (
     sections,
 )
 
-FROM_ADDRESSES_ONLY = "From `deploy/daemonset.yaml` of early 0.1.0"
+REPLACE_CONFIGURATION = "Replace an edited network configuration"
 ORDER = (
     *(
         "Settings with kubectl",
         "Check",
         "When something is stuck",
         "Upgrade with kubectl",
-        FROM_ADDRESSES_ONLY,
+        REPLACE_CONFIGURATION,
     ),
     *("Add and remove nodes", "Uninstall with kubectl", "Install with kubectl", "Move from another network"),
 )
@@ -105,7 +105,7 @@ BEFORE: dict[str, Callable[[User], object]] = {
 }
 AFTER: dict[str, Callable[[User], object]] = {
     "Settings with kubectl": lambda user: pods_reach_each_other(user, CHOSEN),
-    FROM_ADDRESSES_ONLY: lambda user: pods_reach_each_other(user, CHOSEN),
+    REPLACE_CONFIGURATION: lambda user: pods_reach_each_other(user, CHOSEN),
     "Add and remove nodes": addresses_are_back,
     "Uninstall with kubectl": nodes_are_clean,
     "Install with kubectl": cluster_is_closed,

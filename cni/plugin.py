@@ -42,7 +42,8 @@ from cni.netconf import (
     version_of,
 )
 from cni.resolvconf import read_resolv_conf
-from ring.address import Family, format_address
+from ring.address import format_address
+from weaveipam.client.names import place_of
 from weaveipam.core.protocol.keys import claim_name
 from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import (
@@ -58,7 +59,6 @@ from weaveipam.core.protocol.requests.allocation import (
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import STATEFUL_POD_LABEL, Allocation, Pool
-from weaveipam.core.state.sticky_names import name_address
 from weaveipam.daemon.kubernetes.pod_cache import Found, Late, Namespace, Pod
 
 A = TypeVar("A", Allocated, Released, LookupResult, Status, PoolList)
@@ -330,8 +330,7 @@ class Plugin:
         machine = machine_of(name)
         if machine:
             return f"{machine}/{environment.ifname}"
-        start = name_address(name).start
-        found = await self._ask(Lookup(address=(Family.V6, start)))
+        found = await self._ask(Lookup(address=place_of(name)))
         holder = found.allocation.key if isinstance(found, LookupResult) and found.allocation else ""
         container, _, ifname = holder.rpartition("/")
         if container.rpartition("/")[2] != environment.container_id or ifname == environment.ifname:

@@ -9,14 +9,13 @@ from typing import Any
 
 import click
 
-from ring.address import Family, format_range
 from weaveipam.cli.allocations import allocation_rows
 from weaveipam.cli.cluster_requests import ask_cluster, names_of, short_time
 from weaveipam.cli.common import Failure, ask, common, duration, filled, note
 from weaveipam.cli.output import Table, emit
 from weaveipam.client.blocking import path_of, query_of
+from weaveipam.client.names import NAMED_RANGE
 from weaveipam.core.protocol.keys import CLAIM, KEPT
-from weaveipam.core.protocol.values import NAMES
 
 COLUMNS = "name range node age pool network+ since+"
 TOLD_EVERY = 100
@@ -43,7 +42,7 @@ def idle_names(*, namespace: str | None, older_than: int | None, release: bool) 
     """
     if release and namespace is None and older_than is None:
         raise click.UsageError("say which names to free: add --namespace or --older-than")
-    listing = ask_cluster("GET", "/v1/cluster/allocations", range=format_range(Family.V6, NAMES))
+    listing = ask_cluster("GET", "/v1/cluster/allocations", range=NAMED_RANGE)
     found = [
         {**entry, "age_seconds": _age_s(entry)}
         for entry in sorted(listing["allocations"], key=lambda entry: entry["key"])

@@ -10,13 +10,11 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import partial
 
-from ring.address import Family, format_address, format_range
 from weaveipam.client.errors import IncompleteError
+from weaveipam.client.names import ask_owner, list_named
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.pool_cache import ranges_of
 from weaveipam.core.protocol.keys import claim_name, claim_of_name, kept_key
-from weaveipam.core.protocol.values import NAMES
-from weaveipam.core.state.sticky_names import name_address
 from weaveipam.kube.client import IPAM_CLAIMS, Client, NotFoundError
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key, Source
@@ -54,7 +52,7 @@ async def _setup(controller: Controller, definition_uid: str) -> None:
         return DONE
 
     async def resync() -> None:
-        listing = await manager.daemon.listing(within=format_range(Family.V6, NAMES))
+        listing = await list_named(manager.daemon)
         named = (claim_of_name(allocation.name or "") for allocation in listing.allocations)
         queue.add_all(key for key in named if key is not None and key not in claims.objects)
 
@@ -66,7 +64,7 @@ async def _setup(controller: Controller, definition_uid: str) -> None:
 async def _release(manager: Manager, namespace: str, name: str) -> Result:
     """Releases the addresses of a deleted claim. A pod that still runs keeps them."""
     sticky = claim_name(namespace, name)
-    listing = await manager.daemon.listing(within=format_address(Family.V6, name_address(sticky).start))
+    listing = await ask_owner(manager.daemon, sticky)
     for allocation in listing.allocations:
         if allocation.name != sticky:
             continue

@@ -10,13 +10,13 @@ import re
 from contextlib import suppress
 from typing import NamedTuple
 
-from ring.address import Family, format_range
 from weaveipam.client.errors import IncompleteError
+from weaveipam.client.names import list_named
 from weaveipam.client.results import Allocation
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.pool_cache import ranges_of
 from weaveipam.core.protocol.keys import KEPT
-from weaveipam.core.protocol.values import NAMES, STATEFUL_POD_LABEL
+from weaveipam.core.protocol.values import STATEFUL_POD_LABEL
 from weaveipam.kube.client import Kind, NotFoundError, Object
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key, Source
@@ -51,7 +51,7 @@ async def _setup(controller: Controller) -> None:
     changed_at = manager.clock.now()
 
     async def compare() -> Result | None:
-        listing = await manager.daemon.listing(within=format_range(Family.V6, NAMES))
+        listing = await list_named(manager.daemon)
         is_done = not listing.unanswered
         for allocation in listing.allocations:
             tie = _tie_of(allocation)

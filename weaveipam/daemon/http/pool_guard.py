@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 
 from ring.address import Family
 from weaveipam.client.documents import MEMBERS_WAIT_S
+from weaveipam.client.names import place_of
 from weaveipam.core.protocol.keys import CLAIM, GATEWAY, KEPT, SHARED
 from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import (
@@ -25,7 +26,7 @@ from weaveipam.core.protocol.requests.remote import AskMembers, MemberAnswer, Me
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import Allocation
-from weaveipam.core.state.sticky_names import name_address, sticky_name_of
+from weaveipam.core.state.sticky_names import sticky_name_of
 from weaveipam.daemon.http.replies import answer_of
 from weaveipam.daemon.http.scopes import SCOPE, Scope
 from weaveipam.errors import RequestError
@@ -79,7 +80,7 @@ class _Guard:
         here = await self.ask(GetAllocations(key=request.key, network=request.network))
         existing = [held for held in _listed(here) if held.key == request.key]
         if name and not existing:
-            query = GetAllocations(address=(Family.V6, name_address(name).start), network=request.network)
+            query = GetAllocations(address=place_of(name), network=request.network)
             found = await self.ask(AskMembers(query, wait_s=MEMBERS_WAIT_S))
             if isinstance(found, MemberAnswers):
                 existing = [held for member in found.answers for held in _listed(member.answer)]

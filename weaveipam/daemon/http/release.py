@@ -6,13 +6,12 @@ from functools import partial
 
 from aiohttp import web
 
-from ring.address import Family
 from weaveipam.client import answers
+from weaveipam.client.names import place_of
 from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberAnswers
-from weaveipam.core.state.sticky_names import name_address
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.cluster import released_document
 from weaveipam.daemon.http.documents import allocation_document
@@ -42,7 +41,7 @@ async def _handle(ask: Ask, request: web.Request, asked: Fields) -> web.Response
 
 async def _release_elsewhere(ask: Ask, release: Release, wait_s: float) -> answers.ClusterReleased:
     """Finds the member by the address, or else by the name of a cluster-wide key."""
-    address = release.address or (Family.V6, name_address(cluster_name(release.key or "")).start)
+    address = release.address or place_of(cluster_name(release.key or ""))
     query = GetAllocations(address=address, network=release.network)
     found = await ask(AskMembers(query, wait_s=wait_s))
     if not isinstance(found, MemberAnswers):  # there is no cluster yet, or no longer

@@ -7,18 +7,18 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ring.address import Family, format_address, format_range, parse_range
+from ring.address import Family, parse_range
 from weaveipam.client import operations
 from weaveipam.client.answers import Pool
-from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.asynchronous import Daemon, Listed
 from weaveipam.client.errors import DaemonError, IncompleteError, RefusedError
+from weaveipam.client.names import ask_owner, list_named
 from weaveipam.client.results import SilentMember
 from weaveipam.client.unanswered import advice_about
 from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.refusals import Reason
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAMES
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import did_you_mean
-from weaveipam.core.state.sticky_names import name_address
 
 WAIT_S = 4.0
 """Seconds for other members. PureLB waits 10 s, and should get the daemon's reason before that."""
@@ -81,18 +81,17 @@ class Keys:
 
     async def find(self, key: str) -> KeyEntry | None:
         """The allocation of a key. Only the daemon that may have it must answer."""
-        place = format_address(Family.V6, name_address(cluster_name(key)).start)
-        return await self._first(key=key, within=place)
+        listed = await ask_owner(self._daemon, cluster_name(key), network=self._network, wait=WAIT_S)
+        return _first(listed, key=key)
 
     async def holder(self, address: str) -> KeyEntry | None:
         """The allocation that has an address."""
-        return await self._first(within=address)
+        return _first(await self._daemon.listing(within=address, network=self._network, wait=WAIT_S))
 
     async def another(self, label: str, value: str, *, than: str) -> KeyEntry | None:
         """An allocation with a label, except that of a key. If there is none, owners of names must answer."""
-        return await self._first(
-            other_than=than, label=f"{label}={value}", within=format_range(Family.V6, NAMES)
-        )
+        listed = await list_named(self._daemon, label=f"{label}={value}", network=self._network, wait=WAIT_S)
+        return _first(listed, other_than=than)
 
     async def allocate(
         self, key: str, labels: Mapping[str, str], pool: str, wanted: str | Family | None = None
@@ -112,14 +111,6 @@ class Keys:
         except IncompleteError as error:
             _require_all(error.unanswered)
 
-    async def _first(self, *, key: str | None = None, other_than: str = "", **query: str) -> KeyEntry | None:
-        listed = await self._daemon.listing(network=self._network, wait=WAIT_S, **query)
-        for found in listed.allocations:
-            if key in {None, found.key} and found.key != other_than:
-                return KeyEntry(found.key, str(found.addresses[0].address), found.labels, found.node or "")
-        _require_all(listed.unanswered)
-        return None
-
     def _pool_with(self, addresses: str) -> str | None:
         family, wanted = parse_range(addresses)
         for pool in self._pools:
@@ -128,6 +119,14 @@ class Keys:
             if any(other is family and wanted.meet(own) for other, own in ranges):
                 return pool["name"]
         return None
+
+
+def _first(listed: Listed, *, key: str | None = None, other_than: str = "") -> KeyEntry | None:
+    for found in listed.allocations:
+        if key in {None, found.key} and found.key != other_than:
+            return KeyEntry(found.key, str(found.addresses[0].address), found.labels, found.node or "")
+    _require_all(listed.unanswered)
+    return None
 
 
 def _require_all(unanswered: Sequence[SilentMember]) -> None:

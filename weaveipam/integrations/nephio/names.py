@@ -36,10 +36,12 @@ HOST = f"{OWN_LABELS}host"
 GATEWAY = f"{OWN_LABELS}gateway"
 """A pool's label for the host part of the gateway that an address claim has."""
 
-NAMES = IPv6Network("100::/64")
+_NAMES = IPv6Network("100::/64")
 """The range for keys of the whole cluster."""
 RECORDS = IPv6Network("100:0:0:1::/64")
 """The range for references and times to live. These are allocations whose address means nothing."""
+OWN_RANGES = RECORDS.supernet()
+"""Both ranges. No prefix of a user may overlap them."""
 
 _OWNER_LABELS = tuple(f"{OWN_LABELS}owner-{field}" for field in ("kind", "namespace", "name", "for"))
 _INSTANCE_LABELS = (f"{OWN_LABELS}instance-namespace", f"{OWN_LABELS}instance-name")
@@ -64,9 +66,17 @@ def pool_of(instance: InstanceName, owner: Owner) -> str:
     return _named(owner.name, instance, owner)
 
 
-def own_pool_of(instance: InstanceName, block: Block) -> str:
-    """The pool of an instance for `NAMES` or `RECORDS`."""
-    return _named("names" if block == NAMES else "records", instance)
+def records_pool_of(instance: InstanceName) -> str:
+    """The pool of an instance for `RECORDS`."""
+    return _named("records", instance)
+
+
+def own_pools_of(instance: InstanceName) -> list[tuple[str, Block, Mapping[str, str]]]:
+    """Name, range and labels of the pools that every instance has. The last one marks it as complete."""
+    return [
+        (records_pool_of(instance), RECORDS, {}),
+        (_named("names", instance), _NAMES, instance_labels(instance)),
+    ]
 
 
 def key_of(owner: Owner) -> str:

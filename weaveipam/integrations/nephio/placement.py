@@ -19,11 +19,9 @@ _GATEWAY = {GATEWAY_LABEL: "true", names.KIND: PrefixKind.NETWORK.value}
 
 def check_prefix(plan: InstancePlan, claim: Claim, block: Block) -> None:
     """Refuses a new prefix that does not fit the prefixes around it and inside it."""
-    if any(block.overlaps(own) for own in (names.NAMES, names.RECORDS)):
-        detail = (
-            f"The prefix {block} overlaps 100::/63, which every instance uses itself. Choose another one."
-        )
-        raise PlanError(Reason.INVALID, detail)
+    if block.overlaps(names.OWN_RANGES):
+        detail = f"The prefix {block} overlaps {names.OWN_RANGES}, which every instance uses itself."
+        raise PlanError(Reason.INVALID, f"{detail} Choose another one.")
     if same := plan.at(block):
         detail = f"The prefix {block} exists already, as the {same}. Choose another prefix"
         way = (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
-from ipaddress import IPv6Address, ip_network
+from ipaddress import ip_network
 from typing import Any, NamedTuple
 
 from ring.address import Range, parse_range
@@ -12,12 +12,12 @@ from weaveipam.client.answers import Pool, PoolChanges
 from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.documents import ALL_POOLS
 from weaveipam.client.errors import IncompleteError, RefusedError
+from weaveipam.client.names import ask_owner, list_named
 from weaveipam.client.results import Allocation, SilentMember
 from weaveipam.client.unanswered import advice_about
 from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.refusals import Reason as Refusal
-from weaveipam.core.state.sticky_names import name_address
 from weaveipam.integrations.nephio import names
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.plan import Address, InstancePlan, Ip, PlanPrefix, order
@@ -144,9 +144,8 @@ class PlanStore:
                 "already. Give the instance another name.",
             )
         await self._daemon.create_network(network)
-        for block, labels in ((names.RECORDS, {}), (names.NAMES, names.instance_labels(instance))):
-            table = _table(instance, names.own_pool_of(instance, block), block, labels)
-            await self._daemon.create_pool(**table)
+        for pool, block, labels in names.own_pools_of(instance):
+            await self._daemon.create_pool(**_table(instance, pool, block, labels))
 
     async def close(self, instance: InstanceName) -> None:
         """Deletes the network of an instance with all pools and allocations."""
@@ -202,7 +201,8 @@ class PlanStore:
 
     async def claims(self, instance: InstanceName, **filters: str) -> Listed:
         """The addresses and references of claims. Each has a name, so a member without names has none."""
-        return await self.addresses(instance, names.NAMES, **filters)
+        listed = await list_named(self._daemon, network=names.network_of(instance), **filters)
+        return Listed(_addresses(listed.allocations), listed.unanswered)
 
     async def records(self, instance: InstanceName) -> Listed:
         """All references and timers."""
@@ -211,10 +211,9 @@ class PlanStore:
     async def held(self, instance: InstanceName, owner: Owner, *, is_sure: bool = True) -> Address | None:
         """The allocation of an owner. Without `is_sure`, None may mean that its daemon is away."""
         key = names.key_of(owner)
-        listed = await self.addresses(
-            instance, ip_network(IPv6Address(name_address(cluster_name(key)).start))
-        )
-        return _first(listed._replace(found=[own for own in listed.found if own.key == key]), is_sure=is_sure)
+        listed = await ask_owner(self._daemon, cluster_name(key), network=names.network_of(instance))
+        found = _addresses(allocation for allocation in listed.allocations if allocation.key == key)
+        return _first(Listed(found, listed.unanswered), is_sure=is_sure)
 
     async def user(self, instance: InstanceName, address: Ip, *, is_sure: bool = True) -> Address | None:
         """The allocation that has an address. `is_sure` is as in `held`."""
@@ -240,7 +239,7 @@ class PlanStore:
         address: Ip | None = None,
     ) -> Address:
         """Allocates an address of the first parent that has one. Without parents, it stores a reference."""
-        pools, kind = [names.own_pool_of(instance, names.RECORDS)], None
+        pools, kind = [names.records_pool_of(instance)], None
         if parents:
             pools = [parent.pool for parent in parents]
             # For the daemon, an aggregate only has addresses of hosts without a subnet.
@@ -255,7 +254,7 @@ class PlanStore:
 
     async def start_timer(self, instance: InstanceName, owner: Owner, ttl_s: int) -> None:
         """Stores a record that the daemon releases after some seconds. Several daemons can have one."""
-        key, pool = names.timer_key_of(owner), names.own_pool_of(instance, names.RECORDS)
+        key, pool = names.timer_key_of(owner), names.records_pool_of(instance)
         await self._daemon.allocate(
             key, network=names.network_of(instance), pool=pool, durable=True, ttl=ttl_s
         )

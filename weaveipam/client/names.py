@@ -1,0 +1,43 @@
+"""
+Finds the allocations of sticky names and of cluster-wide keys.
+
+Each name has a hidden address, and the owner of that address has its allocation. So these requests need
+answers only from owners of names. Callers need not know which addresses these are.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from ring.address import Family, format_address, format_range
+from weaveipam.core.protocol.requests.allocation import GetAllocations
+from weaveipam.core.protocol.values import NAMES
+
+if TYPE_CHECKING:  # so that commands start sooner
+    from weaveipam.client.asynchronous import Daemon, Listed
+
+NAMED = GetAllocations(within=(Family.V6, NAMES))
+"""The request to a node for its allocations that have a name, in the network `default`."""
+NAMED_RANGE = format_range(Family.V6, NAMES)
+"""The same as the parameter `range` of the HTTP API."""
+
+
+def place_of(name: str) -> tuple[Family, int]:
+    """The `address` for a request to a node that finds a name. A cluster-wide key has its `cluster_name`."""
+    from weaveipam.core.state.sticky_names import name_address  # noqa: PLC0415 - it slows the start of commands
+
+    return Family.V6, name_address(name).start
+
+
+async def list_named(daemon: Daemon, **filters: Any) -> Listed:
+    """The allocations of one network that have a name. The filters are those of `Daemon.listing`."""
+    return await daemon.listing(within=NAMED_RANGE, **filters)
+
+
+async def ask_owner(daemon: Daemon, name: str, **filters: Any) -> Listed:
+    """
+    As `list_named`, for one name. Only its owner must answer.
+
+    Two names can have the same place, so check the name or the key of the result.
+    """
+    return await daemon.listing(within=format_address(*place_of(name)), **filters)

@@ -80,6 +80,33 @@ def test_a_pool_that_is_taken_out_stays_for_ranges_of_users() -> None:
     assert {} == changed(pool(FIRST), pool(FIRST), {})
 
 
+def test_a_range_that_is_taken_out_goes_in_any_size() -> None:
+    """Users may have widened or narrowed it. Their other ranges stay."""
+    upper, own = "10.32.1.0/24", "10.34.0.0/24"
+
+    assert pool(SECOND, own) == changed(pool(WIDE, own), pool(FIRST), pool(SECOND))
+    assert pool(SECOND, own) == changed(pool(FIRST, own), pool(WIDE), pool(SECOND))
+    assert pool(FIRST) == changed(pool(WIDE), pool(FIRST, upper), pool(FIRST))
+    assert pool(FIRST) == changed(pool(WIDE), pool(FIRST), pool(SECOND), pool(FIRST))
+    assert {} == changed(pool(WIDE), pool(FIRST), {})
+
+
+def test_a_widened_range_stays_while_no_address_is_taken_out() -> None:
+    """The configuration may add a range, or grow by less than users have added."""
+    widest = "10.32.0.0/22"
+
+    assert pool(widest, SECOND) == changed(pool(widest), pool(FIRST), pool(FIRST, SECOND))
+    assert pool(widest) == changed(pool(widest), pool(FIRST), pool(WIDE))
+
+
+def test_a_deleted_pool_is_created_only_if_its_configuration_changes() -> None:
+    """So an upgrade with the same values leaves it deleted."""
+    before, after = pool(FIRST), pool(FIRST, cooldown=3)
+
+    assert {} == plan({}, before, before, Drain()).now
+    assert after == pool_table(parse_pool(plan({}, before, after, Drain()).now))
+
+
 def test_blocks_of_nodes_are_not_reserved() -> None:
     """A node has only one block, so it could start no pods. The daemons refuse to remove used ones."""
     before, after = pool(FIRST, per_node="/26"), pool(SECOND, per_node="/26")

@@ -3,6 +3,7 @@ Applies the difference between two configurations to one pool, as `kubectl apply
 
 Settings that are equal in both stay as the cluster has them. Ranges, `exclude` and `reserve` are sets.
 A range that is taken out *drains*: it stays in the pool, wholly reserved, until nobody uses it.
+It also does if a user has given it another size, as kubectl removes an entry that a user has edited.
 """
 
 from __future__ import annotations
@@ -73,9 +74,11 @@ def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
     if not current:
         created = {} if wanted == applied else _table(new)
         return Plan(created, created, {}, Drain(), [*new.ranges] if created else [])
+    dropped = without(address_set(old.ranges), address_set(new.ranges))
+    resized = [text for text in present.ranges if _meets(text, dropped)]
     for former in map(_parts, reversed(drain.former)):
         old = _with_former(old, former, drain.ranges)
-    gone = ({*old.ranges, *drain.ranges} - new.ranges.keys()) & present.ranges.keys()
+    gone = ({*old.ranges, *resized, *drain.ranges} - new.ranges.keys()) & present.ranges.keys()
     ranges = _final_ranges(present, old, new, gone)
     leaving = without(address_set(gone), address_set(ranges))
     present.sets["reserve"] = without(present.sets["reserve"], address_set(drain.reserved))

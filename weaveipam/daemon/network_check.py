@@ -32,6 +32,7 @@ from weaveipam.core.protocol.requests.network import (
 )
 from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberAnswers, MemberReport
 from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, MemberList, Status
+from weaveipam.core.retry import Retry
 from weaveipam.daemon.probe_targets import choose, targets_of
 
 INTERVAL_S = 10.0
@@ -83,15 +84,15 @@ async def inspect_members(
     `patience_s`, has its last answer in the result.
     """
     loop = asyncio.get_running_loop()
-    until, pause_s = loop.time() + patience_s, _PAUSES_S[0]
+    until, retry = loop.time() + patience_s, Retry(*_PAUSES_S)
     first = await ask(asked)
     if not isinstance(first, MemberAnswers):
         assert isinstance(first, Refusal), first
         return first
     answers, latest = {answer.peer: answer for answer in first.answers}, first
     while (names := _inspecting(latest)) and loop.time() < until:
-        pause_s = min(2 * pause_s, _PAUSES_S[1])
-        await asyncio.sleep(max(pause_s, len(names) / _MEMBERS_PER_S))
+        retry.slow_down()
+        await asyncio.sleep(max(retry.pause_s, len(names) / _MEMBERS_PER_S))
         again = await ask(AskMembers(asked.request, names, asked.wait_s))
         if not isinstance(again, MemberAnswers):
             break

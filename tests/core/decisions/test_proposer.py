@@ -16,7 +16,7 @@ from weaveipam.core.decisions.acceptor import Acceptor, AcceptorState, promise_r
 from weaveipam.core.decisions.ballot import DecisionRequest
 from weaveipam.core.decisions.candidacies import Candidacies
 from weaveipam.core.decisions.name_lists import NameLists
-from weaveipam.core.decisions.proposer import REPEAT_DOUBLINGS_MAX, Proposer
+from weaveipam.core.decisions.proposer import Proposer
 from weaveipam.core.gossip.members import Members
 from weaveipam.core.protocol.decisions import Ballot, Command, RingRanges, Vote
 from weaveipam.core.protocol.effects import Reply, Step, Tell
@@ -146,7 +146,7 @@ def test_silent_members_are_asked_again() -> None:
     asked = prepare_of(desk.remove())
     desk.promises(B, asked)
     pauses, now = [], 0.0
-    for _ in range(REPEAT_DOUBLINGS_MAX + 3):
+    for _ in range(6):
         pauses.append(desk.it.wake_at - now)
         now = desk.it.wake_at
         assert {"c": asked} == sent(desk.it.wake(now), Prepare)

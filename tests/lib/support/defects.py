@@ -171,7 +171,7 @@ DEFECTS = (
     defect(
         "grant-not-repeated",
         "A grant is sent once, whether it is acknowledged or not.",
-        Mutation(Grants.add, "now + self._settings.repeat_s", "float('inf')"),
+        Mutation(Grants.add, "self._repeat(record, request).start(now)", "self._repeat(record, request)"),
         caught_by="convergence",
         seed=3,
     ),

@@ -14,6 +14,7 @@ from ring.ring import EMPTY, Peer
 from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.extent import merge_spans, subtract_spans
 from weaveipam.core.state.neighbours import Neighbours, is_present, reachable
@@ -38,8 +39,8 @@ class Attendance:
         """Addresses that recent ballots could not take, as no member that promised has them."""
         self._unconfirmed_by: frozenset[Peer] = frozenset()
         """The members that did not promise in the last of them."""
-        self._unconfirmed_pause_s = 0.0
-        self._unconfirmed_until = -math.inf
+        self._confirming = Retry(settings.repeat_s, UNCONFIRMED_PAUSE_MAX * settings.repeat_s, at=-math.inf)
+        """When the next ballot for these addresses may begin."""
 
     def note(self, proposal: Proposal, now: float) -> None:
         """Record the members that have not promised. Call it when the proposer stops waiting for them."""
@@ -53,13 +54,14 @@ class Attendance:
 
         The ring may show a present owner, while its grant is still with a member that is away.
         """
-        spans, first_s = subtract_spans(proposal.vacates, proposal.withheld), self._settings.repeat_s
-        is_again = now < self._unconfirmed_until + self._settings.member_check_s
-        pause_s = 2 * self._unconfirmed_pause_s if is_again else first_s
+        spans = subtract_spans(proposal.vacates, proposal.withheld)
+        is_again = now < self._confirming.at + self._settings.member_check_s
         self._unconfirmed = merge_spans((*spans, *self._unconfirmed)) if is_again else spans
         self._unconfirmed_by = proposal.awaited
-        self._unconfirmed_pause_s = min(pause_s, UNCONFIRMED_PAUSE_MAX * first_s)
-        self._unconfirmed_until = now + self._unconfirmed_pause_s
+        if is_again:
+            self._confirming.again(now)
+        else:
+            self._confirming.start(now)
 
     def is_present(self, identity: Peer) -> bool:
         """Whether an identity seems to run."""
@@ -112,7 +114,7 @@ class Attendance:
         for member in self.absent() if unknown else ():
             found[member] = [*found.get(member, ()), *unknown]
         holders = self._unconfirmed_by - state.config.former_peers
-        if now < self._unconfirmed_until and not any(self.is_expected(member, now) for member in holders):
+        if now < self._confirming.at and not any(self.is_expected(member, now) for member in holders):
             explained = [span for theirs in found.values() for span in theirs]
             unconfirmed = subtract_spans(spans, (*explained, *subtract_spans(spans, self._unconfirmed)))
             for member in holders if unconfirmed else ():

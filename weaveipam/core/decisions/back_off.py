@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
+from weaveipam.core.retry import Retry
 from weaveipam.core.state.settings import AllocationSettings
 
 ROUND_TRIPS = 3
@@ -24,8 +25,7 @@ class BackOff:
         self._rng = rng
         self._asked_at: float | None = None
         """When the last ballot began; None once a member has answered."""
-        self._round_trip_s = 0.0
-        self._factor = 1.0
+        self._shortest = Retry(settings.repeat_s, settings.member_check_s)
 
     def ask(self, now: float) -> None:
         """Note the beginning of a ballot."""
@@ -34,17 +34,15 @@ class BackOff:
     def hear(self, now: float) -> None:
         """Note an answer to that ballot. A very late one tells of a partition, and not of the round trip."""
         if self._asked_at is not None and now < self._asked_at + self._settings.recently_heard_s / 2:
-            self._round_trip_s = now - self._asked_at
+            self._shortest.first_s = self._settings.repeat_s + ROUND_TRIPS * (now - self._asked_at)
         self._asked_at = None
 
     def next_pause_s(self) -> float:
         """Seconds until the next ballot, after a lost one. The longest is `2 * member_check_s`."""
-        limit_s = self._settings.member_check_s
-        least_s = min(limit_s, self._factor * (self._settings.repeat_s + ROUND_TRIPS * self._round_trip_s))
-        if least_s < limit_s:
-            self._factor *= 2
-        return self._rng.uniform(least_s, min(SPREAD * least_s, 2 * limit_s))
+        least_s = self._shortest.pause_s
+        self._shortest.slow_down()
+        return self._rng.uniform(least_s, min(SPREAD * least_s, 2 * self._shortest.longest_s))
 
     def reset(self) -> None:
         """Begin with short pauses again. Call it after each decision."""
-        self._factor = 1.0
+        self._shortest.doublings = 0

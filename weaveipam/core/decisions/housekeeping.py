@@ -19,7 +19,6 @@ electors are away, as the first one may not have admitted the member that can re
 
 from __future__ import annotations
 
-import math
 from collections.abc import Collection
 from random import Random
 
@@ -32,6 +31,7 @@ from weaveipam.core.decisions.electors import next_electors
 from weaveipam.core.protocol.decisions import Ballot
 from weaveipam.core.protocol.effects import Tell
 from weaveipam.core.protocol.values import MemberState
+from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.neighbours import Neighbours
 from weaveipam.core.state.settings import AllocationSettings
@@ -64,9 +64,7 @@ class Housekeeping:
         self._candidacies = candidacies
         self._neighbours = neighbours
         self._rng = rng
-        self.wake_at = math.inf
-        """Seconds on the monotonic clock: when to call `look_later`, and then `look`."""
-        self._pause_s = settings.member_check_s
+        self._next_look = Retry(settings.member_check_s, settings.member_check_s)
         self.own_earlier: Peer | None = None
         """The identity of this daemon that left last, by its own disk."""
         self.replaced: dict[str, Peer] = {}
@@ -82,20 +80,24 @@ class Housekeeping:
         self._looks_at_away: dict[Peer, int] = {}
         """How often in a row each elector was away."""
 
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when to call `look_later`, and then `look`."""
+        return self._next_look.at
+
     def start(self, now: float) -> None:
         """Schedule the first look. It is sooner while the next decision needs all members."""
-        by_majority = self._acceptor.state.config.by_majority
-        self._pause_s = self._settings.member_check_s if by_majority else self._settings.repeat_s / 2
+        if not self._acceptor.state.config.by_majority:
+            self._next_look.first_s = self._settings.repeat_s / 2
         self.look_later(now)
 
     def look_later(self, now: float) -> None:
         """Schedule the next look. The pauses double up to `member_check_s`."""
-        self.wake_at = now + self._pause_s * self._rng.uniform(1, 2)
-        self._pause_s = min(2 * self._pause_s, self._settings.member_check_s)
+        self._next_look.again(now, stretch=self._rng.uniform(1, 2))
 
     def look_soon(self, now: float) -> None:
         """Check the electors soon. If the only one loses its disk or its host, no daemon can join."""
-        self.wake_at = min(self.wake_at, now + self._settings.member_check_s * LOOK_SOON)
+        self._next_look.at = min(self.wake_at, now + self._settings.member_check_s * LOOK_SOON)
 
     def ask_for_candidacies(self, now: float) -> list[Tell]:
         """The queries of the first elector for the candidacies that it lacks. Call it after each look."""

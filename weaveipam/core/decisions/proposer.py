@@ -42,6 +42,7 @@ from weaveipam.core.protocol.messages.voting import (
 )
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.pools import Change
+from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.neighbours import (
     Neighbour,
@@ -50,8 +51,8 @@ from weaveipam.core.state.neighbours import (
 )
 from weaveipam.core.state.settings import AllocationSettings
 
-REPEAT_DOUBLINGS_MAX = 3
-"""Members that do not answer are asked again after `repeat_s`, then after twice that, up to so many times."""
+PAUSE_MAX = 8
+"""Times `repeat_s`: the longest pause before members that do not answer are asked again."""
 
 
 class Proposer:
@@ -81,8 +82,7 @@ class Proposer:
         """Further members to fence, which others have named in their objections."""
         self._round = 0
         """The highest round of a ballot that this proposer knows."""
-        self._tries = 0
-        self._again_at = math.inf
+        self._retry = Retry(settings.repeat_s, PAUSE_MAX * settings.repeat_s)
         """When to ask again for missing answers, or to begin another ballot."""
         self._patient_until = math.inf
         """When to go on without the promises that a majority does not need; infinite after that."""
@@ -100,7 +100,7 @@ class Proposer:
     @property
     def busy(self) -> bool:
         """Whether a request is not decided yet."""
-        return self.proposal is not None or self.request is not None or self._again_at < math.inf
+        return self.proposal is not None or self.request is not None or self._retry.at < math.inf
 
     # Requests
 
@@ -223,14 +223,14 @@ class Proposer:
         if is_own and (state.withholds or state.freezes_names):
             self.request = DecisionRequest()  # members give these out again only after a decision
             return self._propose(now)
-        self._again_at = math.inf
+        self._retry.stop()
         return []
 
     def _propose(self, now: float) -> list[Step]:
         """Begin a ballot that is higher than all that this member knows."""
         state = self._acceptor.state
         if state.promised and state.promised.proposer != state.me and now < self._lists.pages.moves_until:
-            self.proposal, self._again_at = None, now + self._settings.repeat_s
+            self.proposal, self._retry.at = None, now + self._settings.repeat_s
             return []  # otherwise a long list would never arrive
         ballot_round = max(self._round, _round_of(state.promised)) + 1
         request = self.request or self.changes.request(state.config)
@@ -265,7 +265,7 @@ class Proposer:
             return self._later(now) if self.changes else []
         self.progress.objections.pop(self._acceptor.me, None)
         self._round = self.proposal.ballot.round
-        self._tries, self._again_at = 0, now + self._settings.repeat_s
+        self._retry.start(now)
         self._patient_until = math.inf if self.proposal.needs_all() else now + self._settings.donor_timeout_s
         steps: list[Step] = [*self._acceptor.save(state, now)]
         own = self._lists.answer(request, now)
@@ -373,7 +373,7 @@ class Proposer:
         if proposal.lacks_owners():
             self.attendance.note_unconfirmed(proposal, now)
             self.changes.postpone_first()
-            self.proposal, self._again_at = None, now + self._settings.repeat_s
+            self.proposal, self._retry.at = None, now + self._settings.repeat_s
             return []
         if (more := proposal.with_names_question()) is not None:
             self.proposal = more
@@ -388,7 +388,7 @@ class Proposer:
         if declined is not None:
             return self._later(now)
         self.proposal = proposal.add_accepted(self._acceptor.me)
-        self._tries, self._again_at = 0, now + self._settings.repeat_s
+        self._retry.start(now)
         steps = [*self._acceptor.save_vote(state, request, now)]
         return [*steps, *self._ask(self.proposal.awaited), *self._finish(now)]
 
@@ -396,7 +396,7 @@ class Proposer:
         """Handle addresses that a pool would lose and are in use: ask again later, or refuse the change."""
         assert self.proposal is not None, "members have named the uses in a ballot"
         if self.changes.drains:
-            self._again_at = now + self._settings.repeat_s * 2**REPEAT_DOUBLINGS_MAX
+            self._retry.late(now)
             return []
         detail = f"{in_use(self.proposal.uses)}; release them, or wait with --drain"
         return self._refuse_change(Refusal(Reason.IN_USE, detail), now)
@@ -437,7 +437,7 @@ class Proposer:
             goes_on = left and self._can_free(now)
             self.request = DecisionRequest(removes=left, forced=self.request.forced) if goes_on else None
         more = self.request is not None or bool(self.changes)
-        self._again_at = now + self._settings.repeat_s * self._rng.random() if more else math.inf
+        self._retry.at = now + self._settings.repeat_s * self._rng.random() if more else math.inf
         return steps
 
     # Objections
@@ -471,7 +471,7 @@ class Proposer:
         return True
 
     def _give_up(self) -> None:
-        self.request, self.proposal, self._again_at = None, None, math.inf
+        self.request, self.proposal, self._retry.at = None, None, math.inf
         self.progress.objections.clear()
 
     def _later(self, now: float) -> list[Step]:
@@ -483,7 +483,7 @@ class Proposer:
             return []
         if not self.changes:
             self.request = self.request or DecisionRequest()
-        self._again_at = now + self._back_off.next_pause_s()
+        self._retry.at = now + self._back_off.next_pause_s()
         return []
 
     # Time
@@ -492,7 +492,7 @@ class Proposer:
     def wake_at(self) -> float:
         """Seconds on the monotonic clock: when `wake` has something to do."""
         late_at = self.changes.late_at(self._accepted_change) if self.changes else math.inf
-        return min(self._again_at, self._patient_until, self._recheck_at, self.housekeeping.wake_at, late_at)
+        return min(self._retry.at, self._patient_until, self._recheck_at, self.housekeeping.wake_at, late_at)
 
     def wake(self, now: float) -> list[Step]:
         """Answer late clients, ask again for missing answers, and look for unfinished decisions."""
@@ -505,8 +505,8 @@ class Proposer:
         if self._recheck_at <= now:
             self._recheck_at = math.inf
             steps += [] if self.busy else self._next(now)
-        if self._again_at <= now:
-            self._again_at = math.inf
+        if self._retry.at <= now:
+            self._retry.stop()
             steps += self._next(now) if self.proposal is None else self._repeat(self.proposal, now)
         if self.housekeeping.wake_at <= now:
             self.housekeeping.look_later(now)
@@ -532,8 +532,7 @@ class Proposer:
             electors = proposal.awaited.intersection((*proposal.state.electors, *command.electors))
             if not all(map(self.attendance.is_present, electors)):
                 return self._propose(now)  # only electors that have promised can take their place
-        self._tries = min(self._tries + 1, REPEAT_DOUBLINGS_MAX)
-        self._again_at = now + self._settings.repeat_s * 2**self._tries
+        self._retry.again(now)
         waiting = self._reached(proposal.quorum - {me}) if moves else []
         notes = [Tell(member.endpoint, Listing(proposal.number, proposal.ballot)) for member in waiting]
         return [*notes, *self._ask(proposal.awaited), *self._go_on(now)]

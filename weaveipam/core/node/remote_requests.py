@@ -48,6 +48,7 @@ from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.core.requests.allocation_list import present_entries
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.name_releases import NameReleases
+from weaveipam.core.retry import Retry
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.neighbours import as_identity, is_present
@@ -78,8 +79,7 @@ class _Inquiry:
     open: dict[int, Peer] = field(default_factory=dict)
     """Members that have been asked and have not answered, by the number of the request."""
     asked: set[Peer] = field(default_factory=set)
-    repeat_at: float = math.inf
-    pause_s: float = REPEAT_S
+    retry: Retry = field(default_factory=lambda: Retry(REPEAT_S))
     seek_at: float = math.inf
     """For names: when to check their silent owners."""
     awaits_decision: bool = False
@@ -162,7 +162,7 @@ class RemoteRequests:
         if not self._inquiries:
             return math.inf
         return min(
-            min(inquiry.deadline, inquiry.repeat_at, inquiry.seek_at) for inquiry in self._inquiries.values()
+            min(inquiry.deadline, inquiry.retry.at, inquiry.seek_at) for inquiry in self._inquiries.values()
         )
 
     def wake(self, now: float) -> list[Step]:
@@ -171,9 +171,8 @@ class RemoteRequests:
         for inquiry in list(self._inquiries.values()):
             if inquiry.seek_at <= now < inquiry.deadline:
                 steps += self._seek(inquiry, now)
-            if inquiry.repeat_at <= now < inquiry.deadline:
-                inquiry.pause_s *= 2
-                inquiry.repeat_at = now + inquiry.pause_s
+            if inquiry.retry.at <= now < inquiry.deadline:
+                inquiry.retry.again(now)
                 for number, peer in inquiry.open.items():
                     steps += self._tell(number, peer, inquiry.request)
             steps += self._finish(inquiry, now)
@@ -295,7 +294,7 @@ class RemoteRequests:
             number = self._rng.getrandbits(63)
             inquiry.open[number] = peer
             steps += self._tell(number, peer, inquiry.request)
-        inquiry.pause_s, inquiry.repeat_at = REPEAT_S, now + REPEAT_S
+        inquiry.retry.start(now)
         return steps
 
     def _tell(self, number: int, peer: Peer, request: MemberRequest) -> list[Step]:

@@ -35,6 +35,7 @@ from weaveipam.core.protocol.messages.identity import (
 )
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.core.requests.allocator import Allocator
+from weaveipam.core.retry import Retry
 from weaveipam.core.state.settings import AllocationSettings
 
 SYNC_PEERS = 3
@@ -71,14 +72,12 @@ class Startup:
         """When to serve without an answer, in seconds on the monotonic clock."""
         self._has_joined = False
         """Whether this node has joined a cluster and not served since."""
-        self._sync_at = math.inf
-        """When to ask for news again."""
+        self._sync = Retry(settings.inquiry_s, REJOIN_S)
+        """When to ask for news again. The pause grows, as a long answer may be on its way."""
         self._asked = False
         """Whether members were asked last time, and none was seen."""
         self._uncalled: list[Endpoint] = []
         """Members to call next. Empty: begin again with all."""
-        self._sync_pause_s = settings.inquiry_s
-        """Seconds until the next `Sync`. Grows, as a long answer may be on its way."""
         self._synced_at = math.inf
         """When the first complete answer came."""
         self._audit_at = 0.0
@@ -90,7 +89,7 @@ class Startup:
 
     def begin(self, now: float) -> None:
         """Schedule the first `Sync`. Call it when this node has joined or formed a cluster."""
-        self._sync_at = now + self._settings.inquiry_s
+        self._sync.at = now + self._settings.inquiry_s
 
     def come_back(self, now: float, *, others: bool) -> None:
         """
@@ -98,7 +97,7 @@ class Startup:
 
         Without known others it still listens for a moment: some may have joined since its store was written.
         """
-        self._sync_at = now
+        self._sync.soon(now)
         self.alone_at = now + (self._settings.sync_wait_s if others else self._settings.listen_s)
 
     def ask_for_all(self, member: Endpoint) -> Sequence[Step]:
@@ -115,7 +114,7 @@ class Startup:
     @property
     def wake_at(self) -> float:
         """When to call `wake`, in seconds on the monotonic clock."""
-        return self._sync_at if self._allocator.serving else min(self._sync_at, self._serve_at)
+        return self._sync.at if self._allocator.serving else min(self._sync.at, self._serve_at)
 
     def wake(self, now: float) -> list[Step]:
         """Ask members for news, and serve if it is time."""
@@ -166,8 +165,7 @@ class Startup:
         if self._synced_at == math.inf:
             self._synced_at = now
             self.alone_at = min(self.alone_at, now + self._settings.sync_wait_s)
-            self._sync_pause_s = self._settings.inquiry_s
-            self._sync_at = now + self._sync_pause_s
+            self._sync.doublings, self._sync.at = 0, now + self._settings.inquiry_s
         return self._serve_if_known(now) or self._allocator.rollback.ask(WITNESSES_ASKED)
 
     def _hear_mark(self, header: Header, mark: WitnessRequest) -> Sequence[Step]:
@@ -205,10 +203,10 @@ class Startup:
         a partition, neither side knows a member of the other, and a daemon without its store could form a
         second cluster.
         """
-        if self._sync_at > now:
+        if self._sync.at > now:
             return []
         members = self._gossip.members
-        self._sync_at = now + (REJOIN_S if self._allocator.serving else self._sync_pause_s)
+        self._sync.at = now + (REJOIN_S if self._allocator.serving else self._sync.pause_s)
         if self._allocator.serving and members.alive_count:
             seen = frozenset(
                 member.endpoint for member in members.alive() if member.state is MemberState.ALIVE
@@ -227,7 +225,7 @@ class Startup:
         known = heard or self._formation.endpoints()
         tells = self._anti_entropy.ask(*self._rng.sample(known, min(len(known), SYNC_PEERS)))
         if heard:
-            self._sync_pause_s = min(2 * self._sync_pause_s, REJOIN_S)
+            self._sync.slow_down()
         elif self._asked:  # most of them may be gone: call all, and ask the next time those that answer
             self._uncalled = self._uncalled or self._rng.sample(known, len(known))
             tells += [Tell(endpoint, PresenceQuery(ANY_QUERY)) for endpoint in self._uncalled[:CALLED]]

@@ -32,6 +32,7 @@ from weaveipam.core.protocol.messages.voting import Decided
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import NAMES, Birth
 from weaveipam.core.protocol.wording import listed
+from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
@@ -41,7 +42,8 @@ from weaveipam.core.transfer.waiting_clients import WaitingClients
 
 UNDER_WAY_MAX = 128
 """Records that are sent at a time without a waiting client. After a start, all names are sent again."""
-REPEAT_DOUBLINGS_MAX = 4
+PAUSE_MAX = 16
+"""Times `repeat_s`: the longest pause before records are sent again, while no client waits."""
 CHECKS_MAX = 16
 """Records that an elector shows to their owners at a time."""
 ROUND_MAX = 1024
@@ -104,8 +106,7 @@ class NameClaims:
         """The records of this elector that it has not shown to their owners in this round."""
         self._check_at = math.inf
         self._send_at = math.inf
-        self._repeat_at = math.inf
-        self._tries = 0
+        self._repeat = Retry(local.settings.repeat_s, PAUSE_MAX * local.settings.repeat_s)
         self._has_progress = False
         self._absent_owners: frozenset[Peer] | None = None
 
@@ -336,7 +337,7 @@ class NameClaims:
         """Seconds on the monotonic clock: when `wake` has something to do."""
         if self._local.leases.changed_names and len(self._under_way) < UNDER_WAY_MAX:
             return -math.inf
-        return min(self._send_at, self._repeat_at, self._check_at, self._skipped_at, *self._wanted.values())
+        return min(self._send_at, self._repeat.at, self._check_at, self._skipped_at, *self._wanted.values())
 
     def wake(self, now: float) -> list[Step]:
         """Tell the electors what has changed, repeat what they have not answered, and look up names."""
@@ -351,7 +352,7 @@ class NameClaims:
         for place in list(islice(changed, max(0, UNDER_WAY_MAX - len(self._under_way)))):
             del changed[place]
             steps += self._reconcile(place, now)
-        return [*steps, *self._send(now)] if min(self._send_at, self._repeat_at) <= now else steps
+        return [*steps, *self._send(now)] if min(self._send_at, self._repeat.at) <= now else steps
 
     def _check_skipped(self, now: float) -> None:
         back = set(filter(self._is_present, self._skipped & self._state.electors))
@@ -443,14 +444,17 @@ class NameClaims:
 
     def _send(self, now: float) -> list[Step]:
         """Send the new entries, and if it is time also those that lack answers."""
-        repeats = self._repeat_at <= now
+        repeats = self._repeat.at <= now
         for under_way in list(self._under_way.values()) if repeats else ():
             self._follow_answers(under_way)  # an elector may have gone
         due = [under_way for under_way in self._under_way.values() if repeats or not under_way.is_sent]
-        is_urgent = bool(self._wanted) or not repeats
-        self._tries = 0 if is_urgent else min(self._tries + 1, REPEAT_DOUBLINGS_MAX)
-        again_at = now + self._local.settings.repeat_s * 2**self._tries
-        self._send_at, self._repeat_at = math.inf, again_at if repeats else min(self._repeat_at, again_at)
+        self._send_at = math.inf
+        if repeats and not self._wanted:
+            self._repeat.again(now)
+        else:
+            latest = math.inf if repeats else self._repeat.at
+            self._repeat.start(now)
+            self._repeat.at = min(self._repeat.at, latest)
         steps: list[Step] = []
         for elector in self._state.config.electors:
             entries = tuple(under_way.entry for under_way in due if elector not in under_way.answered)
@@ -460,7 +464,7 @@ class NameClaims:
         for under_way in due:
             under_way.is_sent = True
         if not self._under_way:
-            self._repeat_at = math.inf
+            self._repeat.stop()
         return steps
 
     def _ask(self, elector: Peer, request: NameRequest, now: float) -> list[Step]:

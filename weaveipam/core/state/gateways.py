@@ -16,12 +16,16 @@ from weaveipam.core.protocol.effects import Persist
 from weaveipam.core.protocol.keys import gateway_key
 from weaveipam.core.protocol.requests.allocation import Allocate, first_of_link
 from weaveipam.core.protocol.values import Allocation, Assigned, RingId
+from weaveipam.core.retry import Retry
 from weaveipam.core.state.lease_manager import LeaseManager, Taken
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 
 CLAIMS_MAX = 256
 """Gateways of other owners that are noted. The oldest is dropped first."""
+
+PAUSE_MAX = 16
+"""Times `refill_pause_s`: the longest pause between two requests for a gateway."""
 
 
 @dataclass(slots=True)
@@ -30,11 +34,10 @@ class GatewayClaim:
 
     network: str
     """The name of the client's network."""
-    ask_at: float = -math.inf
-    """Seconds on the monotonic clock: when to ask the owner."""
+    retry: Retry
+    """When to ask the owner."""
     is_due: bool = True
     """Whether to ask then. If the address is in use there, only after a client has named it again."""
-    failures: int = 0
 
 
 class GatewayReservations:
@@ -115,7 +118,9 @@ class GatewayReservations:
         if self._local.rings.owns(ring, Range(address, address + 1)):
             return self.reserve(network, pool_slice, address)
         if not self._local.pools[pool_slice.pool].per_node:  # its addresses move only in whole blocks
-            self.claims.setdefault((ring, address), GatewayClaim(network)).is_due = True
+            pause_s = self._local.settings.refill_pause_s
+            claim = GatewayClaim(network, Retry(pause_s, PAUSE_MAX * pause_s, at=-math.inf))
+            self.claims.setdefault((ring, address), claim).is_due = True
             if len(self.claims) > CLAIMS_MAX:
                 del self.claims[next(iter(self.claims))]
         return None

@@ -17,11 +17,13 @@ from weaveipam.core.protocol.effects import Durability, Persist, Tell
 from weaveipam.core.protocol.messages.transfer import Grant
 from weaveipam.core.protocol.records import PendingGrant, RecordKey
 from weaveipam.core.protocol.values import NAMES, Allocation
+from weaveipam.core.retry import Retry
 from weaveipam.core.state.neighbours import Neighbours, as_identity
 from weaveipam.core.state.rings import Rings
 from weaveipam.core.state.settings import AllocationSettings
 
-REPEAT_DOUBLINGS_MAX = 5
+PAUSE_MAX = 32
+"""Times `repeat_s`: the longest pause before a grant is sent again."""
 UNSOLICITED = 0
 """The request number of a grant that its receiver has not requested."""
 ANSWERED_MAX = 1024
@@ -32,8 +34,7 @@ ANSWERED_MAX = 1024
 class _Repeated:
     record: PendingGrant
     request: int
-    tries: int
-    wake_at: float
+    retry: Retry
 
 
 class Grants:
@@ -52,7 +53,7 @@ class Grants:
     @property
     def wake_at(self) -> float:
         """Seconds on the monotonic clock: when to repeat the next one."""
-        return min([repeated.wake_at for repeated in self._repeated.values()]) if self._repeated else math.inf
+        return min([sent.retry.at for sent in self._repeated.values()]) if self._repeated else math.inf
 
     def restore(self, records: Iterable[PendingGrant], now: float) -> None:
         """Load the grants from the records of a store. They are repeated at once."""
@@ -61,7 +62,12 @@ class Grants:
             if record.acknowledged:
                 self._delivered.append(record)
             else:
-                self._repeated[record.grant] = _Repeated(record, UNSOLICITED, 0, now)
+                self._repeat(record, UNSOLICITED).soon(now)
+
+    def _repeat(self, record: PendingGrant, request: int) -> Retry:
+        retry = Retry(self._settings.repeat_s, PAUSE_MAX * self._settings.repeat_s)
+        self._repeated[record.grant] = _Repeated(record, request, retry)
+        return retry
 
     def keys(self) -> tuple[RecordKey, ...]:
         """The keys of all records, also of acknowledged grants that are kept for `receiver_of`."""
@@ -78,7 +84,7 @@ class Grants:
     def add(self, record: PendingGrant, request: int, now: float) -> None:
         """Add a grant that is about to be written to disk and sent."""
         self._note_leases(record)
-        self._repeated[record.grant] = _Repeated(record, request, 0, now + self._settings.repeat_s)
+        self._repeat(record, request).start(now)
         if request != UNSOLICITED:
             self._answered[record.receiver, request] = record.grant
         while len(self._answered) > ANSWERED_MAX:
@@ -163,10 +169,9 @@ class Grants:
         """Repeat the grants that are due, if the receiver's endpoint is known."""
         tells = []
         for repeated in self._repeated.values():
-            if repeated.wake_at > now:
+            if repeated.retry.at > now:
                 continue
-            repeated.tries = min(repeated.tries + 1, REPEAT_DOUBLINGS_MAX)
-            repeated.wake_at = now + self._settings.repeat_s * 2**repeated.tries
+            repeated.retry.again(now)
             record = repeated.record
             receiver = as_identity(record.receiver, neighbours)
             if receiver is not None:

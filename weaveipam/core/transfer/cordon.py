@@ -21,6 +21,7 @@ from ring.ring import Peer
 from weaveipam.core.protocol.effects import Publish, Report, Step, Tell
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.transfer import CordonNotice, CordonNoticeAck
+from weaveipam.core.retry import Retry
 from weaveipam.core.state.grants import UNSOLICITED
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import Neighbour, Neighbours
@@ -32,8 +33,8 @@ ASKED = 4
 """Members that are asked besides the owners of neighbouring ranges. It doubles while none of them stays."""
 ASKED_MAX = 32
 """Members of each of these two kinds that are asked at a time."""
-DOUBLINGS_MAX = 5
-"""How often the pause before the next notice doubles while no member stays."""
+PAUSE_MAX = 32
+"""Times `donor_timeout_s`: the longest pause before the next notice, while no member stays."""
 NAMES_MAX = 64
 """Sticky names that are given at a time."""
 POSTPONED_MAX = 20
@@ -57,9 +58,7 @@ class Cordon:
         """The members that have said since the last pause that they take addresses."""
         self._told: set[Peer] = set()
         """The members that were told of the cordon."""
-        self._ask_at = 0.0
-        self._failures = 0
-        """Rounds of notices since the last grant."""
+        self._notices = Retry(local.settings.donor_timeout_s, PAUSE_MAX * local.settings.donor_timeout_s)
         self._postponed = 0
         self._starts = -1
         """`DefragmentTimer.starts` when there was last nothing to give."""
@@ -70,7 +69,8 @@ class Cordon:
             return []
         self._local.cordons.here = cordoned
         told, self._told, self._staying = self._told, set(), set()
-        self._ask_at, self._failures, self._postponed = now, 0, 0
+        self._notices.soon(now)
+        self._postponed = 0
         if cordoned:
             self.wake_at = now + self._local.settings.donor_timeout_s
             detail = "this node may go soon, so the daemon gives its free addresses to nodes that stay"
@@ -123,25 +123,25 @@ class Cordon:
         for bundle in bundles(self._local, receivers):
             steps += giver.transfer(bundle, now, event="space-spared")
         if steps:
-            self._ask_at, self._failures, self._postponed = now, 0, 0
+            self._notices.soon(now)
+            self._postponed = 0
         # The receivers publish the new owners. So they have the grants, with the cooldowns, before the news.
         return [step for step in steps if not isinstance(step, Publish)]
 
     def _ask(self, now: float) -> list[Step]:
         """Send notices if there is something to give. Otherwise remind the ring's neighbours now and then."""
         starts = self._giver.defragment_timer.starts
-        is_due = now >= self._ask_at
-        if not is_due and (self._failures or starts == self._starts):
+        is_due = now >= self._notices.at
+        if not is_due and (self._notices.doublings or starts == self._starts):
             return []
         if idle_names(self._local) or spare_ranges(self._local):
-            others = min(ASKED << self._failures, ASKED_MAX)
-            self._ask_at = now + self._local.settings.donor_timeout_s * 2**self._failures
-            self._failures = min(self._failures + 1, DOUBLINGS_MAX)
+            others = min(ASKED << self._notices.doublings, ASKED_MAX)
+            self._notices.again(now)
             return self._tell(others)
-        self._starts, self._failures = starts, 0
+        self._starts, self._notices.doublings = starts, 0
         if not is_due:
             return []
-        self._ask_at = now + self._local.cordons.repeat_s
+        self._notices.at = now + self._local.cordons.repeat_s
         return self._tell(0)
 
     def _tell(self, others: int) -> list[Step]:

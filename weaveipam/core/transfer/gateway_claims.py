@@ -18,9 +18,6 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
 from weaveipam.core.transfer.space_query import SpaceQuery
 
-DOUBLINGS_MAX = 4
-"""How often the pause after a failed request doubles."""
-
 
 class GatewayClaims:
     """Repeats each request until the gateway is reserved here, or in use at its owner."""
@@ -36,13 +33,13 @@ class GatewayClaims:
         """Seconds on the monotonic clock: when `wake` has something to do."""
         if not self._claims or not self._local.readiness.admitted:
             return math.inf
-        return min([claim.ask_at for claim in self._claims.values() if claim.is_due], default=math.inf)
+        return min([claim.retry.at for claim in self._claims.values() if claim.is_due], default=math.inf)
 
     def wake(self, now: float) -> list[Step]:
         """Send the requests that are due."""
         if self.wake_at > now:
             return []
-        due = [(at, claim) for at, claim in self._claims.items() if claim.is_due and claim.ask_at <= now]
+        due = [(at, claim) for at, claim in self._claims.items() if claim.is_due and claim.retry.at <= now]
         return [step for (ring, address), claim in due for step in self._go_on(ring, address, claim, now)]
 
     def answered(self, request: PeerRequest, answer: PeerAnswer | None, now: float) -> list[Step]:
@@ -54,8 +51,10 @@ class GatewayClaims:
         if self._local.rings.owns(ring, addresses):
             return self._go_on(ring, addresses.start, claim, now)
         if isinstance(answer, SpaceRefusal) and answer.reason is RefusalReason.TAKEN:
-            claim.is_due, claim.failures = False, DOUBLINGS_MAX
-        self._pause(claim, now)
+            claim.is_due = False
+            claim.retry.late(now)
+        else:
+            claim.retry.again(now)
         return []
 
     def _go_on(self, ring: RingId, address: int, claim: GatewayClaim, now: float) -> list[Step]:
@@ -70,11 +69,7 @@ class GatewayClaims:
         message = SpaceRequest(0, pool_slice.pool, ring, query.within, 1, Need.COOLING)
         steps = [] if run is None else self._requests.ask(self, query, run.owner, message, now)
         if steps:
-            claim.ask_at = math.inf  # until `answered`
+            claim.retry.stop()  # until `answered`
         else:
-            self._pause(claim, now)
+            claim.retry.again(now)
         return steps
-
-    def _pause(self, claim: GatewayClaim, now: float) -> None:
-        claim.ask_at = now + self._local.settings.refill_pause_s * 2**claim.failures
-        claim.failures = min(claim.failures + 1, DOUBLINGS_MAX)

@@ -35,6 +35,7 @@ from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests.conflicts import KeyHolder, UsedTwice
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, Loan, MemberState
+from weaveipam.core.retry import Retry
 from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import Neighbours, as_identity
@@ -67,13 +68,12 @@ class Reclaimer:
         """The addresses in the last requests, by request number. Repeated requests have the same number."""
         self._answers: dict[_Wanted, str] = {}
         """The key that has the address at its owner. Empty: none, the owner reserves it for the key here."""
-        self._ask_at = math.inf
-        self._pause_s = 0.0
+        self._retry = Retry(local.settings.repeat_s, local.settings.loan_s / 4)
 
     @property
     def wake_at(self) -> float:
         """Seconds on the monotonic clock: when `wake` has something to do."""
-        return -math.inf if self._local.foreign.changed else min(self._ask_at, self._local.loans.wake_at)
+        return -math.inf if self._local.foreign.changed else min(self._retry.at, self._local.loans.wake_at)
 
     def wake(self, now: float) -> list[Step]:
         """Ask the owners of addresses that are in use here, and end reservations that were not renewed."""
@@ -85,13 +85,13 @@ class Reclaimer:
                 self.ask_soon(now)
         if self._local.loans.wake_at <= now:
             self._prolong_loans(now)
-        return [*steps, *(self._ask(now) if self._ask_at <= now else ()), *self._local.end_loans(now)]
+        return [*steps, *(self._ask(now) if self._retry.at <= now else ()), *self._local.end_loans(now)]
 
     # The user's side
 
     def ask_soon(self, now: float) -> None:
         """Ask at the next `wake`, because a client waits for the answer."""
-        self._ask_at, self._pause_s = now, self._local.settings.repeat_s
+        self._retry.soon(now)
 
     def is_reserved(self, loan: Loan, owner: Peer) -> bool:
         """Whether the owner has confirmed that it gives the address to no other key."""
@@ -115,8 +115,10 @@ class Reclaimer:
         numbers = {wanted: number for number, wanted in self._asked.items()}
         self._asked = {numbers.get(wanted) or self._rng.getrandbits(63): wanted for wanted in loans}
         self._answers = {wanted: self._answers[wanted] for wanted in loans if wanted in self._answers}
-        self._ask_at = now + self._pause_s if loans else math.inf
-        self._pause_s = min(2 * self._pause_s, self._local.settings.loan_s / 4)
+        if loans:
+            self._retry.again(now)
+        else:
+            self._retry.stop()
         need = Need.COOLING if self._local.readiness.admitted else Need.LOOK
         requests = (
             self._tell(number, wanted, (wanted[0].range,), need) for number, wanted in self._asked.items()

@@ -17,6 +17,7 @@ from random import Random
 from ring.ring import Peer
 from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.messages.transfer import Grant, Need, RefusalReason, SpaceRefusal, SpaceRequest
+from weaveipam.core.retry import Retry
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.block_assembly import Assembly, AssemblyOutcome
@@ -258,7 +259,7 @@ class Searches:
             self._to_retry[search.query] = None
         elif assembly.outcome is AssemblyOutcome.MOVED and search.attempts + 1 < ATTEMPTS_MAX:
             search.attempts += 1  # pauses get longer, and differ between daemons that compete
-            pause_s = self._local.settings.round_pause_s * 2**search.attempts
+            pause_s = Retry(self._local.settings.round_pause_s, doublings=search.attempts).pause_s
             search.again(now + pause_s * (0.5 + self._rng.random()))
         else:
             self._fail(search, now)
@@ -298,9 +299,9 @@ class Searches:
         if query in self._refiller.queries(query.pool_slice):
             doublings = min(search.attempts, REFILL_DOUBLINGS_MAX if query.is_refill else HOME_DOUBLINGS_MAX)
             search.attempts += 1
-            # Spread the refills of daemons that started at the same time.
-            pause_s = self._local.settings.refill_pause_s * 2**doublings * (0.5 + self._rng.random() / 2)
-            search.again(self._paused.aligned(now + pause_s, self._local.settings.refill_pause_s / 4))
+            retry = Retry(self._local.settings.refill_pause_s, doublings=doublings)
+            retry.again(now, stretch=0.5 + self._rng.random() / 2)
+            search.again(self._paused.aligned(retry.at, retry.first_s / 4))
             self._paused.add(search)
 
     def cancel(self, query: SpaceQuery) -> None:

@@ -63,6 +63,7 @@ from typing import TypeAlias
 
 from weaveipam.core.protocol.requests.status import Forming
 from weaveipam.core.protocol.values import Endpoint
+from weaveipam.core.retry import Retry
 from weaveipam.kube.discovery import Agent, Entry
 
 READ_S = 5.0
@@ -207,7 +208,7 @@ class FormationPlanner:
         self._failures = self._failures + 1 if self.trouble else 0
         self.trouble = why
         longest_s = RETRY_S if self.since < math.inf else REVIEW_S
-        self._retry_at = self._now + min(self._pause_s * 2.0 ** min(self._failures, 10), longest_s)
+        self._retry_at = self._now + Retry(self._pause_s, longest_s, min(self._failures, 10)).pause_s
 
     def endpoints(self, node: Forming) -> tuple[Endpoint, ...]:
         """The peers that the node should ask for a cluster; empty if none are listed."""

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from weaveipam.core.protocol.effects import Report
+from weaveipam.core.retry import Retry
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import (
     NAMESPACES,
@@ -300,7 +301,7 @@ def _wanted(item: Object | None, uid: str) -> Pod | None:
 
 def _doubling() -> Callable[[], float]:
     """A function that returns the pauses of `PAUSE_S`."""
-    return (PAUSE_S * 2.0**number for number in itertools.count()).__next__
+    return (Retry(PAUSE_S, doublings=number).pause_s for number in itertools.count()).__next__
 
 
 def _reduced(item: Object) -> Object:

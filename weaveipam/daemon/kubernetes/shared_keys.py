@@ -23,6 +23,7 @@ from weaveipam.core.protocol.records import Born, Left, Record
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.settings import SetKeyring, SetWaitReason
 from weaveipam.core.protocol.requests.status import Forming, GetForming
+from weaveipam.core.retry import Retry
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
 from weaveipam.daemon.kubernetes.formation import LOOKS_PER_S, PAUSE_S
 from weaveipam.errors import ConfigError
@@ -84,7 +85,7 @@ class SharedKeys:
 
     async def follow(self, client: Client, ask: Ask) -> None:
         """Gives the node the keys of the Secret, until it is cancelled."""
-        pause_s, idle_since = PAUSE_S, -math.inf
+        retry, idle_since = Retry(PAUSE_S, self._read_s), -math.inf
         while True:
             answer = await ask(GetForming())
             node = answer if isinstance(answer, Forming) else None
@@ -101,11 +102,11 @@ class SharedKeys:
                 except (ApiError, ConfigError) as error:
                     await self._complain(ask, error)
                 # The roles of an earlier release lack the right for good.
-                is_lasting = self._trouble == ForbiddenError.__name__ and pause_s >= self._read_s
+                is_lasting = self._trouble == ForbiddenError.__name__ and retry.pause_s >= self._read_s
                 if member is not None and (is_lasting or not self._trouble):
                     idle_since = member.now
-            await asyncio.sleep(max(pause_s, node.others_alive / LOOKS_PER_S if node else 0))
-            pause_s = min(2 * pause_s, self._read_s)
+            await asyncio.sleep(max(retry.pause_s, node.others_alive / LOOKS_PER_S if node else 0))
+            retry.slow_down()
 
     async def look(self, client: Client, ask: Ask, *, is_member: bool) -> None:
         """

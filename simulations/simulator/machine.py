@@ -33,6 +33,7 @@ from weaveipam.core.protocol.effects import (
     Effect,
     HangUp,
     NoteHistory,
+    Notify,
     Persist,
     Reply,
     Report,
@@ -41,6 +42,7 @@ from weaveipam.core.protocol.effects import (
     Stop,
 )
 from weaveipam.core.protocol.keyring import KeyRing
+from weaveipam.core.protocol.notifications import Ready
 from weaveipam.core.protocol.records import (
     ConfigRecord,
     Cooling,
@@ -498,7 +500,7 @@ class Machine:
                 if self.node is None:  # a callback has ended the daemon
                     return
 
-    def _step(self, effect: Effect) -> None:
+    def _step(self, effect: Effect) -> None:  # noqa: C901 - a case for each kind of effect
         match effect:
             case Send():
                 self._trace.note(self.name, "send", effect.packet)
@@ -519,6 +521,8 @@ class Machine:
                 self._exit("left")
             case Report():
                 self._report(effect)
+            case Notify(Ready()):
+                self.on_ownership(self)
             case NoteHistory() | ReadHistory():
                 self.on_history(self, effect)
 
@@ -526,8 +530,6 @@ class Machine:
         self._trace.note(self.name, "report", (report.event, report.fields))
         self.reports[report.event] += 1
         self.on_report(self, report)
-        if report.event == "ready":
-            self.on_ownership(self)
 
     def _reply(self, reply: Reply) -> None:
         self._trace.note(self.name, "reply", (reply.request_id, reply.answer))
@@ -539,7 +541,7 @@ class Machine:
 
     def _dies(self, effects: Sequence[Effect], number: int) -> bool:
         """Whether the daemon is killed before the effect with this number."""
-        if not self.mortality or type(effects[number]) in {HangUp, NoteHistory}:  # these tell nobody
+        if not self.mortality or type(effects[number]) in {HangUp, Notify, NoteHistory}:  # they tell nobody
             return False
         told = (
             number

@@ -2,7 +2,8 @@
 
 import pytest
 
-from weaveipam.core.protocol.effects import Durability, Persist, Report
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.notifications import Notification, PoolsChanged, Ready
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.daemon.changes import Change, RecentChanges, RecentPools
@@ -37,16 +38,13 @@ def test_a_gap_is_never_hidden() -> None:
     assert recent.after(latest, 9) is None
 
 
-@pytest.mark.parametrize(
-    "report",
-    [Report.info("ready"), Report.info("decided", removed="n2"), Report.info("decided", closed="n2")],
-)
-def test_all_pools_may_change_at_once(report: Report) -> None:
+@pytest.mark.parametrize("notification", [Ready(), PoolsChanged(None)])
+def test_all_pools_may_change_at_once(notification: Notification) -> None:
     """Decisions name their pools. After a start or a removal, no position has an answer."""
     recent = RecentPools()
     start = recent.position()
-    recent.note(Report.info("decided", removed="", created="a,b", deleted="c"))
+    recent.note(PoolsChanged(("a", "b", "c")))
     assert recent.after(start, 9) == (["a", "b", "c"], recent.position())
 
-    recent.note(report)
+    recent.note(notification)
     assert recent.after(start, 9) is None

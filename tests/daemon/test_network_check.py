@@ -9,7 +9,8 @@ from typing import Any
 
 from support.patience import PATIENCE_S
 from weaveipam.config.options import ROUTES_SOCKET_NAME
-from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.effects import Notify
+from weaveipam.core.protocol.notifications import InspectionWanted
 from weaveipam.core.protocol.requests import Answer, Request
 from weaveipam.core.protocol.requests.conflicts import Check, Problem
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
@@ -30,9 +31,8 @@ async def inspected(api: Path) -> NodeNetwork:
             done.set()
         return Check(())
 
-    (wanted,) = inspections.want(inspection)
-    assert isinstance(wanted, Report)
-    inspector.note(wanted)
+    assert Notify(InspectionWanted(inspection)) in inspections.want(inspection)
+    inspector.want(inspection)
     async with asyncio.TaskGroup() as tasks:
         running = tasks.create_task(inspector.run(ask))
         await asyncio.wait_for(done.wait(), PATIENCE_S)

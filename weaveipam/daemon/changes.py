@@ -8,7 +8,8 @@ from collections.abc import Collection, Iterable
 from itertools import islice
 from typing import Generic, NamedTuple, TypeVar
 
-from weaveipam.core.protocol.effects import Persist, Report
+from weaveipam.core.protocol.effects import Persist
+from weaveipam.core.protocol.notifications import Notification, PoolsChanged, Ready
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation
 
@@ -82,12 +83,12 @@ class RecentChanges(_Feed[Change]):
 class RecentPools(_Feed[str]):
     """The names of the pools that were created, changed or deleted."""
 
-    def note(self, report: Report) -> None:
+    def note(self, notification: Notification) -> None:
         """Adds the pools of a decision, or makes all positions invalid if any pool may be different."""
-        fields = dict(report.fields) if report.event == "decided" else {}
-        # A daemon reports no decisions until it is admitted. A removal changes the owners in all pools.
-        if report.event in {"ready", "next-life"} or fields.get("closed") or fields.get("removed"):
-            self.reset()
-        elif self._series:
-            for field in ("created", "changed", "deleted"):
-                self._add(str(fields[field]).split(",") if fields.get(field) else ())
+        match notification:
+            case Ready() | PoolsChanged(None):
+                self.reset()
+            case PoolsChanged(names) if names and self._series:
+                self._add(names)
+            case _:
+                pass

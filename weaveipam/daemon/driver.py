@@ -22,6 +22,7 @@ from weaveipam.core.protocol.effects import (
     Effect,
     HangUp,
     NoteHistory,
+    Notify,
     Persist,
     Reply,
     Report,
@@ -29,11 +30,12 @@ from weaveipam.core.protocol.effects import (
     Send,
     Stop,
 )
+from weaveipam.core.protocol.notifications import Notification
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.history import ReadHistory
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.changes import RecentChanges
+from weaveipam.daemon.changes import RecentChanges, RecentPools
 from weaveipam.daemon.history import Historian
 from weaveipam.daemon.inbox import Inbox
 from weaveipam.daemon.paging import TURNS
@@ -186,6 +188,9 @@ class Driver:
         """Seconds spent in commits, by durability."""
         self.changes = RecentChanges()
         """The latest changes of allocations that are committed."""
+        self.pool_changes = RecentPools()
+        self.on_notification: Callable[[Notification], None] | None = None
+        """Gets each notification of the node."""
         self.timer_lag_s = 0.0
         """Seconds by which the last timer was late, which shows how busy the event loop is."""
         self.on_revision: Callable[[], None] | None = None
@@ -315,6 +320,7 @@ class Driver:
         loop = asyncio.get_running_loop()
         self._node = await loop.run_in_executor(self._executor, self._rebuild, last)
         self.changes.reset()
+        self.pool_changes.reset()
         handed = [client for client in self._waiting.values() if client.handed]
         self._refuse(handed, "the daemon took a new identity before it could answer")
         self._waiting = {number: client for number, client in self._waiting.items() if not client.handed}
@@ -394,7 +400,7 @@ class Driver:
             self._counts["commits.process"] += 1
         self.commit_seconds[durability] += time.perf_counter() - started
 
-    def _perform(self, effects: Sequence[Effect]) -> None:
+    def _perform(self, effects: Sequence[Effect]) -> None:  # noqa: C901 - a case for each kind of effect
         for effect in effects:
             match effect:
                 case Send():
@@ -407,6 +413,8 @@ class Driver:
                         waiting.future.set_result(effect.answer)
                 case Report():
                     self._report(effect)
+                case Notify():
+                    self._notify(effect.notification)
                 case NoteHistory() | ReadHistory():
                     self._use_history(effect)
                 case Stop():
@@ -415,6 +423,11 @@ class Driver:
                     pass  # goes into the commit of an earlier effect, and must come after it
                 case _:
                     assert_never(effect)
+
+    def _notify(self, notification: Notification) -> None:
+        self.pool_changes.note(notification)
+        if self.on_notification is not None:
+            self.on_notification(notification)
 
     def _use_history(self, effect: NoteHistory | ReadHistory) -> None:
         if self._history is None:

@@ -110,11 +110,8 @@ class RecentEvents:
         """The id of the last event."""
         self._is_ready = False
         """Whether the daemon has been ready. Before that, `member-joined` also names existing members."""
-
-    @property
-    def ended(self) -> bool:
+        self.ended = False
         """Whether the daemon is stopping, so that no other event will come."""
-        return bool(self._notable) and self._notable[-1].event == "stopping"
 
     def add(self, report: Report) -> None:
         """Keeps a report if operators need to see it. Call it in the event loop's thread."""

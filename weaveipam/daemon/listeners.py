@@ -14,7 +14,7 @@ from cni.spool import Spool
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.changes import RecentChanges
+from weaveipam.daemon.changes import RecentChanges, RecentPools
 from weaveipam.daemon.findings import Find
 from weaveipam.daemon.host_addresses import is_here
 from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PollAnnouncements
@@ -48,6 +48,7 @@ class LongPolls(NamedTuple):
     turned: Turned
     announcements: PollAnnouncements
     changes: RecentChanges
+    pool_changes: RecentPools
     find: Find
 
 
@@ -82,8 +83,8 @@ async def open_listeners(
     listening = listen_unix(config.socket)
     stack.callback(unlink_unix, config.socket, listening.inode)
     local = application(metrics.ask, metrics.exposition, editor, reloader, tokens=tokens)
-    local[TURNED], local[ANNOUNCEMENTS], local[CHANGES], local[FIND] = polls
-    local[EVENTS], local[POOL_CHANGES] = reporter.recent, reporter.pools
+    local[TURNED], local[ANNOUNCEMENTS], local[CHANGES], local[POOL_CHANGES], local[FIND] = polls
+    local[EVENTS] = reporter.recent
     api = await serve(local, [listening.socket], reporter)
     stack.push_async_callback(api.cleanup)
     if config.http is not None:
@@ -96,8 +97,8 @@ async def open_listeners(
             tokens=tokens,
             public=lambda: reloader.running.http_public,
         )
-        remote[TURNED], remote[ANNOUNCEMENTS], remote[CHANGES], remote[FIND] = polls
-        remote[EVENTS], remote[POOL_CHANGES] = reporter.recent, reporter.pools
+        remote[TURNED], remote[ANNOUNCEMENTS], remote[CHANGES], remote[POOL_CHANGES], remote[FIND] = polls
+        remote[EVENTS] = reporter.recent
         tcp = listen_tcp(config.http, missing=True)
         _warn_of_missing(tcp.getsockname()[0], config.http, reporter)
         public = await serve(remote, [tcp], reporter, certificate=certificate)

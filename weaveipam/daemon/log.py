@@ -18,7 +18,6 @@ import structlog
 from structlog.typing import FilteringBoundLogger
 
 from weaveipam.core.protocol.effects import Level, Report
-from weaveipam.daemon.changes import RecentPools
 from weaveipam.daemon.events import RecentEvents
 
 WINDOW_S = 10.0
@@ -103,7 +102,6 @@ class Reporter:
         self._counts: Counter[str] = Counter()
         self.recent = RecentEvents()
         """The latest events that operators need to see, written or not."""
-        self.pools = RecentPools()
 
     @property
     def counts(self) -> dict[str, int]:
@@ -118,7 +116,6 @@ class Reporter:
         """Counts and keeps a report, and writes it unless there were too many of its event."""
         self._counts[report.event] += 1
         self.recent.add(report)
-        self.pools.note(report)
         if report.level < self.level:
             return
         window = self._window(report.event)

@@ -23,6 +23,7 @@ from weaveipam.core.gossip.seal import SESSION_BYTES
 from weaveipam.core.node.former_member import StateMachine, restore
 from weaveipam.core.protocol.effects import Level, Report, Restart
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
+from weaveipam.core.protocol.notifications import InspectionWanted, Notification, OtherKeyMet, Ready
 from weaveipam.core.protocol.records import Born, Left, Record
 from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.settings import NodeSettings
@@ -59,8 +60,6 @@ from weaveipam.errors import ConfigError, WeaveipamError
 from weaveipam.kube.access import from_pod
 
 STORE_NAME = "weaveipam.db"
-READY_EVENT = "ready"
-"""The event that a node reports when it can allocate."""
 
 
 class WrongPoolsError(ConfigError):
@@ -141,9 +140,9 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         ring = ring if keys is None else keys.first_ring()
         node = _node(me, settings, ring, opened.records, loop.time())
         inspector = Inspector(config.socket)
-        dispatch = _dispatcher(reporter, notifier, inspector, keys)
         history = stack.enter_context(contextlib.closing(Historian(config, reporter)))
-        driver = Driver(node, opened.store, transport, dispatch, inbox, rebuild, history)
+        driver = Driver(node, opened.store, transport, reporter, inbox, rebuild, history)
+        driver.on_notification = partial(_dispatch, notifier, inspector, keys)
         reporter(Report.info("starting", identity=str(me), endpoint=str(advertised.endpoint)))
         _warn_of_open_packets(ring, reporter)
         ask = partial(ask_in_pages, driver.ask)
@@ -153,7 +152,9 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         reloader.on_change = partial(_follow, reporter, advertised)
         kubernetes = await start_kubernetes(stack, reloader, ask, reporter, advertised, metrics, keys)
         driver.on_revision = kubernetes.note_revision
-        polls = LongPolls(driver.turned, kubernetes.announcements, driver.changes, kubernetes.find)
+        polls = LongPolls(
+            driver.turned, kubernetes.announcements, driver.changes, driver.pool_changes, kubernetes.find
+        )
         cni = await open_listeners(stack, reloader, metrics, editor, reporter, polls, kubernetes.pods)
         # Ready means that the process has started: the node may need peers that only containers connect, and
         # container runtimes start after this unit.
@@ -172,6 +173,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         await _until_stopped(driving, stop_signal, beside)
         notifier.stopping()
         reporter(Report.info("stopping"))
+        reporter.recent.ended = True
         cni.retire()
         # Before the sockets close, so that waiting clients get an answer.
         await _finish(driver, driving)
@@ -307,20 +309,17 @@ def _warn_of_open_packets(ring: KeyRing, reporter: Reporter) -> None:
         reporter(Report.warning("unsealed", detail=detail))
 
 
-def _dispatcher(
-    reporter: Reporter, notifier: Notifier, inspector: Inspector, keys: SharedKeys | None
-) -> Callable[[Report], None]:
-    """Passes reports to the log, the inspector and the keys. Tells systemd when the node can allocate."""
-
-    def dispatch(report: Report) -> None:
-        reporter(report)
-        inspector.note(report)
-        if keys is not None:
-            keys.note(report)
-        if report.event == READY_EVENT:
+def _dispatch(notifier: Notifier, inspector: Inspector, keys: SharedKeys | None, news: Notification) -> None:
+    """Passes a notification of the node to the part that it concerns."""
+    match news:
+        case Ready():
             notifier.status("ready")
-
-    return dispatch
+        case InspectionWanted():
+            inspector.want(news.inspection)
+        case OtherKeyMet() if keys is not None:
+            keys.read_soon()
+        case _:
+            pass
 
 
 def _fault(context: dict[str, Any]) -> Report:

@@ -19,11 +19,9 @@ from typing import Any
 
 from ring.address import Family
 from weaveipam.config.options import ROUTES_SOCKET_NAME
-from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.network import (
-    WANTED_EVENT,
     Depth,
     Inspection,
     NodeNetwork,
@@ -122,13 +120,10 @@ class Inspector:
         self._probed_at = -math.inf
         """When the last probe began."""
 
-    def note(self, report: Report) -> None:
-        """Takes each event of the node."""
-        if report.event == WANTED_EVENT:
-            fields = dict(report.fields)
-            depth = Depth(int(fields["depth"]))
-            self._wanted[depth].append(Inspection(depth, int(fields["number"])))
-            self._due[depth].set()
+    def want(self, inspection: Inspection) -> None:
+        """Does an inspection as soon as possible."""
+        self._wanted[inspection.depth].append(inspection)
+        self._due[inspection.depth].set()
 
     async def run(self, ask: Ask, more: Callable[[], Iterable[Problem]] = tuple) -> None:
         """Runs until it is cancelled. `more` returns findings that are added to each report."""

@@ -87,6 +87,7 @@ async def test_nobody_waits_for_a_daemon_that_ends(
     Later requests are refused at once, so the daemon can stop quickly.
     """
     recent.add(Report.info("stopping"))
+    recent.ended = True
 
     answer = await ask(client, "?after=5000&wait=60")
     assert [event["event"] for event in answer["events"]] == ["stopping"]

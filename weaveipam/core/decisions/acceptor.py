@@ -29,8 +29,9 @@ from weaveipam.core.protocol.decisions import (
     first_config,
     with_changes,
 )
-from weaveipam.core.protocol.effects import Durability, Persist, Publish, Report, Step
+from weaveipam.core.protocol.effects import Durability, Notify, Persist, Publish, Report, Step
 from weaveipam.core.protocol.messages.voting import Accept, AddressUse, Declined, Objection, Prepare, Promise
+from weaveipam.core.protocol.notifications import PoolsChanged
 from weaveipam.core.protocol.records import (
     Admitted,
     ConfigRecord,
@@ -498,11 +499,7 @@ class Acceptor:
         writes.append(persist)
         others = [*(step for step in after if not isinstance(step, Persist)), *lost]
         is_news = before.admitted or before.vote is not None
-        return [
-            combine(*writes),
-            *others,
-            *([_report(before.config, state.config, removed)] if is_news else ()),
-        ]
+        return [combine(*writes), *others, *(_news(before.config, state.config, removed) if is_news else ())]
 
     def _forget_names(self, before: ClusterConfig, space_before: Iterable[RingRanges]) -> list[Persist]:
         """Delete the records that a decision has made obsolete."""
@@ -558,8 +555,8 @@ class Acceptor:
         self._local.trust.update(state.ignored, state.config.closed, self._removed, state.config.number)
 
 
-def _report(before: ClusterConfig, after: ClusterConfig, removed: Iterable[Peer]) -> Report:
-    """Report what decisions have changed, with the names of members and of pools."""
+def _news(before: ClusterConfig, after: ClusterConfig, removed: Sequence[Peer]) -> list[Step]:
+    """Tell log and daemon what decisions have changed, with the names of members and of pools."""
     pools = differences(before.pools, after.pools)
     names = {
         "closed": [peer.name for peer in sorted(set(after.closed).difference(before.closed))],
@@ -568,6 +565,11 @@ def _report(before: ClusterConfig, after: ClusterConfig, removed: Iterable[Peer]
         "deleted": [name for name, _, new in pools if new is None],
     }
     changes = {field: ",".join(found) for field, found in names.items() if found}
-    return Report.info(
-        "decided", number=after.number, removed=",".join(peer.name for peer in removed), **changes
+    gone = ",".join(peer.name for peer in removed)
+    changed = (
+        None if removed or names["closed"] else (*names["created"], *names["changed"], *names["deleted"])
     )
+    return [
+        Report.info("decided", number=after.number, removed=gone, **changes),
+        Notify(PoolsChanged(changed)),
+    ]

@@ -11,8 +11,9 @@ from collections.abc import Iterable
 from typing import Final
 
 from weaveipam.core.gossip.seal import Seal, UnopenedError, notice
-from weaveipam.core.protocol.effects import Channel, HangUp, Level, Report, Send
+from weaveipam.core.protocol.effects import Channel, Effect, HangUp, Level, Notify, Report, Send
 from weaveipam.core.protocol.keyring import Key, KeyRing
+from weaveipam.core.protocol.notifications import OtherKeyMet
 from weaveipam.core.protocol.requests.settings import Keyring, KeyView
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.errors import PeerError
@@ -54,16 +55,19 @@ class PacketSecurity(Seal):
         """Whether all packets must be encrypted, sent and received ones."""
         return not any(not key.secret for key in self.ring.keys)
 
-    def refused(self, error: PeerError, source: Endpoint, now: float) -> tuple[Report | HangUp | Send, ...]:
+    def refused(self, error: PeerError, source: Endpoint, now: float) -> tuple[Effect, ...]:
         """The effects for a packet that could not be opened or decoded: report, hang up, maybe a notice."""
         event = error.event if isinstance(error, UnopenedError) else "bad-packet"
         report = Report(self._level(event, now), event, (("source", str(source)), ("why", str(error))))
         if event == "refused-by-peer":
             self.told = f"{source}: {error}"
-        if event not in _MISFIT or now < self._notice_at:
+        elif event not in _MISFIT:
             return report, HangUp(source)
+        effects = report, Notify(OtherKeyMet()), HangUp(source)
+        if event not in _MISFIT or now < self._notice_at:
+            return effects
         self._notice_at = now + NOTICE_INTERVAL_S
-        return report, HangUp(source), Send(source, notice(self.ring), Channel.DATAGRAM)
+        return *effects, Send(source, notice(self.ring), Channel.DATAGRAM)
 
     def _level(self, event: str, now: float) -> Level:
         """Networks duplicate packets, which is normal. Of everything else a flood must not fill the log."""

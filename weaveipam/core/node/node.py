@@ -51,6 +51,7 @@ from weaveipam.core.protocol.effects import (
     Effect,
     FinishLeave,
     NoteHistory,
+    Notify,
     Persist,
     Publish,
     Reply,
@@ -457,7 +458,9 @@ class Node:
                         effects.append(self._identity.leave())
                     case Persist() if not self._identity.has_left:
                         effects.append(step)
-                    case Reply() | Report() | NoteHistory() | ReadHistory() if not self._is_kept(step):
+                    case Reply() | Report() | Notify() | NoteHistory() | ReadHistory() if not self._is_kept(
+                        step
+                    ):
                         effects.append(step)
         return tuple(effects)
 

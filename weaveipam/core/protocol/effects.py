@@ -15,6 +15,7 @@ from ring.ring import Peer
 from weaveipam.core.protocol.keyring import KeyRing
 from weaveipam.core.protocol.messages import Message
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.notifications import Notification
 from weaveipam.core.protocol.records import Record, RecordKey
 from weaveipam.core.protocol.reports import Level as Level  # noqa: PLC0414 - effects are reported too
 from weaveipam.core.protocol.reports import Report as Report  # noqa: PLC0414 - as above
@@ -99,7 +100,16 @@ class NoteHistory:
     transitions: tuple[Transition, ...]
 
 
-Effect: TypeAlias = Send | HangUp | Persist | Reply | Report | NoteHistory | ReadHistory | Restart | Stop
+@dataclass(frozen=True, slots=True)
+class Notify:
+    """Tell the other parts of the daemon."""
+
+    notification: Notification
+
+
+Effect: TypeAlias = (
+    Send | HangUp | Persist | Reply | Report | Notify | NoteHistory | ReadHistory | Restart | Stop
+)
 
 DATAGRAM_BYTES_MAX = 1400
 """Payload of a datagram: below the MTU of any path that users run.  memberlist uses the same."""
@@ -149,6 +159,7 @@ Step: TypeAlias = (
     Persist
     | Reply
     | Report
+    | Notify
     | NoteHistory
     | ReadHistory
     | Stop

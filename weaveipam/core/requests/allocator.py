@@ -15,7 +15,7 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from weaveipam.core.forming.new_identity import lost_statement
 from weaveipam.core.forming.rollback import RollbackWitness
-from weaveipam.core.protocol.effects import Persist, Reply, Report, Step, TakeNewIdentity, Tell
+from weaveipam.core.protocol.effects import Notify, Persist, Reply, Report, Step, TakeNewIdentity, Tell
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.membership import FreeHint
@@ -36,6 +36,7 @@ from weaveipam.core.protocol.messages.transfer import (
     TransferMessage,
 )
 from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.notifications import Ready
 from weaveipam.core.protocol.records import Leased, PendingGrant, Record, RecordKey, RollbackMark
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Release, Released
@@ -149,7 +150,7 @@ class Allocator:
         return self._begin(now) if self.serving else []
 
     def _begin(self, now: float) -> list[Step]:
-        ready = [Report.info("ready")] if self.readiness.admitted else []
+        ready: list[Step] = [Report.info("ready"), Notify(Ready())] if self.readiness.admitted else []
         return [*ready, *self._retry_all(now)]
 
     def follow_pools(self, now: float) -> list[Step]:

@@ -1,7 +1,7 @@
 """
 The last known state of this node's network, and the inspections that clients wait for.
 
-The node cannot look at the kernel. It reports an event, and its daemon answers with `ReportNetwork`.
+The node cannot look at the kernel. It notifies its daemon, which answers with `ReportNetwork`.
 Meanwhile the client repeats its request. None of this is stored: the daemon reports again after a restart.
 """
 
@@ -9,14 +9,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from weaveipam.core.protocol.effects import Report, Step
-from weaveipam.core.protocol.requests.network import (
-    WANTED_EVENT,
-    Depth,
-    Inspection,
-    NodeNetwork,
-    ReportNetwork,
-)
+from weaveipam.core.protocol.effects import Notify, Report, Step
+from weaveipam.core.protocol.notifications import InspectionWanted
+from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
 
 INSPECTIONS_MAX = 256
 """Inspections whose progress is kept. An earlier one begins again if its client still asks."""
@@ -31,13 +26,14 @@ class Inspections:
         """In the order in which they were wanted."""
 
     def want(self, inspection: Inspection | None) -> list[Step]:
-        """Return the event that asks the daemon for an inspection, unless it was asked before."""
+        """Ask the daemon for an inspection, unless it was asked before."""
         if inspection is None or inspection.depth is Depth.LAST or inspection in self._done:
             return []
         self._done[inspection] = False
         if len(self._done) > INSPECTIONS_MAX:
             del self._done[next(iter(self._done))]
-        return [Report.debug(WANTED_EVENT, depth=int(inspection.depth), number=inspection.number)]
+        report = Report.debug("inspection-wanted", depth=int(inspection.depth), number=inspection.number)
+        return [report, Notify(InspectionWanted(inspection))]
 
     def take(self, report: ReportNetwork) -> None:
         """Replace the state of the network, and mark the report's inspections as done."""

@@ -35,7 +35,6 @@ READ_S = 8.0
 """Seconds between two reads of the Secret in a small cluster. The first reads of a daemon follow faster."""
 IDLE_S = 600.0
 """The same for a member that has its keys, while no check asks for them."""
-_OTHER_KEY_EVENTS = frozenset({"unknown-key", "unsealed-packet", "refused-by-peer"})
 
 
 class SharedKeys:
@@ -78,10 +77,9 @@ class SharedKeys:
         """Whether a new daemon like this one waits for the Secret. An empty one says that there is no key."""
         return not (self._is_directed and self._own == UNSEALED)
 
-    def note(self, report: Report) -> None:
-        """Gets each report of the node. Any number of them cause at most one read in `READ_S`."""
-        if report.event in _OTHER_KEY_EVENTS:
-            self._met_other_key = True
+    def read_soon(self) -> None:
+        """Reads the Secret again. Any number of calls cause at most one read in `READ_S`."""
+        self._met_other_key = True
 
     async def follow(self, client: Client, ask: Ask) -> None:
         """Gives the node the keys of the Secret, until it is cancelled."""

@@ -8,9 +8,6 @@ from enum import IntEnum
 from ring.address import Family
 from weaveipam.core.protocol.requests.conflicts import Problem
 
-WANTED_EVENT = "inspection-wanted"
-"""With this event the node asks its daemon for an inspection. The fields are those of `Inspection`."""
-
 
 class Depth(IntEnum):
     """How much a node does for an inspection."""

@@ -45,6 +45,15 @@ def test_a_change_that_is_made_is_answered() -> None:
     assert 0 == len(changes)
 
 
+def test_a_change_without_a_client_gets_no_reply() -> None:
+    """It is in the queue until it is made."""
+    changes = ChangeQueue()
+    changes.add(None, NEW_Q, 0.0)
+    assert NEW_Q in changes
+    assert [] == changes.answered(config(P, Q), why, 1.0, besides=None)
+    assert NEW_Q not in changes
+
+
 def test_an_impossible_change_is_refused() -> None:
     """Another client has created a different pool with this name."""
     changes = ChangeQueue()
@@ -58,9 +67,9 @@ def test_an_impossible_change_is_refused() -> None:
 def test_a_late_change_is_withdrawn() -> None:
     """The refusal has the reason, and the change is not proposed any more."""
     changes = ChangeQueue()
-    changes.add(1, NEW_Q, 0.0)
-    assert (5.0, math.inf) == (changes.late_at(None), changes.late_at(1))
-    assert [] == changes.answered(config(P), why, 6.0, besides=1)
+    queued = changes.add(1, NEW_Q, 0.0)
+    assert (5.0, math.inf) == (changes.late_at(None), changes.late_at(queued))
+    assert [] == changes.answered(config(P), why, 6.0, besides=queued)
     (reply,) = changes.answered(config(P), why, 6.0, besides=None)
     assert isinstance(reply.answer, Refusal)
     assert "waiting for c" in reply.answer.detail
@@ -72,11 +81,11 @@ def test_changes_are_decided_in_order() -> None:
     changes = ChangeQueue()
     assert DecisionRequest() == changes.request(config(P))
     changes.add(1, NEW_Q, 0.0)
-    changes.add(2, ChangePool("p", P, None), 0.0)
+    second = changes.add(2, ChangePool("p", P, None), 0.0)
     assert (Q,) == changes.request(config(P)).put
     changes.cancel(1)
     assert ("p",) == changes.request(config(P)).drop
-    assert 2 == changes.first
+    assert second is changes.first
 
 
 def test_a_network_is_answered_once_it_exists() -> None:

@@ -1,5 +1,5 @@
 """
-Changes of pools and networks that clients wait for.
+Changes of pools and networks that clients wait for, or that this daemon needs itself.
 
 They are decided in the order of their requests, but a change that waits for a member lets the others pass.
 """
@@ -14,7 +14,7 @@ from weaveipam.core.decisions.ballot import DecisionRequest
 from weaveipam.core.decisions.pool_change import request_for
 from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.effects import Reply
-from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests import Answer, Reason, Refusal
 from weaveipam.core.protocol.requests.pools import (
     Change,
     ChangeNetwork,
@@ -28,9 +28,12 @@ CHANGES_MAX = 64
 """Changes that may wait.  Further ones are refused."""
 
 
-@dataclass(slots=True)
-class _QueuedChange:
-    request_id: int
+@dataclass(slots=True, eq=False)
+class QueuedChange:
+    """A change that is not decided yet."""
+
+    request_id: int | None
+    """None: no client waits for it."""
     change: Change
     deadline: float
     index: Pools | None
@@ -42,20 +45,27 @@ class _QueuedChange:
             self._last = config, request_for(self.change, config, self.index)
         return self._last[1]
 
+    def reply(self, answer: Answer) -> list[Reply]:
+        """The reply to its client, if it has one."""
+        return [] if self.request_id is None else [Reply(self.request_id, answer)]
+
 
 class ChangeQueue:
     """The changes that are not decided yet."""
 
     def __init__(self) -> None:
-        self._queue: list[_QueuedChange] = []
+        self._queue: list[QueuedChange] = []
 
     def __len__(self) -> int:
         return len(self._queue)
 
+    def __contains__(self, change: object) -> bool:
+        return any(queued.change == change for queued in self._queue)
+
     @property
-    def first(self) -> int | None:
-        """The request number of the first change."""
-        return self._queue[0].request_id if self._queue else None
+    def first(self) -> QueuedChange | None:
+        """The change that is decided next."""
+        return self._queue[0] if self._queue else None
 
     @property
     def drains(self) -> bool:
@@ -63,18 +73,21 @@ class ChangeQueue:
         first = self._queue[0].change if self._queue else None
         return isinstance(first, ChangePool) and first.drain
 
-    def late_at(self, besides: int | None) -> float:
-        """The earliest deadline, in seconds on the monotonic clock.  `besides` is a request to leave out."""
-        deadlines = (queued.deadline for queued in self._queue if queued.request_id != besides)
+    def late_at(self, besides: QueuedChange | None) -> float:
+        """The earliest deadline, in seconds on the monotonic clock.  `besides` is left out."""
+        deadlines = (queued.deadline for queued in self._queue if queued is not besides)
         return min(deadlines, default=math.inf)
 
-    def add(self, request_id: int, change: Change, now: float, index: Pools | None = None) -> None:
+    def add(
+        self, request_id: int | None, change: Change, now: float, index: Pools | None = None
+    ) -> QueuedChange:
         """Add a change at the end. `index` is as in `request_for`, and follows the configuration."""
-        self._queue.append(_QueuedChange(request_id, change, now + max(0.0, change.wait_s), index))
+        self._queue.append(QueuedChange(request_id, change, now + max(0.0, change.wait_s), index))
+        return self._queue[-1]
 
-    def last_request(self, config: ClusterConfig) -> DecisionRequest | Refusal | None:
-        """The result of `request_for` for the change that was added last."""
-        return self._queue[-1].request(config)
+    def refuse_last(self, refusal: Refusal) -> list[Reply]:
+        """Remove the change that was added last, and return the reply to its client."""
+        return self._queue.pop().reply(refusal)
 
     def cancel(self, request_id: int) -> None:
         """Remove a change, as its client has gone."""
@@ -109,7 +122,7 @@ class ChangeQueue:
         explain: Callable[[DecisionRequest], str],
         now: float,
         *,
-        besides: int | None,
+        besides: QueuedChange | None,
     ) -> list[Reply]:
         """
         Remove the changes that are made, impossible or late, and return the replies to their clients.
@@ -118,18 +131,19 @@ class ChangeQueue:
             config: The current configuration of the cluster.
             explain: Returns why a change is not decided yet.
             now: Seconds on the monotonic clock.
-            besides: A request that goes on after its deadline, as it may still be decided.
+            besides: A change that goes on after its deadline, as it may still be decided.
         """
-        replies, kept = [], []
+        replies: list[Reply] = []
+        kept = []
         for queued in self._queue:
             request = queued.request(config)
             if request is None:
-                replies.append(Reply(queued.request_id, _result(queued.change, config)))
+                replies += queued.reply(_result(queued.change, config))
             elif isinstance(request, Refusal):
-                replies.append(Reply(queued.request_id, request))
-            elif queued.deadline <= now and queued.request_id != besides:
+                replies += queued.reply(request)
+            elif queued.deadline <= now and queued is not besides:
                 detail = f"not done: {explain(request)}"
-                replies.append(Reply(queued.request_id, Refusal(Reason.NOT_READY, detail)))
+                replies += queued.reply(Refusal(Reason.NOT_READY, detail))
             else:
                 kept.append(queued)
         self._queue = kept
@@ -137,7 +151,7 @@ class ChangeQueue:
 
     def refuse_first(self, refusal: Refusal) -> list[Reply]:
         """Remove the first change, and return the reply to its client."""
-        return [Reply(self._queue.pop(0).request_id, refusal)] if self._queue else []
+        return self._queue.pop(0).reply(refusal) if self._queue else []
 
 
 def _result(change: Change, config: ClusterConfig) -> PoolChanged | NetworkChanged:

@@ -22,14 +22,14 @@ from weaveipam.core.decisions.attendance import Attendance
 from weaveipam.core.decisions.back_off import BackOff
 from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.core.decisions.candidacies import Candidacies
-from weaveipam.core.decisions.change_queue import CHANGES_MAX, ChangeQueue
+from weaveipam.core.decisions.change_queue import CHANGES_MAX, ChangeQueue, QueuedChange
 from weaveipam.core.decisions.housekeeping import Housekeeping
 from weaveipam.core.decisions.name_lists import NameLists
 from weaveipam.core.decisions.obstacles import has_heard, objection
 from weaveipam.core.decisions.progress import Progress, in_use, survivors_problem
 from weaveipam.core.decisions.unanimous import proposal_class
 from weaveipam.core.protocol.decisions import Ballot
-from weaveipam.core.protocol.effects import Reply, Step, Tell
+from weaveipam.core.protocol.effects import Step, Tell
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.voting import (
     Accept,
@@ -136,15 +136,18 @@ class Proposer:
         self.request = request
         return self._propose(now)
 
-    def change(self, request_id: int, change: Change, now: float) -> list[Step]:
+    def want(self, change: Change, now: float) -> list[Step]:
+        """Try once to make a change that this daemon needs itself. Nothing happens while it is queued."""
+        return [] if change in self.changes else self.change(None, change, now)
+
+    def change(self, request_id: int | None, change: Change, now: float) -> list[Step]:
         """Change a pool or a network, after all earlier requests.  The reply comes with the decision."""
-        self.changes.add(request_id, change, now, self._acceptor.pools)
-        request = self.changes.last_request(self._acceptor.state.config)
+        queued = self.changes.add(request_id, change, now, self._acceptor.pools)
+        request = queued.request(self._acceptor.state.config)
         if not isinstance(request, Refusal) and len(self.changes) > CHANGES_MAX:
             request = Refusal(Reason.OVERLOADED, f"{CHANGES_MAX} changes wait already; try again shortly")
         if isinstance(request, Refusal):
-            self.changes.cancel(request_id)
-            return [Reply(request_id, request)]
+            return [*self.changes.refuse_last(request)]
         self._is_housekeeping = False
         steps = self._answer_changes(now)
         return [*steps, *(self._go_on(now) if self.busy else self._next(now))]
@@ -180,7 +183,7 @@ class Proposer:
         return [*replies, *self._withdraw(first, now)]
 
     @property
-    def _accepted_change(self) -> int | None:
+    def _accepted_change(self) -> QueuedChange | None:
         """The first change, if this member has accepted it: then any ballot may still decide it."""
         state = self._acceptor.state
         if state.vote is None or not self.changes.request(state.config).is_made_by(state.vote.command):
@@ -199,14 +202,14 @@ class Proposer:
         replies = self.changes.refuse_first(refusal)
         return [*replies, *self._withdraw(first, now)]
 
-    def _withdraw(self, first: int | None, now: float) -> list[Step]:
+    def _withdraw(self, first: QueuedChange | None, now: float) -> list[Step]:
         """
         Begin another ballot, if the current one is for the change `first`, and that has left the queue.
 
         Members give out the addresses that this change would remove only after the next decision.
         """
         proposal = self.proposal
-        if self.changes.first == first or proposal is None or not proposal.request.changes_pools:
+        if self.changes.first is first or proposal is None or not proposal.request.changes_pools:
             return []
         self.request = self.request or DecisionRequest()
         return self._propose(now)

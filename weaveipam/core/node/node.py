@@ -458,8 +458,8 @@ class Node:
                         effects.append(self._identity.leave())
                     case Persist() if not self._identity.has_left:
                         effects.append(step)
-                    case Reply() | Report() | Notify() | NoteHistory() | ReadHistory() if not self._is_kept(
-                        step
+                    case Reply() | Report() | Notify() | NoteHistory() | ReadHistory() if (
+                        not self._catch_up.takes(step)
                     ):
                         effects.append(step)
         return tuple(effects)
@@ -472,10 +472,6 @@ class Node:
         note, leases.transitions = NoteHistory(tuple(leases.transitions)), []
         stored = max((count for count, step in enumerate(steps, 1) if type(step) is Persist), default=0)
         return [*steps[:stored], note, *steps[stored:]]
-
-    def _is_kept(self, step: Step) -> bool:
-        """Whether a step is a reply that a part of this node has asked for itself, or holds back."""
-        return self._name_pools.takes(step) or self._catch_up.takes(step) or self._splits.repair.takes(step)
 
 
 def _target(step: Step) -> tuple[Endpoint, bool] | None:

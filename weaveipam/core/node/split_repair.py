@@ -15,7 +15,7 @@ from ring.ring import Peer
 from weaveipam.core.decisions.member import DecisionMember
 from weaveipam.core.decisions.pool_change import request_for
 from weaveipam.core.protocol.decisions import ClusterConfig, RingRanges
-from weaveipam.core.protocol.effects import Reply, Step, Tell
+from weaveipam.core.protocol.effects import Step, Tell
 from weaveipam.core.protocol.messages.voting import AdmissionRequest, AdmissionVote
 from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.pools import Change, ChangeNetwork, ChangePool
@@ -25,8 +25,6 @@ from weaveipam.core.state.extent import added_ranges
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import Neighbours, as_identity
 
-REQUEST_ID = -(1 << 62)
-"""Of the changes that this module asks for. Clients and other modules use other numbers."""
 SUFFIX = "-split"
 """Ends the name of a pool with the rest of one that overlaps with the pools of the other side."""
 STEM_MAX = 48
@@ -42,7 +40,7 @@ class SplitRepair:
         self._neighbours = neighbours
         self._lost: list[Pool] = []
         """Earlier pools with addresses that are in use here, and in no pool now."""
-        self._is_asking = False
+        self._asked: Change | None = None
         self._admitted_by: set[Peer] | None = None
         """The electors that have this member on their roster. None: there are enough."""
         self.wake_at = math.inf
@@ -57,12 +55,6 @@ class SplitRepair:
         """Count the answer of an elector."""
         if self._admitted_by is not None and vote.newcomer == self._local.me:
             self._admitted_by.add(elector)
-
-    def takes(self, step: Step) -> bool:
-        """Whether a step is the reply to a request of this object. If so, no client must get it."""
-        is_own = isinstance(step, Reply) and step.request_id == REQUEST_ID
-        self._is_asking = self._is_asking and not is_own
-        return is_own
 
     def wake(self, now: float) -> list[Step]:
         """Ask for the next pool that is missing, and for a place on the roster."""
@@ -84,15 +76,16 @@ class SplitRepair:
         return [Tell(member.endpoint, AdmissionRequest(state.config.number)) for member in members if member]
 
     def _ask_for_pool(self, now: float) -> list[Step]:
-        if self._is_asking or not (self._local.readiness.voting and self._local.readiness.admitted):
+        proposer, readiness = self._decisions.proposer, self._local.readiness
+        if self._asked in proposer.changes or not (readiness.voting and readiness.admitted):
             return []
         config = self._decisions.acceptor.state.config
         self._lost = pools_in_use(self._local, self._lost, config.pools)
         if not self._lost:
             return []
         self._lost.append(pool := self._lost.pop(0))  # so that one which is refused stops no other
-        self._is_asking = True
-        return self._decisions.proposer.change(REQUEST_ID, change_for(pool, config), now)
+        self._asked = change_for(pool, config)
+        return proposer.want(self._asked, now)
 
 
 def pools_in_use(

@@ -513,6 +513,12 @@ class Allocation(NamedTuple):
         return self.addresses[:-1] if self.name else self.addresses
 
     @property
+    def name_place(self) -> tuple[RingId, Range]:
+        """The ring and the address that stand for its name. Only for an allocation with a name."""
+        address = self.addresses[-1]
+        return RingId(self.network, address.family), address.range
+
+    @property
     def cluster_wide(self) -> bool:
         """Whether its key is unique in the cluster. Then the name ends with the allocation."""
         return self.name.startswith(CLUSTER)

@@ -333,7 +333,7 @@ class ClientRequests:
             )
         elif (unused := why_unused(self._local, existing)) is not None:
             return self._refuse(waiting, unused)
-        elif is_reserved(existing) and not self._names.may_answer(existing.ranges[-1], now):
+        elif is_reserved(existing) and not self._names.may_answer(existing.name_place, now):
             return self._wait_for_electors(waiting)
         else:
             allocation = _allocation(request, existing.addresses, existing.name)
@@ -486,8 +486,8 @@ class ClientRequests:
         boot, is_sticky = request.boot, bool(allocation.name) and not allocation.cluster_wide
         if is_sticky:
             boot, allocation = "", as_reserved(allocation, is_new=replaced is None)
-            if self._local.has_received(*allocation.ranges[-1]):
-                steps += self._local.restate(*allocation.ranges[-1], now)  # the name's new record must win
+            if self._local.has_received(*allocation.name_place):
+                steps += self._local.restate(*allocation.name_place, now)  # the name's new record must win
         steps.append(
             self._lease_manager.lease(allocation, boot)
             if replaced is None

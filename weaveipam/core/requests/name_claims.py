@@ -274,11 +274,11 @@ class NameClaims:
 
     def _count(self, elector: Peer, reply: NameReply, now: float) -> list[Step]:
         losses = self._local.lost_names
-        new = (had for had in reply.lost if had.name and had.ranges[-1] in self._wanted)
+        new = (had for had in reply.lost if had.name and had.name_place in self._wanted)
         reports: list[Step] = [
             losses.lose(had, now)
             for had in new
-            if not self._is_used(had.ranges[-1]) and losses.untold(had.ranges[-1]) is None
+            if not self._is_used(had.name_place) and losses.untold(had.name_place) is None
         ]
         in_use = frozenset(reply.in_use)
         for number in reply.done:

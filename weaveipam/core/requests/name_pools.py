@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import itertools
 import math
 
 from weaveipam.core.decisions.proposer import Proposer
-from weaveipam.core.protocol.effects import Reply, Step
+from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.name_pools import automatic_pool
 from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.state.local_state import LocalState
@@ -18,16 +17,12 @@ AGAIN_S = 1.0
 
 
 class NamePools:
-    """Requests these pools from the proposer as a client would, so that they wait in the same queue."""
+    """Proposes these pools until they exist, or no client waits for them."""
 
     def __init__(self, local: LocalState, waiting: WaitingClients, proposer: Proposer) -> None:
         self._local = local
         self._waiting = waiting
         self._proposer = proposer
-        self._request_ids = itertools.count(-2, -1)
-        """Those of clients are not negative, and `remote_requests` uses -1."""
-        self._asked: dict[int, str] = {}
-        """The networks whose pools are being decided, by request id."""
         self._again_at = math.inf
 
     @property
@@ -45,13 +40,5 @@ class NamePools:
         self._again_at = now + AGAIN_S if networks else math.inf
         if not (self._local.readiness.voting and self._local.readiness.admitted):
             return []
-        steps: list[Step] = []
-        for network in sorted(networks.difference(self._asked.values())):
-            request_id, pool = next(self._request_ids), automatic_pool(network)
-            self._asked[request_id] = network
-            steps += self._proposer.change(request_id, ChangePool(pool.name, None, pool), now)
-        return steps
-
-    def takes(self, step: Step) -> bool:
-        """Whether a step is the reply to a request of this object. If so, no client must get it."""
-        return isinstance(step, Reply) and self._asked.pop(step.request_id, None) is not None
+        changes = (ChangePool(pool.name, None, pool) for pool in map(automatic_pool, sorted(networks)))
+        return [step for change in changes for step in self._proposer.want(change, now)]

@@ -179,7 +179,7 @@ class Leases:
     def mark_names(self) -> None:
         """Add all names to `changed_names`. Takes n steps."""
         held = (allocation for by_key in self._by_key.values() for allocation in by_key.values())
-        self.changed_names.update((allocation.ranges[-1], None) for allocation in held if allocation.name)
+        self.changed_names.update((allocation.name_place, None) for allocation in held if allocation.name)
 
     def share(self, allocation: Allocation, containers: tuple[str, ...]) -> None:
         """Set the containers that share an allocation, by their keys."""
@@ -207,7 +207,7 @@ class Leases:
         self.expirations.add(allocation)
         self._note(allocation, None)
         if allocation.name:
-            self.changed_names[allocation.ranges[-1]] = None
+            self.changed_names[allocation.name_place] = None
         for assigned in allocation.given if _is_idle(allocation) else ():
             self.waiting[assigned.pool] += assigned.range.size
         for address in allocation.addresses:
@@ -227,7 +227,7 @@ class Leases:
         self.share(allocation, ())
         self.expirations.remove(allocation)
         if allocation.name:
-            self.changed_names[allocation.ranges[-1]] = None
+            self.changed_names[allocation.name_place] = None
         for assigned in allocation.given if _is_idle(allocation) else ():
             self.waiting[assigned.pool] -= assigned.range.size
         for ring, addresses in allocation.ranges:

@@ -44,8 +44,8 @@ class LostNames:
         self._add(_Loss(had, -math.inf))
 
     def _add(self, loss: _Loss) -> None:
-        self.forget(loss.had.ranges[-1])
-        self._losses[loss.had.ranges[-1]] = loss
+        self.forget(loss.had.name_place)
+        self._losses[loss.had.name_place] = loss
         if len(self._losses) > LOSSES_MAX:
             del self._losses[next(iter(self._losses))]
 
@@ -60,7 +60,7 @@ class LostNames:
 
     def tell(self, allocation: Allocation) -> tuple[Assigned, ...]:
         """The addresses that the name of an allocation has lost, for its first client since then."""
-        place = allocation.ranges[-1] if allocation.name and self._losses else None
+        place = allocation.name_place if allocation.name and self._losses else None
         if place is None or (had := self.untold(place)) is None:
             return ()
         lost = tuple(assigned for assigned in had.given if assigned not in allocation.given)

@@ -102,12 +102,12 @@ def own_names(local: LocalState) -> Iterator[NameRecord]:
     """
     for ring in local.pools.rings():
         for lease in local.leases.each_in(ring, NAMES):
-            if lease.name and local.has_received(*lease.ranges[-1]):
-                yield name_record(local, lease.ranges[-1], lease)
+            if lease.name and local.has_received(*lease.name_place):
+                yield name_record(local, lease.name_place, lease)
     for grant in tuple(local.grants.records()):
         sent = {part.ring: Ring.of(part.runs) for part in grant.parts}
         for lease in grant.leases:
-            ring, address = place = lease.ranges[-1]
+            ring, address = place = lease.name_place
             run = sent.get(ring, EMPTY).at(address.start) if lease.name else None
             # If the ring has a later token, the receiver has got the name, and may have ended it.
             if run is not None and run.token == (record := name_record(local, place, lease)).token:
@@ -125,7 +125,7 @@ def names_to_keep(
     sent = {(lease.network, lease.name) for lease in local.grants.leases() if not lease.waits}
     found = []
     for allocation in kept:
-        ring, address = allocation.ranges[-1]
+        ring, address = allocation.name_place
         is_new = any(change.ring == ring and meeting(change.gained, address) for change in changes)
         is_void = local.rings.owns(ring, address) and local.holder_at(ring, address.start) in removed
         if (is_new or is_void) and (allocation.network, allocation.name) not in sent:
@@ -165,14 +165,14 @@ def can_keep(local: LocalState, kept: Allocation) -> bool:
 
 def has_name(local: LocalState, kept: Allocation) -> bool:
     """Whether a key here uses a name with the addresses that were kept for it."""
-    ring, address = kept.ranges[-1]
+    ring, address = kept.name_place
     here = local.leases.at(ring, address.start)
     return here is not None and here.ranges == kept.ranges
 
 
 def lose_name(local: LocalState, kept: Allocation, now: float) -> Report:
     """End a name whose addresses are in use by another key, or in no pool any more."""
-    local.leases.changed_names[kept.ranges[-1]] = None
+    local.leases.changed_names[kept.name_place] = None
     return local.lost_names.lose(kept, now)
 
 

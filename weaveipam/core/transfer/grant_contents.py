@@ -112,7 +112,7 @@ def end_stale_waits(local: LocalState, now: float) -> list[Step]:
     """
 
     def has_its_name(lease: Allocation) -> bool:
-        return bool(lease.name) and local.has_received(*lease.ranges[-1])
+        return bool(lease.name) and local.has_received(*lease.name_place)
 
     awaited = [(ring, run) for ring, run in local.rings.owned() if local.awaited([run])]
     donors = {run.author for _, run in awaited if run.start in NAMES}.union(local.departing)

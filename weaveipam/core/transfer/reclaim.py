@@ -156,8 +156,8 @@ class Reclaimer:
         loan = wanted[0]
         key = "" if refusal.held is None else refusal.held.key
         allocation = self._local.leases.get(loan.ring.network, loan.key)
-        is_of_name = allocation is not None and allocation.ranges[-1] == (loan.ring, loan.range)
-        if allocation and allocation.name and is_of_name and refusal.reason is RefusalReason.NONE_FREE:
+        is_of_name = allocation and allocation.name and allocation.name_place == (loan.ring, loan.range)
+        if allocation and is_of_name and refusal.reason is RefusalReason.NONE_FREE:
             return [LeaseManager(self._local).remove_name(allocation)]
         is_copy = key in {loan.key, renamed_key(loan.key, self._local.me.name)} and not is_shared(
             key, loan.key

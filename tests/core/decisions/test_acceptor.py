@@ -12,7 +12,7 @@ from weaveipam.core.protocol.decisions import Ballot, Command
 from weaveipam.core.protocol.effects import Durability, Persist, Publish, Report, Step
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.voting import Accept, Prepare
-from weaveipam.core.protocol.records import ConfigRecord, Cooling, Owned, Record, RecordKey
+from weaveipam.core.protocol.records import ConfigRecord, Owned, Record, RecordKey
 from weaveipam.core.protocol.values import Birth, Pool, PoolRange, RingId, RingRuns
 from weaveipam.core.state.audit import audit
 from weaveipam.core.state.local_state import LocalState
@@ -38,8 +38,8 @@ class Member:
         self.acceptor.restore(BIRTH, records)
 
     def perform(self, steps: Iterable[Step]) -> None:
-        """Write what the steps ask for."""
-        for step in steps:
+        """Write what the steps ask for, and the cooldowns, as a node does."""
+        for step in (*steps, self.local.record_cooldowns()):
             if isinstance(step, Persist):
                 for key in step.delete:
                     self.disk.pop(key, None)
@@ -90,7 +90,7 @@ def test_an_accepted_proposal_has_no_effect_yet() -> None:
 
 
 def test_a_decision_and_its_effects_are_one_write() -> None:
-    """The decision, the runs and the cooldown are written together, on stable storage."""
+    """The decision and the runs are written together, on stable storage."""
     it = Member()
     it.accept()
     steps = it.complete()
@@ -98,7 +98,7 @@ def test_a_decision_and_its_effects_are_one_write() -> None:
 
     assert isinstance(first, Persist)
     assert Durability.HOST is first.durability
-    assert {ConfigRecord, Owned, Cooling} <= {type(record) for record in first.put}
+    assert {ConfigRecord, Owned} <= {type(record) for record in first.put}
     assert not any(isinstance(step, Publish) for step in steps), "each member that would trust it has it"
 
 

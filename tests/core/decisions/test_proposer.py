@@ -363,7 +363,8 @@ def test_a_withdrawn_change_withholds_no_addresses() -> None:
 
     assert () == again.vacates
     assert () == desk.acceptor.state.withheld
-    assert 2 == desk.it.changes.first
+    assert desk.it.changes.first is not None
+    assert 2 == desk.it.changes.first.request_id
 
 
 def test_a_late_change_is_withdrawn_before_its_timer() -> None:

@@ -65,8 +65,8 @@ class World:
 def test_allocations_raise_the_mark_once_in_a_while() -> None:
     """The mark is on stable storage before it is sent."""
     it = World()
-    it.marks.note_allocation(10.0)
-    it.marks.note_allocation(10.5)
+    it.marks.raise_soon(10.0)
+    it.marks.raise_soon(10.5)
     assert it.marks.wake_at == 11.0
     assert it.marks.wake(10.9) == []
     first, *rest = it.marks.wake(11.0)
@@ -81,7 +81,7 @@ def test_allocations_raise_the_mark_once_in_a_while() -> None:
 def test_the_mark_is_sent_until_it_is_confirmed() -> None:
     """Witnesses that have confirmed it get it only once."""
     it = World()
-    it.marks.note_allocation(0.0)
+    it.marks.raise_soon(0.0)
     first, *others = sorted(it.told(it.marks.wake(1.0)))
     assert it.answer(first, 1) == []
     assert set(others) == it.told(it.marks.wake(1.0 + REPEAT_S))
@@ -108,7 +108,7 @@ def test_more_members_are_asked_after_a_restart() -> None:
 def test_a_new_witness_gets_the_mark() -> None:
     """A member replaces a dead witness, also if nothing was allocated since."""
     it = World()
-    it.marks.note_allocation(0.0)
+    it.marks.raise_soon(0.0)
     witnesses = it.told(it.marks.wake(1.0))
     for witness in witnesses:
         it.answer(witness, 1)
@@ -157,7 +157,7 @@ def test_a_disk_that_went_back_is_detected() -> None:
 
 def raised(marks: RollbackWitness, at: float) -> RollbackMark:
     """The record on disk after an allocation."""
-    marks.note_allocation(at)
+    marks.raise_soon(at)
     noted, *_ = marks.wake(at + 1.0)
     assert isinstance(noted, Persist)
     (one,) = noted.put

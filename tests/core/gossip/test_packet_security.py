@@ -7,8 +7,9 @@ import pytest
 from weaveipam.core.gossip.packet_security import NOTICE_INTERVAL_S, PacketSecurity
 from weaveipam.core.gossip.seal import Seal, UnopenedError, notice
 from weaveipam.core.protocol import codec
-from weaveipam.core.protocol.effects import Channel, HangUp, Level, Report, Send
+from weaveipam.core.protocol.effects import Channel, Effect, HangUp, Level, Notify, Report, Send
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, Key, KeyRing
+from weaveipam.core.protocol.notifications import OtherKeyMet
 from weaveipam.core.protocol.requests.settings import Keyring, KeyView
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.errors import PeerError
@@ -23,7 +24,7 @@ def guard(*keys: Key) -> PacketSecurity:
     return PacketSecurity(KeyRing(keys), b"receiver")
 
 
-def refused(one: PacketSecurity, packet: bytes, now: float = 0.0) -> tuple[Report | HangUp | Send, ...]:
+def refused(one: PacketSecurity, packet: bytes, now: float = 0.0) -> tuple[Effect, ...]:
     """The effects of a packet that cannot be opened."""
     with pytest.raises(PeerError) as caught:
         one.open(packet)
@@ -38,11 +39,12 @@ def sealed(key: Key) -> bytes:
 def test_a_packet_with_another_key_is_reported() -> None:
     """Its sender gets a short notice. The same holds for unencrypted packets."""
     for packet, event in ((sealed(NEW), "unknown-key"), (codec.plain_packet(CONTENT), "unsealed-packet")):
-        report, hang_up, send = refused(guard(OLD), packet)
+        report, notify, hang_up, send = refused(guard(OLD), packet)
 
         assert isinstance(report, Report)
         assert (Level.WARNING, event) == (report.level, report.event)
         assert str(THERE) == dict(report.fields)["source"]
+        assert Notify(OtherKeyMet()) == notify
         assert HangUp(THERE) == hang_up
         assert Send(THERE, notice(KeyRing((OLD,))), Channel.DATAGRAM) == send
 
@@ -79,7 +81,7 @@ def test_other_packets_are_not_answered() -> None:
 
     events = []
     for attempt in (notice(UNSEALED), packet, forged[:12] + b"\0\0\0\7" + forged[16:], b"garbage"):
-        report, hang_up = refused(one, attempt)
+        report, *_, hang_up = refused(one, attempt)
         assert HangUp(THERE) == hang_up
         assert isinstance(report, Report)
         events.append((report.level, report.event))

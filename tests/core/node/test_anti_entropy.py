@@ -154,7 +154,7 @@ def test_a_late_denial_of_its_name_does_not_keep_a_node_from_serving(five: Clust
     node = five.hosts["z"].node
     while not node._startup._synced_at < five.now:
         five.run(0.0005)
-    assert not node._allocator.serving
+    assert not node._manager.serving
     late = next(
         send for name, send in five.sent if send.target.host == "z" and says(DuplicateNotice)(name, send)
     )

@@ -301,7 +301,7 @@ def test_a_grant_answers_no_client_before_the_node_serves(cluster: MakeCluster, 
     made.start("c")
     number = made.ask("c", Allocate("k", wants=(Want(pools=("other",)),), wait_s=30.0))
     granted = False
-    while not made.hosts["c"].node._allocator.serving:
+    while not made.hosts["c"].node._manager.serving:
         granted = granted or any(
             isinstance(message, Grant)
             for _, send in made.sent

@@ -59,9 +59,9 @@ def owners_agree(cluster: Cluster) -> None:
     """Whether no two running daemons both count themselves as the owner of an address."""
     owned: dict[int, str] = {}
     for name, host in cluster.hosts.items():
-        if host.node is None or not host.node._allocator.serving:
+        if host.node is None or not host.node._manager.serving:
             continue
-        for _, run in host.node._allocator.local.rings.owned():
+        for _, run in host.node._manager.local.rings.owned():
             for address in range(run.start, run.stop):
                 assert address not in owned, f"{address} is owned by {owned[address]} and {name}"
                 owned[address] = name

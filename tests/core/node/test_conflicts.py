@@ -117,8 +117,8 @@ def take(world: Cluster, to: str, at: int, times: int = 1) -> None:
     run = Run(at, at + 4, Token(0, 1000 * times), world.hosts[to].peer, Peer("decision", 1))
     for name, host in world.hosts.items():
         if host.node is not None:
-            learned = host.node._allocator.learn(Ownership(V4, (run,)), world.now)
-            world._perform(name, host.node._effects(learned))
+            learned = host.node._manager.learn(Ownership(V4, (run,)), world.now)
+            world._perform(name, host.node._finish(learned, world.now))
 
 
 def test_an_address_in_use_comes_back_to_its_users_daemon(three: Cluster) -> None:

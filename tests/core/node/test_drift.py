@@ -72,7 +72,7 @@ def test_an_idle_cluster_has_a_small_ring(torn: Any) -> None:
 
     assert whole(torn)
     assert len(torn.ring("a", V4).runs) <= 6
-    assert all(torn.hosts[name].node._allocator.wake_at == math.inf for name in "abc")
+    assert all(torn.hosts[name].node._manager.wake_at == math.inf for name in "abc")
 
 
 def test_addresses_in_use_stay(torn: Any) -> None:

@@ -245,7 +245,7 @@ def test_leaving_can_be_cancelled(three: Cluster) -> None:
     three.allocate("a", "k")
     three.run(2)
     whole(three, "a", "b", "c")
-    assert not any(host.node._allocator.local.departing for host in three.hosts.values())
+    assert not any(host.node._manager.local.departing for host in three.hosts.values())
     three.answer("a", Release(key="k"))
     leave(three, "a")
 
@@ -257,12 +257,12 @@ def test_members_that_missed_the_cancellation_learn_of_it(three: Cluster) -> Non
     three.run(0.2)
     assert isinstance(three.answer("a", Stay()), LeaveProgress)
     three.run(1)
-    assert any(host.node._allocator.local.departing for host in three.hosts.values())
+    assert any(host.node._manager.local.departing for host in three.hosts.values())
 
     three.lose(SpaceRequest)
     three.run(5)
 
-    assert not any(host.node._allocator.local.departing for host in three.hosts.values())
+    assert not any(host.node._manager.local.departing for host in three.hosts.values())
 
 
 def test_a_daemon_that_has_left_comes_back_with_a_new_identity(three: Cluster) -> None:
@@ -507,9 +507,9 @@ def test_cooling_addresses_can_be_granted(cluster: MakeCluster, make_pool: MakeP
 def test_the_leave_command_can_be_repeated(three: Cluster) -> None:
     """Nothing begins anew."""
     three.answer("a", Leave())
-    attempt = three.hosts["a"].node._allocator.leaver._attempt
+    attempt = three.hosts["a"].node._manager.leaver._attempt
     assert isinstance(three.answer("a", Leave()), LeaveProgress)
-    assert three.hosts["a"].node._allocator.leaver._attempt == attempt
+    assert three.hosts["a"].node._manager.leaver._attempt == attempt
     wait(three, "a")
 
 
@@ -565,7 +565,7 @@ def test_a_leaver_gets_no_addresses(three: Cluster) -> None:
     three.start("b")
     three.run(1)
     peer = three.hosts["a"].peer
-    assert peer in three.hosts["b"].node._allocator.local.departing
+    assert peer in three.hosts["b"].node._manager.local.departing
     asked = SpaceRequest(7, "blue", V4, (), 1, Need.FREE)
     header = Header(bytes.fromhex(three.status("b").cluster_id), peer, Endpoint("a", 1))
     effects = three.hosts["b"].node.receive(codec.encode_packet(header, [asked]), Endpoint("a", 1), three.now)
@@ -622,9 +622,9 @@ def no_two_own(world: Cluster) -> None:
     """Whether no two running daemons both count themselves as the owner of an address."""
     owned: dict[int, str] = {}
     for name, host in world.hosts.items():
-        if host.node is None or not host.node._allocator.serving:
+        if host.node is None or not host.node._manager.serving:
             continue
-        for ring, run in host.node._allocator.local.rings.owned():
+        for ring, run in host.node._manager.local.rings.owned():
             for address in range(run.start, run.stop) if ring == V4 else ():
                 assert address not in owned, f"{address} is owned by {owned[address]} and {name}"
                 owned[address] = name
@@ -724,7 +724,7 @@ def test_a_foreign_address_of_the_node_itself_is_no_obstacle(three: Cluster) -> 
         for start in sorted(starts)
     ]
     node = three.hosts["a"].node
-    three._perform("a", node._effects(node._allocator.learn(Ownership(V4, tuple(taken)), three.now)))
+    three._perform("a", node._finish(node._manager.learn(Ownership(V4, tuple(taken)), three.now), three.now))
     refused = three.answer("a", Leave())
 
     assert isinstance(refused, Refusal)

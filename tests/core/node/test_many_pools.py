@@ -204,7 +204,7 @@ def test_refills_of_many_small_pools_share_their_wake_ups() -> None:
     cluster = Cluster()
     cluster.form("abc", *(plain(f"p{number:03}", number << 7, 4) for number in range(MANY)))
     cluster.run(5)
-    paused = cluster.running("a")._allocator._searches._paused.take_due(cluster.now + 3600)
+    paused = cluster.running("a")._manager._searches._paused.take_due(cluster.now + 3600)
 
     assert len(paused) == MANY
     assert len({search.resume_at for search in paused}) < MANY / 4

@@ -281,7 +281,9 @@ def moving(it: Cluster, known: str) -> int:
     for ring, owners in it.running("b")._local.rings.all().items():
         if known in {"both", "name" if ring.family is Family.V6 else "address"}:
             node = it.running("c")
-            it._perform("c", node._effects(node._allocator.learn(Ownership(ring, tuple(owners)), it.now)))
+            it._perform(
+                "c", node._finish(node._manager.learn(Ownership(ring, tuple(owners)), it.now), it.now)
+            )
     return had
 
 

@@ -37,6 +37,7 @@ from weaveipam.core.protocol.messages.transfer import (
     SpaceRefusal,
     SpaceRequest,
 )
+from weaveipam.core.protocol.records import PendingGrant
 from weaveipam.core.protocol.requests import Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
@@ -629,16 +630,17 @@ def says(which: type) -> Callable[[str, Send], bool]:
     )
 
 
-def test_no_answer_announces_changes_that_are_not_stored(three: Cluster) -> None:
-    """The second message of a packet brings a grant. The answer to the first one does not mention it."""
-    asked = SpaceRequest(7, "p", V4, (), 1, Need.FREE)
-    effects = hear(three, "a", "b", Sync(7, ()), asked)
-    durable = next(index for index, effect in enumerate(effects) if isinstance(effect, Persist))
-    early = [message for message in told(effects[:durable]) if isinstance(message, RingShare)]
+def test_an_input_writes_once_and_first(three: Cluster) -> None:
+    """Two messages of a packet bring a grant each. Both are stored before the answer to an earlier one."""
+    asked = [SpaceRequest(number, "p", V4, (), 1, Need.FREE) for number in (7, 8)]
+    effects = hear(three, "a", "b", Sync(7, ()), *asked)
+    write, others = effects[0], effects[1:]
 
-    assert any(isinstance(message, Grant) for message in told(effects))
-    assert len(early) == 1
-    assert {0} == {run.token.epoch for run in early[0].runs}
+    assert isinstance(write, Persist)
+    assert not any(isinstance(effect, Persist) for effect in others)
+    assert sum(isinstance(record, PendingGrant) for record in write.put) == 2
+    assert sum(isinstance(message, Grant) for message in told(others)) == 2
+    assert any(isinstance(message, RingShare) for message in told(others))
 
 
 def test_a_dead_member_gets_no_grant(three: Cluster) -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from ring.address import Family
+from weaveipam.core.protocol.effects import Notify
+from weaveipam.core.protocol.notifications import InspectionWanted
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, Probe, ReportNetwork
 from weaveipam.core.state.inspections import INSPECTIONS_MAX, Inspections
 
@@ -11,7 +13,11 @@ def test_an_inspection_is_wanted_once_and_is_open_until_its_own_report() -> None
     """A report of a look that began earlier does not end it."""
     inspections, first, second = Inspections(), Inspection(Depth.HOST, 1), Inspection(Depth.HOST, 2)
 
-    assert [1, 0, 1] == [len(inspections.want(asked)) for asked in (first, first, second)]
+    steps = [step for asked in (first, first, second) for step in inspections.want(asked)]
+    assert [step for step in steps if isinstance(step, Notify)] == [
+        Notify(InspectionWanted(first)),
+        Notify(InspectionWanted(second)),
+    ]
     inspections.take(ReportNetwork(NodeNetwork(), (first,)))
     assert [False, True] == [inspections.is_open(asked) for asked in (first, second)]
     assert [] == inspections.want(first)

@@ -80,6 +80,7 @@ def test_cooling_addresses_that_are_put_back_go_on_cooling(local: LocalState) ->
     """They cool as long as before, as one range."""
     block, _ = lease(local, "block", 8)
     LeaseManager(local).release([block], 1.0)
+    local.record_cooldowns()
     for at in (4, 0, 2):
         taken = LeaseManager(local).take(BLUE, 2, [Range(at, at + 2)], cooling=True)
         assert taken is not None
@@ -96,13 +97,15 @@ def test_the_rest_of_a_cooling_block_goes_on_cooling(local: LocalState) -> None:
     """Allocating cooling addresses updates the records of those around them."""
     block, _ = lease(local, "block", 8)
     given = LeaseManager(local).release([block], 1.0)
-    assert given == [Persist((Cooling(V4, Range(0, 8)),), (Leased(block).record_key,), Durability.PROCESS)]
-    part, persist = lease(local, "part", 4)
+    assert given == [Persist((), (Leased(block).record_key,), Durability.PROCESS)]
+    assert local.record_cooldowns() == Persist((Cooling(V4, Range(0, 8)),), (), Durability.PROCESS)
+    lease(local, "part", 4)
 
     assert counts(local.pools.spaces[BLUE]) == (0, 4, 4)
     # The record of what is left from the fifth address on is a new one, and that of all the block is gone.
-    assert persist.put == (Leased(part), Cooling(V4, Range(4, 8)))
-    assert persist.delete == (Cooling(V4, Range(0, 8)).record_key,)
+    assert local.record_cooldowns() == Persist(
+        (Cooling(V4, Range(4, 8)),), (Cooling(V4, Range(0, 8)).record_key,), Durability.PROCESS
+    )
 
 
 def test_releasing_nothing_writes_nothing(local: LocalState) -> None:

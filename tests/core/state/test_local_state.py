@@ -53,8 +53,8 @@ class World:
         self.persist(self.local.join_cluster(BIRTH))
 
     def persist(self, steps: Iterable[object]) -> None:
-        """Perform the writes among some steps."""
-        for step in steps:
+        """Perform the writes among some steps, and store the cooldowns, as a node does."""
+        for step in (*steps, self.local.record_cooldowns()):
             if isinstance(step, Persist):
                 for key in step.delete:
                     self.disk.pop(key, None)

@@ -35,7 +35,7 @@ from weaveipam.core.gossip.members import Members
 from weaveipam.core.gossip.versions import Versions
 from weaveipam.core.node.anti_entropy import AntiEntropy
 from weaveipam.core.node.catch_up import CatchUp
-from weaveipam.core.requests.clients import ClientRequests
+from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.state.coalescer import Coalescer
@@ -315,9 +315,9 @@ DEFECTS = (
         "repeat-answered-anew",
         "A key that has an address, and asks again with the same words, gets a second one.",
         Mutation(
-            ClientRequests._attempt,
-            "return self._give_again(..., ..., ..., ...)",
-            "if not request.wants: return self._give_again(..., ..., ..., ...)",
+            Allocator._attempt,
+            "return self._repeats.answer(..., ..., ...)",
+            "if not request.wants: return self._repeats.answer(..., ..., ...)",
         ),
         caught_by="idempotence",
         seed=1,
@@ -326,7 +326,7 @@ DEFECTS = (
         "allocation-not-stored",
         "A client gets its address, and the allocation is not stored.",
         Mutation(
-            ClientRequests._lease,
+            Allocator._attempt,
             "self._lease_manager.lease(..., ...)",
             "replace(self._lease_manager.lease(..., ...), put=())",
         ),

@@ -2,7 +2,7 @@
 Detects that the disk of a daemon went back in time, such as after a snapshot was restored.
 
 Lost statements about owners come back by gossip.  Lost allocations do not, as only the daemon itself knows
-them. So each daemon has a *mark*: a number that it raises when it has allocated something, at most once in
+them. So each daemon has a *mark*: a number that it raises after a record with `raises_mark`, at most once in
 `rollback_mark_s`.  It writes the mark to disk, and sends it to `WITNESSES` members, which store it. After a
 restart, the daemon asks them.  If a witness knows a higher mark than its disk has, the daemon takes a new
 identity, as addresses that seem to be free may be in use.
@@ -122,16 +122,14 @@ class RollbackWitness:
     # Votes
 
     def follow(self, state: AcceptorState, now: float) -> None:
-        """Take the acceptor's state. Members rely on a change of it as clients do on an allocation."""
+        """Take the acceptor's state. After a vote, an elector raises its mark at once."""
         before, self._state = self._state, state
         if before is not None and (state is before or state == before):
             return
         self._electors = state.electors if self._me in state.electors else frozenset()
-        if before is not None:
-            self.note_allocation(now)
-            if state.vote is not None and state.vote != before.vote:
-                self.doubt_until = -math.inf  # it has voted as no elector, or was in no doubt
-                self._due_at = now if self._electors else self._due_at
+        if before is not None and state.vote is not None and state.vote != before.vote:
+            self.doubt_until = -math.inf  # it has voted as no elector, or was in no doubt
+            self._due_at = now if self._electors else self._due_at
         self._review()
         if self._readiness.may_lack_votes:
             self._tell_at = min(self._tell_at, now + self._settings.inquiry_s)
@@ -164,8 +162,8 @@ class RollbackWitness:
         """Seconds on the monotonic clock: when `wake` has something to do."""
         return min(self._due_at, self.doubt_until) if self.doubt_until > -math.inf else self._due_at
 
-    def note_allocation(self, now: float) -> None:
-        """Raise the mark soon, as something was allocated."""
+    def raise_soon(self, now: float) -> None:
+        """Raise the mark within `rollback_mark_s`, as others rely on a new record."""
         self._due_at = min(self._due_at, now + self._settings.rollback_mark_s)
 
     def wake(self, now: float) -> list[Step]:

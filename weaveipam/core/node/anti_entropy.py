@@ -26,7 +26,7 @@ from weaveipam.core.protocol.messages.anti_entropy import (
 )
 from weaveipam.core.protocol.messages.voting import Decided
 from weaveipam.core.protocol.values import Endpoint, RingId
-from weaveipam.core.requests.allocator import Allocator
+from weaveipam.core.requests.address_manager import AddressManager
 
 SPARE = 4096
 """Statements and fingerprints that may answer one packet, besides two for each statement in the tables."""
@@ -39,10 +39,12 @@ DECISION_WEIGHT = 0x9E3779B97F4A7C15
 class AntiEntropy:
     """Compares the knowledge of one node with that of other members."""
 
-    def __init__(self, gossip: Gossip, allocator: Allocator, decisions: DecisionMember, rng: Random) -> None:
+    def __init__(
+        self, gossip: Gossip, manager: AddressManager, decisions: DecisionMember, rng: Random
+    ) -> None:
         self._gossip = gossip
         self._decisions = decisions
-        self._allocator = allocator
+        self._manager = manager
         self._rng = rng
         self._answered = 0
         """Statements and fingerprints that have answered the current packet."""
@@ -55,7 +57,7 @@ class AntiEntropy:
     @property
     def fingerprint(self) -> int:
         """A 64-bit hash of the rings, members and decisions. Members that know the same have the same."""
-        rings, members = self._allocator.local.rings.fingerprint, self._gossip.member_digest.fingerprint
+        rings, members = self._manager.local.rings.fingerprint, self._gossip.member_digest.fingerprint
         return (rings + members + self._decisions.number * DECISION_WEIGHT) % TOTALS
 
     def follow(self, effects: Iterable[Effect]) -> list[Step]:
@@ -84,7 +86,7 @@ class AntiEntropy:
 
         While rings change, fingerprints mostly differ because of news that is on its way.
         """
-        rings = self._allocator.local.rings
+        rings = self._manager.local.rings
         before, self._merge_counts = self._merge_counts, dict(rings.merge_counts)
         changed = [ring for ring, count in self._merge_counts.items() if count != before.get(ring)]
         if not changed:
@@ -139,9 +141,9 @@ class AntiEntropy:
                     return steps
                 return [*steps, Tell(header.endpoint, Synced(message.asked), stream=True)]
             case RingShare():
-                learned = self._allocator.learn(Ownership(message.ring, message.runs), now)
+                learned = self._manager.learn(Ownership(message.ring, message.runs), now)
                 asks = message.asks and not self._enough()
-                lacking = self._allocator.local.rings.missing_from(message) if asks else None
+                lacking = self._manager.local.rings.missing_from(message) if asks else None
                 # Not published: the few other members that lack it find out by comparing too.
                 steps = [step for step in learned if not isinstance(step, Publish)]
                 return steps if lacking is None else [*steps, self._tell(header, lacking)]
@@ -189,7 +191,7 @@ class AntiEntropy:
         return beyond > 2 * (self._statements or 0)
 
     def _tables(self) -> list[tuple[reconcile.Name, reconcile.SharedTable]]:
-        return [*self._allocator.local.rings.tables(), (None, self._gossip.member_digest)]
+        return [*self._manager.local.rings.tables(), (None, self._gossip.member_digest)]
 
     def _table(self, name: reconcile.Name) -> reconcile.SharedTable:
-        return self._gossip.member_digest if name is None else self._allocator.local.rings.table(name)
+        return self._gossip.member_digest if name is None else self._manager.local.rings.table(name)

@@ -112,11 +112,10 @@ class CatchUp:
             return steps
         return self._review(request_id, _Held(request, now + request.wait_s), steps)
 
-    def takes(self, step: Step) -> bool:
-        """Whether a step is the late refusal of an allocation, and has to wait. No client must get it."""
-        if not isinstance(step, Reply) or (held := self._watched.pop(step.request_id, None)) is None:
-            return False
-        return self._holds(step.request_id, held, step.answer)
+    def takes(self, reply: Reply) -> bool:
+        """Whether a reply is the late refusal of an allocation, and has to wait. No client must get it."""
+        held = self._watched.pop(reply.request_id, None)
+        return held is not None and self._holds(reply.request_id, held, reply.answer)
 
     def cancel(self, request_id: int) -> None:
         """Forget a request, as its client has gone."""

@@ -9,20 +9,19 @@ from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.effects import Durability, Persist, Step
 from weaveipam.core.protocol.records import Born, Leased, Record
 from weaveipam.core.protocol.values import Birth
-from weaveipam.core.requests.allocator import Allocator
+from weaveipam.core.requests.address_manager import AddressManager
 from weaveipam.core.state.rings import combine
 
 
 class DecisionFollower:
-    """Applies decisions to the allocator. Call `follow` after each input that may complete one."""
+    """Applies decisions to the addresses. The node calls `follow` after each input."""
 
-    def __init__(self, decisions: DecisionMember, allocator: Allocator) -> None:
+    def __init__(self, decisions: DecisionMember, manager: AddressManager) -> None:
         self._decisions = decisions
-        self._allocator = allocator
-        self._local = allocator.local
+        self._manager = manager
+        self._local = manager.local
         self._config: ClusterConfig | None = None
         """The decisions that are applied. None after a start: the last one may not have been applied."""
-        self._revision = self._local.pools.revision
 
     def join(self, birth: Birth, now: float) -> list[Step]:
         """Store the birth of a cluster, take part in its decisions, and own a share of its addresses."""
@@ -34,39 +33,33 @@ class DecisionFollower:
         few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
         self._begin(birth, few, now)
         state = self._decisions.acceptor.state
-        steps = self._allocator.restore(birth, state.pools, records, now)
+        steps = self._manager.restore(birth, state.pools, records, now)
         self._local.withhold(state.withheld)
-        self._revision = self._local.pools.revision
         return steps
 
     def _begin(self, birth: Birth, records: Sequence[Record], now: float) -> list[Persist]:
         founded = self._decisions.restore(birth, records, now)
-        self._allocator.rollback.follow(self._decisions.acceptor.state, now)
-        self._allocator.readiness.admitted = self._decisions.admitted
-        self._allocator.names.follow(self._decisions.acceptor.state)
+        self._manager.rollback.follow(self._decisions.acceptor.state, now)
+        self._manager.readiness.admitted = self._decisions.admitted
+        self._manager.names.follow(self._decisions.acceptor.state)
         return founded
 
     def follow(self, now: float) -> list[Step]:
         """Apply the decisions that were completed since the last call."""
-        self._decisions.candidacies.leaves_cluster = self._allocator.leaver.leaving
+        self._decisions.candidacies.leaves_cluster = self._manager.leaver.leaving
         steps = self._decisions.announce(now)
-        owners = self._allocator.names.take_absent_owners()
+        owners = self._manager.names.take_absent_owners()
         if owners is not None and self._local.readiness.voting:  # otherwise the clients ask again
             steps += self._decisions.take_names(owners, now)
-        self._allocator.rollback.follow(self._decisions.acceptor.state, now)
-        if self._allocator.leaver.leaving:
-            self._allocator.leaver.follow_decisions(is_bound=self._decisions.must_stay)
+        self._manager.rollback.follow(self._decisions.acceptor.state, now)
+        if self._manager.leaver.leaving:
+            self._manager.leaver.follow_decisions(is_bound=self._decisions.must_stay)
             steps += self._decisions.resign_as_elector(now)
-        self._allocator.names.follow(self._decisions.acceptor.state)
-        is_decided = self._config is not self._decisions.acceptor.state.config
-        if is_decided:
+        self._manager.names.follow(self._decisions.acceptor.state)
+        if self._config is not self._decisions.acceptor.state.config:
             self._config = self._decisions.acceptor.state.config
-            steps += self._allocator.giver.follow_decisions()
-        if self._revision is not self._local.pools.revision:
-            self._revision = self._local.pools.revision
-            steps += self._allocator.follow_pools(now)
-        if is_decided:
-            steps += self._allocator.follow_name_owners(now)
-        if self._decisions.admitted and not self._allocator.readiness.admitted:
-            steps += self._allocator.admit(now)
+            steps += self._manager.giver.follow_decisions()
+            self._manager.follow_name_owners()
+        if self._decisions.admitted and not self._manager.readiness.admitted:
+            steps += self._manager.admit(now)
         return steps

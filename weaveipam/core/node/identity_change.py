@@ -11,7 +11,7 @@ from weaveipam.core.forming import new_identity
 from weaveipam.core.gossip.packet_security import PacketSecurity
 from weaveipam.core.protocol.effects import Effect, Persist, Reply, Report, Restart, Stop, TakeNewIdentity
 from weaveipam.core.protocol.records import Left, RecordKey
-from weaveipam.core.requests.allocator import Allocator
+from weaveipam.core.requests.address_manager import AddressManager
 
 
 class IdentityChange:
@@ -20,7 +20,7 @@ class IdentityChange:
 
     Args:
         me: The identity so far.
-        allocator: Knows most of the records that belong to that identity.
+        manager: Knows most of the records that belong to that identity.
         decisions: Knows the others.
         security: Has the keys, which the next identity keeps.
         rng: Makes the next identity different from that of a copied disk.
@@ -31,7 +31,7 @@ class IdentityChange:
     def __init__(
         self,
         me: Peer,
-        allocator: Allocator,
+        manager: AddressManager,
         decisions: DecisionMember,
         security: PacketSecurity,
         rng: Random,
@@ -40,7 +40,7 @@ class IdentityChange:
         machine: str | None,
     ) -> None:
         self._me = me
-        self._allocator = allocator
+        self._manager = manager
         self._decisions = decisions
         self._security = security
         self._rng = rng
@@ -63,10 +63,10 @@ class IdentityChange:
         known = (self._me,) if why.later is None else (self._me, why.later)
         identity = new_identity.next_identity(known, self._rng)
         records = self._records()
-        returned, reports = self._allocator.giver.end_grants()
+        returned, reports = self._manager.giver.end_grants()
         return (
-            *self._allocator.clients.refuse_waiting(new_identity.NEW_IDENTITY_DETAIL),
-            *(step for step in self._allocator.name_releases.take_due(math.inf) if isinstance(step, Reply)),
+            *self._manager.allocator.replies.refuse_all(new_identity.NEW_IDENTITY_DETAIL),
+            *(step for step in self._manager.name_releases.wake(math.inf) if isinstance(step, Reply)),
             new_identity.take_identity(identity, records, returned, self._machine),
             *reports,
             Report.error("next-life", was=str(self._me), life=str(identity), why=why.why),
@@ -75,4 +75,4 @@ class IdentityChange:
 
     def _records(self) -> tuple[RecordKey, ...]:
         """The keys of the records that the next identity must not have."""
-        return (*self._allocator.identity_records(), *self._decisions.acceptor.state.identity_keys())
+        return (*self._manager.identity_records(), *self._decisions.acceptor.state.identity_keys())

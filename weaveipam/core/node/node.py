@@ -3,7 +3,7 @@ The whole behaviour of one daemon, without I/O. Start reading here.
 
 `weaveipam.daemon` calls a `Node` with four inputs: a packet, a client's request, a client that has gone, and
 the time. The node passes each to the part that handles it, and returns effects for the daemon to perform in
-order: store records, send packets, answer clients, write to the log.
+order: store records, send packets, answer clients, write to the log. Every input ends in `_finish`.
 
 | part | does |
 | --- | --- |
@@ -11,7 +11,7 @@ order: store records, send packets, answer clients, write to the log.
 | `Startup` | after a start, ask members for news before clients are answered |
 | `Gossip` | know which members are alive, and spread news among them |
 | `AntiEntropy` | compare what two members know, and exchange the differences |
-| `Allocator` | allocate addresses to clients, and transfer them between members |
+| `AddressManager` | allocate addresses to clients, and transfer them between members |
 | `DecisionMember`, `DecisionFollower` | agree with the members on removals and pools, and apply that here |
 | `CatchUp` | ask the electors for missed decisions before a request is refused |
 | `Splits` | find members with another result of the same decision, and agree on one |
@@ -26,7 +26,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
-from itertools import groupby
+from itertools import groupby, takewhile
 from random import Random
 from typing import ClassVar, TypeAlias
 
@@ -56,6 +56,7 @@ from weaveipam.core.protocol.effects import (
     Publish,
     Reply,
     Report,
+    Send,
     Step,
     Stop,
     TakeNewIdentity,
@@ -103,10 +104,12 @@ from weaveipam.core.protocol.requests.settings import (
 )
 from weaveipam.core.protocol.requests.status import GetStatus
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.core.requests.allocator import Allocator
+from weaveipam.core.requests.address_manager import AddressManager
 from weaveipam.core.requests.name_pools import NamePools
 from weaveipam.core.settings import NodeSettings
 from weaveipam.core.state.audit import pod_problems
+from weaveipam.core.state.rings import combine
+from weaveipam.core.timers import Timed, Timer
 from weaveipam.core.transfer.conflicts import resolution
 from weaveipam.errors import PeerError
 
@@ -118,7 +121,7 @@ class Node:
     """
     One daemon as a state machine: the same inputs always give the same effects.
 
-    Each `Persist` comes before the effects that rely on it.
+    An input has at most one `Persist`, and it comes first. Only a new identity is a write of its own.
 
     Args:
         me: The identity of this daemon. It is on stable storage already.
@@ -147,35 +150,34 @@ class Node:
         self._security = security = PacketSecurity(settings.keyring, settings.session)
         self._packets = packets = Packets(me, settings.endpoint, settings.wire, security, gossip)
         members, process = gossip.members, gossip.duplicates.process
-        self._allocator = allocator = Allocator(me, settings.allocation, members, rng, process)
-        self._local, readiness = allocator.local, allocator.readiness
+        self._manager = manager = AddressManager(me, settings.allocation, members, rng, process)
+        self._local, readiness = manager.local, manager.readiness
         decisions = DecisionMember(me, settings.allocation, members, self._local, rng, readiness)
         self._decisions = decisions
-        self._follower = follower = DecisionFollower(decisions, allocator)
-        self._anti_entropy = anti_entropy = self._ANTI_ENTROPY(gossip, allocator, decisions, rng)
+        self._follower = follower = DecisionFollower(decisions, manager)
+        self._anti_entropy = anti_entropy = self._ANTI_ENTROPY(gossip, manager, decisions, rng)
         self._formation = formation = Formation(me, init_options(settings), settings.allocation, rng, now)
-        self._startup = startup = Startup(
-            settings.allocation, gossip, allocator, formation, anti_entropy, rng
-        )
+        self._startup = startup = Startup(settings.allocation, gossip, manager, formation, anti_entropy, rng)
         self._joiner = Joiner(settings, gossip, formation, packets, anti_entropy, startup, follower)
         self._splits = splits = Splits(decisions, self._local, members)
         self._queries = Queries(
-            gossip, allocator, decisions, formation, security, startup, self._joiner, splits
+            gossip, manager, decisions, formation, security, startup, self._joiner, splits
         )
         self._queries.on_kubernetes = settings.on_kubernetes
         self._local.advise = decisions.proposer.progress.advise = self._queries.advice
         self._common_options = settings.common_options
         self._remote = RemoteRequests(
-            members, self._local, allocator.names, allocator.name_releases, rng, self._answer_member
+            members, self._local, manager.names, manager.name_releases, rng, self._answer_member
         )
-        self._name_pools = NamePools(self._local, allocator.waiting, decisions.proposer)
+        self._name_pools = NamePools(self._local, manager.waiting, decisions.proposer)
         self._catch_up = CatchUp(decisions.acceptor, self._local, members, process, self._attempt)
         self._waiting_reasons = WaitingReasons(readiness, self._queries.not_ready)
         self._identity = IdentityChange(
-            me, allocator, decisions, security, rng, stays_out=settings.stays_out, machine=machine
+            me, manager, decisions, security, rng, stays_out=settings.stays_out, machine=machine
         )
         self._restored: list[Step] = []
-        """The steps from `restore`. The first `wake` returns them."""
+        """The steps from `restore`. The first input returns them."""
+        self._timed_before_birth, self._timed = self._list_timed()
 
     @classmethod
     def restore(
@@ -211,9 +213,9 @@ class Node:
         except PeerError as error:
             return self._security.refused(error, source, now)
         if header.sender == self.me:
-            return self._effects(self._hear_own_identity(header, messages, now))
+            return self._finish(self._hear_own_identity(header, messages, now), now)
         if not self._joiner.is_fellow(header):
-            return self._effects(self._joiner.hear_stranger(header, source, messages, now))
+            return self._finish(self._joiner.hear_stranger(header, source, messages, now), now)
         steps: list[Step] = []
         if self._gossip.duplicates.holder(header) is None:
             steps += self._formation.known.store(header.sender, header.endpoint)
@@ -223,10 +225,10 @@ class Node:
         steps += self._decisions.heard(header, now)
         self._anti_entropy.next_packet()
         for message in messages:
-            if not self._allocator.leaver.left or isinstance(message, ProbeMessage):
-                steps += self._hear_member(header, message, now)
+            if not self._manager.leaver.left or isinstance(message, ProbeMessage):
+                steps += self._with_consequences(self._hear_member(header, message, now), now)
         self._catch_up.hear(header.sender, messages)
-        return self._effects(steps)
+        return self._finish(steps, now)
 
     def request(  # noqa: C901, PLR0912 - a case for each kind of request
         self, request_id: int, request: Request, now: float
@@ -236,9 +238,9 @@ class Node:
             case Allocate() | ChangePool() | ChangeNetwork() | GetPools():
                 steps = self._catch_up.answer(request_id, request, now)
             case Release():
-                steps = [*self._catch_up.release(request), *self._allocator.release(request_id, request, now)]
+                steps = [*self._catch_up.release(request), *self._manager.release(request_id, request, now)]
             case Collect():
-                steps = self._allocator.clients.collect(request_id, request, now)
+                steps = self._manager.releases.collect(request_id, request, now)
             case AskMembers():
                 steps = self._ask_members(request_id, request, now)
             case HistoryRead():
@@ -254,59 +256,46 @@ class Node:
             case GetReport():
                 steps = self._answer_member(request_id, request, now)
             case Leave() | Stay():
-                steps = self._allocator.leave(request_id, request, now)
+                steps = self._manager.leave(request_id, request, now)
             case RemovePeers():
                 steps = self._remove(request_id, request, now)
             case ReplaceElectors():
                 steps = self._decisions.replace_electors(request.names, now)
-                steps += self._follower.follow(now)
                 steps.append(Reply(request_id, self._queries.answer(GetDecisionProgress(), now)))
             case _ if isinstance(request, Setting):
                 steps = self._reconfigure(request_id, request, now)
             case _:
                 steps = [Reply(request_id, self._queries.answer(request, now))]
-        return self._effects(steps)
+        return self._finish(steps, now)
 
     def cancel(self, request_id: int, now: float) -> tuple[Effect, ...]:
         """Stop working on a request: its client has gone."""
         steps = self._decisions.proposer.cancel(request_id, now)
-        self._allocator.waiting.drop(request_id)
-        self._allocator.name_releases.cancel(request_id)
+        self._manager.waiting.drop(request_id)
+        self._manager.name_releases.cancel(request_id)
         self._remote.cancel(request_id)
         self._catch_up.cancel(request_id)
-        return self._effects([*steps, *self._follower.follow(now)])
+        return self._finish(steps, now)
 
     def wake(self, now: float) -> tuple[Effect, ...]:
         """Do all work that is due by `now`. An early call does no harm."""
-        steps, self._restored = self._restored, []
-        if self._joiner.birth is None:
-            steps += self._formation.wake(now)
-            steps += self._joiner.try_to_form(now)
-        else:
-            steps += self._startup.wake(now)
-            steps += self._anti_entropy.follow(self._gossip.wake(self._digest(), now))
-            self._allocator.follow_lateness(self._gossip.lateness.round_trip_s)
-            steps += self._splits.repair.wake(now)
-            steps += [*self._name_pools.wake(now), *self._decisions.wake(now), *self._follower.follow(now)]
-        steps += [*self._waiting_reasons.say(now), *self._allocator.wake(now), *self._remote.wake(now)]
-        steps += self._catch_up.wake(now, self._gossip.lateness.round_trip_s)
-        if self._allocator.names.needs_decision:
-            steps += self._follower.follow(now)
-        if self._allocator.leaver.left and self._gossip.members.me.state is not MemberState.LEFT:
+        earlier = self._packets.go_on()
+        # After a start, the last decision may not have been applied. The parts rely on it.
+        steps = self._consequences(now) if self._joiner.birth is not None else []
+        for part in self._timed_before_birth if self._joiner.birth is None else self._timed:
+            steps += self._with_consequences(part.wake(now), now)
+        steps += self._waiting_reasons.say(now)
+        if self._manager.leaver.left and self._gossip.members.me.state is not MemberState.LEFT:
             steps += self._anti_entropy.follow(self._gossip.leave(now))
-        return (*self._packets.go_on(), *self._effects(steps))
+        return self._finish(steps, now, earlier)
 
     @property
     def wake_at(self) -> float:
         """When to call `wake` at the latest, in seconds on the monotonic clock. Infinity: never."""
         if self._restored or self._packets.has_unfinished:
             return -math.inf
-        if self._joiner.birth is None:
-            return min(self._formation.wake_at, self._allocator.wake_at)
-        gossip_at, startup_at = self._gossip.wake_at, self._startup.wake_at
-        parts_at = min(self._allocator.wake_at, self._decisions.wake_at, self._remote.wake_at)
-        rare_at = min(self._name_pools.wake_at, self._catch_up.wake_at, self._splits.repair.wake_at)
-        return min(gossip_at, startup_at, parts_at, rare_at)
+        parts = self._timed_before_birth if self._joiner.birth is None else self._timed
+        return min([part.wake_at for part in parts])
 
     @property
     def revision(self) -> object:
@@ -317,7 +306,7 @@ class Node:
 
     def end_identity(self, why: TakeNewIdentity) -> tuple[Effect, ...]:
         """Give the store to a new identity, before the first input. Do not use this node afterwards."""
-        return self._effects([*self._restored, why])
+        return (*self._write(self._restored), *self._effects([*self._restored, why]))
 
     # Messages of members
 
@@ -340,18 +329,18 @@ class Node:
         if isinstance(message, ReconcileMessage | WitnessMessage):
             return self._startup.hear(header, message, now)
         if isinstance(message, Ownership):
-            return self._allocator.learn(message, now)
+            return self._manager.learn(message, now)
         if isinstance(message, TransferMessage):
-            return self._allocator.receive(header, message, now)
+            return self._manager.receive(header, message, now)
         if isinstance(message, NameMessage):
-            return [*self._allocator.hear_of_names(header, message, now), *self._follower.follow(now)]
+            return self._manager.names.receive(header, message, now)
         if isinstance(message, RemoteMessage):
             return self._remote.hear(header, message, now)
         if isinstance(message, FormingMessage):
             return ()  # sent before its sender had joined
         if isinstance(message, Prepare):
-            self._allocator.rollback.write_off(message.fenced)
-        return [*self._splits.receive(header, message, now), *self._follower.follow(now)]
+            self._manager.rollback.write_off(message.fenced)
+        return self._splits.receive(header, message, now)
 
     def _hear_probe(self, header: Header, probe: ProbeMessage, now: float) -> list[Step]:
         steps = self._anti_entropy.follow(self._gossip.receive(header, probe, self._digest(), now))
@@ -375,7 +364,7 @@ class Node:
     def _answer_member(self, request_id: int, request: QuickRequest, now: float) -> list[Step]:
         """Answer a request of another member as for a client of this daemon."""
         if isinstance(request, Release):
-            return [*self._catch_up.release(request), *self._allocator.release_here(request_id, request, now)]
+            return [*self._catch_up.release(request), *self._manager.release_here(request_id, request, now)]
         steps = self._local.inspections.want(request.inspection) if isinstance(request, GetReport) else []
         answer = self._queries.answer(request, now)
         if isinstance(answer, MemberReport):
@@ -385,12 +374,12 @@ class Node:
     def _attempt(self, request_id: int, request: Patient, now: float) -> list[Step]:
         """Handle a request with the pools that this daemon knows now."""
         if isinstance(request, Allocate):
-            return self._allocator.allocate(request_id, request, now)
+            return self._manager.allocate(request_id, request, now)
         if isinstance(request, GetPools):
             return [Reply(request_id, self._queries.answer(request, now))]
         if not self._local.readiness.voting:
             return [Reply(request_id, self._queries.not_ready(now))]
-        return [*self._decisions.proposer.change(request_id, request, now), *self._follower.follow(now)]
+        return self._with_consequences(self._decisions.proposer.change(request_id, request, now), now)
 
     # Requests of operators
 
@@ -405,17 +394,16 @@ class Node:
             self._packets.move(request.endpoint)
             steps += self._gossip.move(request.endpoint)
         elif isinstance(request, SetPodCidrs):
-            steps += self._allocator.follow_pod_cidrs(request.ranges, now)
+            self._local.set_pod_cidrs(request.ranges)
         elif isinstance(request, SetNodeLabels):
-            steps += self._allocator.follow_labels(request.labels, now)
+            self._local.set_object_labels(request.labels)
         elif isinstance(request, SetProfile):
             steps += self._gossip.profiles.publish(request.content)
         elif isinstance(request, SetCordoned):
-            steps += self._allocator.follow_cordon(now, cordoned=request.cordoned)
+            steps += self._manager.cordon.change(now, cordoned=request.cordoned)
         else:
             self._formation.reconfigure(request, now)
             steps += self._joiner.try_to_form(now)
-        steps += self._decisions.announce(now)
         return [*steps, Reply(request_id, self._queries.answer(GetStatus(), now))]
 
     def _remove(self, request_id: int, request: RemovePeers, now: float) -> list[Step]:
@@ -423,26 +411,90 @@ class Node:
         if isinstance(removed, Refusal):
             return [Reply(request_id, removed)]
         self._gossip.probe_at_once(removed, now)
-        if self._allocator.rollback.unheard.difference(removed):
+        if self._manager.rollback.unheard.difference(removed):
             return [Reply(request_id, self._queries.not_ready(now))]
         survivors = None if request.survivors is None else frozenset(request.survivors)
-        steps: list[Step] = []
-        if removed:
-            steps += self._decisions.proposer.remove(removed, survivors, now, forced=request.forced)
-            steps += self._follower.follow(now)
+        steps = (
+            self._decisions.proposer.remove(removed, survivors, now, forced=request.forced) if removed else []
+        )
         return [*steps, Reply(request_id, self._queries.answer(GetDecisionProgress(request.names), now))]
 
-    # Effects
+    # Time
+
+    def _list_timed(self) -> tuple[tuple[Timed, ...], tuple[Timed, ...]]:
+        """The parts to wake, in order: before this node has a cluster, and afterwards."""
+        lateness = self._gossip.lateness
+        forming = Timer(lambda: self._formation.wake_at, self._wake_formation)
+        member = (
+            self._startup,
+            Timer(lambda: self._gossip.wake_at, self._wake_gossip),
+            self._splits.repair,
+            self._name_pools,
+            self._decisions,
+            self._manager,
+            self._remote,
+            Timer(
+                lambda: self._catch_up.wake_at, lambda now: self._catch_up.wake(now, lateness.round_trip_s)
+            ),
+        )
+        return (forming, self._manager), member
+
+    def _wake_formation(self, now: float) -> list[Step]:
+        return [*self._formation.wake(now), *self._joiner.try_to_form(now)]
+
+    def _wake_gossip(self, now: float) -> list[Step]:
+        steps = self._anti_entropy.follow(self._gossip.wake(self._digest(), now))
+        self._manager.follow_lateness(self._gossip.lateness.round_trip_s)
+        return steps
 
     def _digest(self) -> Digest:
-        return Digest(self._anti_entropy.fingerprint, self._allocator.hints())
+        return Digest(self._anti_entropy.fingerprint, self._manager.hints())
 
-    def _effects(self, steps: Sequence[Step]) -> tuple[Effect, ...]:
-        """Turn steps into effects. Successive messages to one target share packets."""
-        if not steps:
-            return ()  # as most packets bring nothing new
+    # The end of an input
+
+    def _finish(self, steps: Sequence[Step], now: float, earlier: Iterable[Send] = ()) -> tuple[Effect, ...]:
+        """
+        End an input: draw the consequences of its changes, store all in one write, and then tell others.
+
+        `earlier` are packets that earlier inputs have left to send.
+        """
+        steps, self._restored = [*self._restored, *steps], []
+        if self._joiner.birth is not None and all(map(_keeps_identity, steps)):
+            steps += self._consequences(now)
+        write = self._write(steps)
+        if write and any(record.raises_mark for record in write[0].put):
+            self._manager.rollback.raise_soon(now)
+        return (*write, *earlier, *self._effects(steps))
+
+    def _consequences(self, now: float) -> list[Step]:
+        """Apply new decisions, and let waiting requests, refills and timers follow all changes."""
+        return [*self._follower.follow(now), *self._manager.settle(now)]
+
+    def _with_consequences(self, steps: Sequence[Step], now: float) -> list[Step]:
+        """
+        For a part of an input, so that the next part sees a settled state.
+
+        For example, clients get the addresses of a grant before the next message can ask for them.
+        """
+        follows = steps and self._joiner.birth is not None and all(map(_keeps_identity, steps))
+        return [*steps, *self._consequences(now)] if follows else [*steps]
+
+    def _write(self, steps: Sequence[Step]) -> tuple[Persist, ...]:
+        """The write for the cooldowns and all steps up to the end of this identity, if there is any."""
+        writes = [step for step in takewhile(_keeps_store, steps) if type(step) is Persist]
+        cooldowns = self._local.record_cooldowns()
+        if self._identity.has_left or not (writes or cooldowns):
+            return ()
+        return (combine(cooldowns, *writes),)
+
+    def _effects(self, steps: Sequence[Step]) -> list[Effect]:
+        """Turn all steps but the writes into effects. Successive messages to one target share packets."""
         effects: list[Effect] = []
-        for target, group in groupby(self._with_history(steps), _target):
+        leases = self._local.leases
+        if leases.transitions:
+            effects.append(NoteHistory(tuple(leases.transitions)))
+            leases.transitions = []
+        for target, group in groupby(steps, _target):
             if target is not None:
                 endpoint, stream = target
                 messages = [self._splits.stamp(step.message) for step in group if isinstance(step, Tell)]
@@ -453,25 +505,22 @@ class Node:
                     case Publish():
                         effects += self._gossip.push(step.ownership)
                     case TakeNewIdentity() | Stop():
-                        return (*effects, *self._catch_up.end(), *self._identity.end(step))
+                        return [*effects, *self._catch_up.end(), *self._identity.end(step)]
                     case FinishLeave():
                         effects.append(self._identity.leave())
-                    case Persist() if not self._identity.has_left:
+                    case Reply() if not self._catch_up.takes(step):
                         effects.append(step)
-                    case Reply() | Report() | Notify() | NoteHistory() | ReadHistory() if (
-                        not self._catch_up.takes(step)
-                    ):
+                    case Report() | Notify() | ReadHistory():
                         effects.append(step)
-        return tuple(effects)
+        return effects
 
-    def _with_history(self, steps: Sequence[Step]) -> Sequence[Step]:
-        """Add the beginnings and ends of allocations, after the writes that store them."""
-        leases = self._local.leases
-        if not leases.transitions:
-            return steps
-        note, leases.transitions = NoteHistory(tuple(leases.transitions)), []
-        stored = max((count for count, step in enumerate(steps, 1) if type(step) is Persist), default=0)
-        return [*steps[:stored], note, *steps[stored:]]
+
+def _keeps_identity(step: Step) -> bool:
+    return type(step) is not TakeNewIdentity and type(step) is not Stop
+
+
+def _keeps_store(step: Step) -> bool:
+    return type(step) is not FinishLeave and _keeps_identity(step)
 
 
 def _target(step: Step) -> tuple[Endpoint, bool] | None:

@@ -45,8 +45,8 @@ from weaveipam.core.protocol.requests.status import (
 )
 from weaveipam.core.protocol.wording import did_you_mean, listed
 from weaveipam.core.requests import views
+from weaveipam.core.requests.address_manager import AddressManager
 from weaveipam.core.requests.allocation_list import AllocationLister
-from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.routing import Routing
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.audit import audit, owned_away
@@ -63,7 +63,7 @@ class Queries:
     def __init__(  # noqa: PLR0913, PLR0917 - the parts of the node
         self,
         gossip: Gossip,
-        allocator: Allocator,
+        manager: AddressManager,
         decisions: DecisionMember,
         formation: Formation,
         security: PacketSecurity,
@@ -74,14 +74,14 @@ class Queries:
         self._splits = splits
         self._me = gossip.members.me.peer
         self._gossip = gossip
-        self._allocator = allocator
-        self._local = allocator.local
+        self._manager = manager
+        self._local = manager.local
         self._decisions = decisions
         self._formation = formation
         self._security = security
         self._startup = startup
         self._joiner = joiner
-        self._lister = AllocationLister(allocator.local)
+        self._lister = AllocationLister(manager.local)
         self._routing = Routing(self._me.name, self._host_of)
         self._meant: frozenset[Peer] = frozenset()
         """The identities that the last request for a removal named, without those removed before."""
@@ -148,7 +148,7 @@ class Queries:
 
     def _why_no_vote(self, now: float) -> str:
         """Why a daemon that serves takes no part in decisions yet, with the cure first."""
-        rollback = self._allocator.rollback
+        rollback = self._manager.rollback
         names = listed([display_name(peer, self._gossip.members) for peer in sorted(rollback.unheard)])
         return (
             f"Run weaveipam check on {names}, or restart {self._me.name} with --sync-wait 5 if its disk was "
@@ -169,7 +169,7 @@ class Queries:
         return RemovalAdvisor(frozenset(silent), state, members, self.on_kubernetes)
 
     def _departure(self, now: float) -> LeaveProgress:
-        departure = self._allocator.leaver.departure()
+        departure = self._manager.leaver.departure()
         if departure.state != "leaving" or not self._decisions.must_stay:
             return departure
         return replace(departure, why=with_advice(departure.why, self._decisions.why_stalled(now)))
@@ -293,7 +293,7 @@ class Queries:
         return {peer for peer, size in self._local.rings.sizes().items() if size}
 
     def _conflicts(self) -> Conflicts:
-        return all_conflicts(self._local, self._allocator.reclaimer)
+        return all_conflicts(self._local, self._manager.reclaimer)
 
     def _pools(self, page: PoolPage | None, only: Sequence[str] | None = None) -> Sequence[str] | None:
         """The names of the pools that a query is about; None: all."""
@@ -354,8 +354,8 @@ class Queries:
             members_alive=alive + 1,
             members_total=known + 1,
             pools=views.pool_uses(self._local, self._reachable(), self._pools(query.page, only_pools)),
-            pending=len(self._allocator.waiting),
-            outgoing=len(self._allocator.giver.grants),
+            pending=len(self._manager.waiting),
+            outgoing=len(self._manager.giver.grants),
             conflicts=(
                 *[conflict_problem.detail for conflict_problem in conflict_problems(found)][:SENTENCES_MAX],
                 *self._formation.other_clusters.conflicts(now),
@@ -370,9 +370,9 @@ class Queries:
         )
 
     def _routes(self, query: GetRouting, now: float) -> RoutingView:
-        known = self._allocator.serving and not self._startup.newcomer
+        known = self._manager.serving and not self._startup.newcomer
         state, moves = self._state(now)[0], self._gossip.members.moves
-        borrowed = self._allocator.reclaimer.foreign_in_use()
+        borrowed = self._manager.reclaimer.foreign_in_use()
         return self._routing.answer(query, self._local, borrowed, state, moves, known=known)
 
     def _host_of(self, name: str) -> str | None:
@@ -390,14 +390,14 @@ class Queries:
             refused = f"; {self._security.told}" if self._security.told else ""
             forming = self._formation.may_form
             return ("forming" if forming else "joining"), self._formation.why() + refused
-        if self._allocator.leaver.leaving:
+        if self._manager.leaver.leaving:
             departure = self._departure(now)
             return departure.state, departure.why
         if self._startup.newcomer:
             return "syncing", "waiting for a member to send what it knows about the cluster"
-        if not self._decisions.admitted and self._allocator.serving:
+        if not self._decisions.admitted and self._manager.serving:
             return "syncing", self._decisions.admission.why(self._decisions.acceptor.state, self.advice)
-        if not self._allocator.serving:
+        if not self._manager.serving:
             return "syncing", self._why_not_alone(now)
         return "ready", ""
 

@@ -34,7 +34,7 @@ from weaveipam.core.protocol.messages.identity import (
     WitnessRequest,
 )
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.core.requests.allocator import Allocator
+from weaveipam.core.requests.address_manager import AddressManager
 from weaveipam.core.retry import Retry
 from weaveipam.core.state.settings import AllocationSettings
 
@@ -57,14 +57,14 @@ class Startup:
         self,
         settings: AllocationSettings,
         gossip: Gossip,
-        allocator: Allocator,
+        manager: AddressManager,
         formation: Formation,
         anti_entropy: AntiEntropy,
         rng: Random,
     ) -> None:
         self._settings = settings
         self._gossip = gossip
-        self._allocator = allocator
+        self._manager = manager
         self._formation = formation
         self._anti_entropy = anti_entropy
         self._rng = rng
@@ -109,17 +109,17 @@ class Startup:
         """Answer clients from now on."""
         self._has_joined = False
         self._gossip.duplicates.serving = True
-        return self._allocator.serve(now)
+        return self._manager.serve(now)
 
     @property
     def wake_at(self) -> float:
         """When to call `wake`, in seconds on the monotonic clock."""
-        return self._sync.at if self._allocator.serving else min(self._sync.at, self._serve_at)
+        return self._sync.at if self._manager.serving else min(self._sync.at, self._serve_at)
 
     def wake(self, now: float) -> list[Step]:
         """Ask members for news, and serve if it is time."""
         steps = [*self._audit(now), *self._join_again(now), *self._serve_if_known(now)]
-        if not self._allocator.serving and self._serve_at <= now:
+        if not self._manager.serving and self._serve_at <= now:
             steps += self._serve_alone(now)
         return steps
 
@@ -128,7 +128,7 @@ class Startup:
         if now < self._audit_at:
             return []
         self._audit_at = now + AUDIT_S
-        if not any([self._allocator.local.rings.audit(), self._gossip.audit()]):
+        if not any([self._manager.local.rings.audit(), self._gossip.audit()]):
             return []
         detail = "statements in memory are not what they were; what members know will be compared with them"
         return [Report.error("memory-damaged", detail=detail)]
@@ -146,7 +146,7 @@ class Startup:
             case TableDigest() | Sync() | RingShare() | MemberShare():
                 return self._anti_entropy.receive(header, message, now, is_newcomer=self._has_joined)
             case Synced():
-                synced = self._anti_entropy.answers(message) and not self._allocator.serving
+                synced = self._anti_entropy.answers(message) and not self._manager.serving
                 return self._synced(header, now) if synced else ()
             case WitnessRequest():
                 return self._hear_mark(header, message) if duplicates.holder(header) is None else ()
@@ -154,9 +154,7 @@ class Startup:
                 return ()  # an answer to the process before a restart
             case WitnessReply():
                 duplicates.note_admission(header)
-                answer = self._allocator.rollback.receive_reply(
-                    header, message, serving=self._allocator.serving
-                )
+                answer = self._manager.rollback.receive_reply(header, message, serving=self._manager.serving)
                 return answer or self._serve_if_known(now)
 
     def _synced(self, header: Header, now: float) -> Sequence[Step]:
@@ -166,21 +164,21 @@ class Startup:
             self._synced_at = now
             self.alone_at = min(self.alone_at, now + self._settings.sync_wait_s)
             self._sync.doublings, self._sync.at = 0, now + self._settings.inquiry_s
-        return self._serve_if_known(now) or self._allocator.rollback.ask(WITNESSES_ASKED)
+        return self._serve_if_known(now) or self._manager.rollback.ask(WITNESSES_ASKED)
 
     def _hear_mark(self, header: Header, mark: WitnessRequest) -> Sequence[Step]:
         later = self._formation.known.latest_other(header.sender)
         if later is None or later < header.sender:
-            return self._allocator.rollback.receive_mark(header, mark)
+            return self._manager.rollback.receive_mark(header, mark)
         mine = later.name == self._gossip.members.me.peer.name
         return [] if mine else [Tell(header.endpoint, WitnessReply(later, 0, mark.process))]
 
     def _serve_if_known(self, now: float) -> list[Step]:
         """Serve if all witnesses have answered, or some have and the others had enough time."""
-        rollback = self._allocator.rollback
+        rollback = self._manager.rollback
         if now < self._gossip.duplicates.refused_until:
             return []
-        if self._allocator.serving or self._synced_at == math.inf:
+        if self._manager.serving or self._synced_at == math.inf:
             return []
         patience_s = self._settings.donor_timeout_s if rollback.confirmed else WITNESS_S
         late = self._synced_at + patience_s <= now
@@ -206,8 +204,8 @@ class Startup:
         if self._sync.at > now:
             return []
         members = self._gossip.members
-        self._sync.at = now + (REJOIN_S if self._allocator.serving else self._sync.pause_s)
-        if self._allocator.serving and members.alive_count:
+        self._sync.at = now + (REJOIN_S if self._manager.serving else self._sync.pause_s)
+        if self._manager.serving and members.alive_count:
             seen = frozenset(
                 member.endpoint for member in members.alive() if member.state is MemberState.ALIVE
             )
@@ -217,10 +215,10 @@ class Startup:
             ]
         if (
             self._synced_at < math.inf
-            and not self._allocator.serving
+            and not self._manager.serving
             and now >= self._gossip.duplicates.refused_until
         ):
-            return [*self._allocator.rollback.ask(WITNESSES_ASKED)]
+            return [*self._manager.rollback.ask(WITNESSES_ASKED)]
         heard = [member.endpoint for member in members.alive()]
         known = heard or self._formation.endpoints()
         tells = self._anti_entropy.ask(*self._rng.sample(known, min(len(known), SYNC_PEERS)))

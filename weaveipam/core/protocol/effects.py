@@ -156,16 +156,6 @@ class FinishLeave:
 
 
 Step: TypeAlias = (
-    Persist
-    | Reply
-    | Report
-    | Notify
-    | NoteHistory
-    | ReadHistory
-    | Stop
-    | Tell
-    | Publish
-    | TakeNewIdentity
-    | FinishLeave
+    Persist | Reply | Report | Notify | ReadHistory | Stop | Tell | Publish | TakeNewIdentity | FinishLeave
 )
 """The result of a part of a node. The node turns steps into effects, in order."""

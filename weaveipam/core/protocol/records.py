@@ -2,6 +2,9 @@
 All records that a daemon stores on its disk.
 
 A record replaces the earlier one with the same kind and key.
+
+Each kind states `raises_mark`: whether clients or members rely on it, and nothing else would tell this daemon
+that a restored disk lacks it. See `weaveipam.core.forming.rollback`.
 """
 
 from __future__ import annotations
@@ -52,6 +55,7 @@ class Single:
 class Identity(Single):
     """The identity of this daemon. It is the first record in a new data directory."""
 
+    raises_mark: ClassVar[bool] = False
     kind = "Identity"
     peer: Peer
     machine: str | None = None
@@ -62,6 +66,7 @@ class Identity(Single):
 class Born(Single):
     """The `Birth` of this daemon's cluster."""
 
+    raises_mark: ClassVar[bool] = False
     kind = "Born"
     birth: Birth
 
@@ -70,6 +75,7 @@ class Born(Single):
 class BirthVote(Single):
     """The daemon that this one votes for while a cluster is being formed. Meaningless afterwards."""
 
+    raises_mark: ClassVar[bool] = False
     kind = "BirthVote"
     promised: BirthBallot
     """
@@ -91,6 +97,7 @@ class BirthVote(Single):
 class KnownPeer:
     """A peer that this daemon has heard from, and its endpoint. Used to rejoin after a restart."""
 
+    raises_mark: ClassVar[bool] = False
     peer: Peer
     endpoint: Endpoint
 
@@ -104,6 +111,7 @@ class KnownPeer:
 class Owned:
     """A run of a ring."""
 
+    raises_mark: ClassVar[bool] = False
     ring: RingId
     run: Run
 
@@ -121,6 +129,7 @@ class Owned:
 class Leased:
     """An allocation. It is stored before the client gets it."""
 
+    raises_mark: ClassVar[bool] = True
     allocation: Allocation
     boot: str = ""
     """
@@ -141,6 +150,7 @@ class Leased:
 class Cooling:
     """Released addresses that must cool down before they are allocated again."""
 
+    raises_mark: ClassVar[bool] = False
     ring: RingId
     range: Range
 
@@ -158,6 +168,7 @@ class Cooling:
 class Cooled:
     """An address whose cooldown has ended. If it is free, it is allocated after those with lower numbers."""
 
+    raises_mark: ClassVar[bool] = False
     ring: RingId
     range: Range
     number: int
@@ -176,6 +187,7 @@ class Frozen:
     The range cools down instead, and the ring says who owns it.
     """
 
+    raises_mark: ClassVar[bool] = False
     ring: RingId
     range: Range
     mine: Run | None = None
@@ -203,6 +215,7 @@ class Lent:
     They are not free until that key releases them.
     """
 
+    raises_mark: ClassVar[bool] = True
     loan: Loan
     holder: Peer
     """The daemon that last asked to protect them."""
@@ -225,6 +238,7 @@ class Lent:
 class PendingGrant:
     """A grant that the receiver has not acknowledged. The daemon repeats it."""
 
+    raises_mark: ClassVar[bool] = False
     grant: int
     receiver: Peer
     ring: RingId
@@ -263,6 +277,7 @@ class PendingGrant:
 class ConfigRecord(Single):
     """The result of all decisions that are known to be complete."""
 
+    raises_mark: ClassVar[bool] = True
     kind = "Chartered"
     config: ClusterConfig
 
@@ -275,6 +290,7 @@ class ConfigHead:
     Only the store sees this record and the next two; see `weaveipam.daemon.config_parts`.
     """
 
+    raises_mark: ClassVar[bool] = True
     config: ClusterConfig
     """Without pools and networks."""
 
@@ -288,6 +304,7 @@ class ConfigHead:
 class ConfigPool:
     """A pool that has changed since the `ConfigRecord`."""
 
+    raises_mark: ClassVar[bool] = True
     name: str
     pool: Pool | None
     """None: it is deleted."""
@@ -302,6 +319,7 @@ class ConfigPool:
 class ConfigNetwork:
     """A network that was created or deleted since the `ConfigRecord`."""
 
+    raises_mark: ClassVar[bool] = True
     name: str
     exists: bool
 
@@ -315,6 +333,7 @@ class ConfigNetwork:
 class Admitted(Single):
     """This daemon has been admitted: it may own addresses."""
 
+    raises_mark: ClassVar[bool] = True
     kind = "Admitted"
     number: int
     """The number of decisions at that time."""
@@ -324,6 +343,7 @@ class Admitted(Single):
 class RosterEntry:
     """A member that this daemon, an elector, has admitted."""
 
+    raises_mark: ClassVar[bool] = True
     peer: Peer
 
     @property
@@ -336,6 +356,7 @@ class RosterEntry:
 class Promised(Single):
     """This daemon's promise for the next decision. It is only ever replaced by a higher one."""
 
+    raises_mark: ClassVar[bool] = True
     kind = "Promised"
     ballot: Ballot | None
     """None: the record only lists fenced members, and belongs to no ballot any more."""
@@ -357,6 +378,7 @@ class Voted(Single):
     It takes effect once the decision is known to be made.
     """
 
+    raises_mark: ClassVar[bool] = True
     kind = "Voted"
     vote: Vote
 
@@ -365,6 +387,7 @@ class Voted(Single):
 class StoredName:
     """A name in use, as this daemon, an elector, was told."""
 
+    raises_mark: ClassVar[bool] = True
     name: NameRecord
 
     @property
@@ -377,6 +400,7 @@ class StoredName:
 class EndedName:
     """The end of all uses of a name up to a token, as this daemon, an elector, was told."""
 
+    raises_mark: ClassVar[bool] = True
     name: NameRecord
 
     @property
@@ -389,6 +413,7 @@ class EndedName:
 class NamesListed:
     """This elector has the names that were in use before the decision with this number."""
 
+    raises_mark: ClassVar[bool] = True
     number: int
 
     @property
@@ -401,6 +426,7 @@ class NamesListed:
 class RollbackMark:
     """The highest known counter of a member, or of this daemon; see `weaveipam.core.forming.rollback`."""
 
+    raises_mark: ClassVar[bool] = False
     peer: Peer
     mark: int
     proven: int = 0
@@ -418,6 +444,7 @@ class RollbackMark:
 class Leaving(Single):
     """This daemon was told to leave: it transfers all its addresses, and stops."""
 
+    raises_mark: ClassVar[bool] = False
     kind = "Leaving"
     attempt: int
     """Increases with each attempt, so that a later notice supersedes an earlier one."""
@@ -433,6 +460,7 @@ class Left(Single):
     It is kept until that one leaves too, as this daemon may be the only one that can tell the others.
     """
 
+    raises_mark: ClassVar[bool] = False
     kind = "Left"
     peer: Peer
     used: bool = False
@@ -453,6 +481,7 @@ class Departing:
     Nothing is given to it, and its addresses are used only after their grant has arrived.
     """
 
+    raises_mark: ClassVar[bool] = True
     peer: Peer
     attempt: int
     """As in its `LeaveNotice`."""

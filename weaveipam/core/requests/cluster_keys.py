@@ -8,10 +8,7 @@ there. Other keys mean something at one daemon only, and never wait for others.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from ring.ring import Peer
-from weaveipam.core.forming.rollback import RollbackWitness
 from weaveipam.core.protocol.effects import Reply, Step
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.transfer import RefusalReason, SpaceRequest
@@ -21,12 +18,13 @@ from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.requests.confirmation import Confirmation, OwnerAnswer
 from weaveipam.core.requests.resolve import repeated, resolve, satisfies
+from weaveipam.core.requests.shared_leases import join
 from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.sticky_names import is_reserved, name_address, requested_allocation, sticky_name_of
 from weaveipam.core.transfer.give import Giver, refuse
-from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClients
+from weaveipam.core.transfer.waiting_clients import WaitingClients
 
 
 class ClusterKeys:
@@ -37,13 +35,11 @@ class ClusterKeys:
         local: LocalState,
         waiting: WaitingClients,
         giver: Giver,
-        rollback: RollbackWitness,
         confirmation: Confirmation,
     ) -> None:
         self._local = local
         self._waiting = waiting
         self._giver = giver
-        self._rollback = rollback
         self._confirmation = confirmation
         self._lease_manager = LeaseManager(local)
 
@@ -90,14 +86,13 @@ class ClusterKeys:
         steps: list[Step] = []
         if request.durable:
             allocation, persist = self._lease_manager.renew(allocation, now, durable=True, ttl_s=None)
-            if persist is not None:
-                self._rollback.note_allocation(now)
-                steps.append(persist)
+            steps += [] if persist is None else [persist]
         return [*steps, *refuse(header, request, RefusalReason.TAKEN, allocation)]
 
-    def answered(self, asking: Iterable[WaitingClient], allocation: Allocation, holder: Peer) -> list[Reply]:
-        """Answer the clients in `asking` with the allocation that `holder` has reported for their key."""
-        replies: list[Reply] = []
+    def hear_holder(self, holder: Peer, number: int, allocation: Allocation) -> list[Step]:
+        """Give the allocation of a name at another member to the clients that waited for request `number`."""
+        asking = self._waiting.of_answer(holder, number)
+        replies = join(self._local, self._waiting, asking, allocation)
         for client in asking:
             request = client.request
             has_key = (request.network, request.key) == (allocation.network, allocation.key)

@@ -23,7 +23,6 @@ from random import Random
 
 from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import AcceptorState
-from weaveipam.core.forming.rollback import RollbackWitness
 from weaveipam.core.protocol.decisions import NameRecord
 from weaveipam.core.protocol.effects import Step, Tell
 from weaveipam.core.protocol.messages import Header
@@ -68,18 +67,12 @@ class NameClaims:
     """This daemon's side of the records of names: as their owner, and as an elector."""
 
     def __init__(
-        self,
-        neighbours: Neighbours,
-        rng: Random,
-        local: LocalState,
-        waiting: WaitingClients,
-        rollback: RollbackWitness,
+        self, neighbours: Neighbours, rng: Random, local: LocalState, waiting: WaitingClients
     ) -> None:
         self._neighbours = neighbours
         self._rng = rng
         self._local = local
         self._waiting = waiting
-        self._rollback = rollback
         self._state = AcceptorState.new(local.me, Birth(b"", (), ()))
         self._under_way: dict[Place, _UnderWay] = {}
         self._places: dict[int, Place] = {}
@@ -107,7 +100,6 @@ class NameClaims:
         self._check_at = math.inf
         self._send_at = math.inf
         self._repeat = Retry(local.settings.repeat_s, PAUSE_MAX * local.settings.repeat_s)
-        self._has_progress = False
         self._absent_owners: frozenset[Peer] | None = None
 
     # Clients
@@ -205,11 +197,6 @@ class NameClaims:
         names = listed([display_name(elector, self._neighbours) for elector in silent])
         return f"needs a majority of the electors, and {names} did not answer. Run weaveipam check"
 
-    def take_progress(self) -> bool:
-        """Whether requests that wait for `may_use` should be tried again."""
-        has_progress, self._has_progress = self._has_progress, False
-        return has_progress
-
     # Decisions
 
     def follow(self, state: AcceptorState) -> None:
@@ -217,7 +204,7 @@ class NameClaims:
         before, self._state = self._state, state
         if before.config.number == state.config.number:
             return
-        self._has_progress = True
+        self._local.changes.confirmed = True
         if not before.config.by_majority:
             self._store_all()  # no promise lists a name that has moved between two promises
         records = [(sent.entry.action, sent.entry.record) for sent in self._under_way.values()]
@@ -228,11 +215,6 @@ class NameClaims:
     def _store_all(self) -> None:
         self._stored.clear()
         self._local.leases.mark_names()
-
-    @property
-    def needs_decision(self) -> bool:
-        """Whether `take_absent_owners` has a result."""
-        return self._absent_owners is not None
 
     def take_absent_owners(self) -> frozenset[Peer] | None:
         """
@@ -256,7 +238,7 @@ class NameClaims:
         if all(entry.action is NameAction.CHECK for entry in message.entries):
             self._check(entry.record for entry in message.entries)
             return []
-        writes, reply = self._answer(message, now)
+        writes, reply = self._answer(message)
         return [*writes, *(() if reply is None else (Tell(header.endpoint, reply),))]
 
     def _check(self, records: Iterable[NameRecord]) -> None:
@@ -264,12 +246,10 @@ class NameClaims:
         places = (record.place for record in records if NAMES.covers(record.address))
         self._local.leases.changed_names.update(dict.fromkeys(places))
 
-    def _answer(self, request: NameRequest, now: float) -> tuple[list[Step], NameReply | None]:
+    def _answer(self, request: NameRequest) -> tuple[list[Step], NameReply | None]:
         if not self._local.readiness.voting or not self._state.stores_names():
             return [], None
         writes, reply = self._local.names.answer(request.entries, request.number + 1)
-        if writes:
-            self._rollback.note_allocation(now)
         return [*writes], replace(reply, is_full=len(self._local.names) > self._local.settings.names_max)
 
     def _count(self, elector: Peer, reply: NameReply, now: float) -> list[Step]:
@@ -309,7 +289,7 @@ class NameClaims:
         record, action = under_way.entry.record, under_way.entry.action
         if action is not NameAction.LOOK:
             self._ending.pop(record.place, None)
-            self._has_progress = self._has_progress or record.place in self._wanted
+            self._local.changes.confirmed |= record.place in self._wanted
             if action is NameAction.STORE:
                 self._stored[record.place] = record, self._state.config.number
                 if (
@@ -471,7 +451,7 @@ class NameClaims:
         if elector != self._local.me:
             member = as_identity(elector, self._neighbours)
             return [] if member is None else [Tell(member.endpoint, request)]
-        writes, reply = self._answer(request, now)
+        writes, reply = self._answer(request)
         return writes if reply is None else [*writes, *self._count(elector, reply, now)]
 
     def _is_used(self, place: Place) -> bool:

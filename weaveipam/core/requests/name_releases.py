@@ -50,7 +50,7 @@ class NameReleases:
         now: float,
     ) -> list[Step]:
         """
-        The step that answers a release; nothing if `take_due` returns it later.
+        The step that answers a release; nothing if `wake` returns it later.
 
         Args:
             request: The release.
@@ -80,8 +80,10 @@ class NameReleases:
         """Seconds on the monotonic clock: the first deadline."""
         return self._delayed[0].deadline if self._delayed else math.inf
 
-    def take_due(self, now: float) -> list[Step]:
+    def wake(self, now: float) -> list[Step]:
         """The answers for names whose end is stored, and refusals for those whose time is over."""
+        if not self._delayed:
+            return []
         steps: list[Step] = []
         waiting, self._delayed = self._delayed, []
         for delayed in waiting:

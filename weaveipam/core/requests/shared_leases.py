@@ -24,7 +24,6 @@ from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.requests.explain import text_of, why_unused
 from weaveipam.core.state.leases import Leases
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.rings import combine
 from weaveipam.core.state.sticky_names import sticky_name_of
 from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClients
 
@@ -112,8 +111,7 @@ def join(
         refused = [client for client in joining if waiting.drop(client.request_id)]
         return [Reply(client.request_id, refusal) for client in refused]
     local.receive_lease(allocation)
-    stored = [attach(leases, allocation, client.request) for client in joining]
-    return [combine(*stored, local.record_cooldowns())]
+    return [*filter(None, (attach(leases, allocation, client.request) for client in joining))]
 
 
 def users_elsewhere(local: LocalState, allocation: Allocation) -> tuple[Peer, ...]:

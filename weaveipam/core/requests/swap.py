@@ -14,7 +14,6 @@ from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation, Assigned, RingId
 from weaveipam.core.requests.resolve import AddressQuery
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.rings import combine
 from weaveipam.core.state.sticky_names import is_reserved
 
 
@@ -50,5 +49,4 @@ def exchange(local: LocalState, kept: Allocation, given: Allocation, now: float)
     for address in kept.addresses:
         if address not in given.addresses:
             local.release(RingId(kept.network, address.family), address, now)
-    written = Persist((Leased(given),), (Leased(kept).record_key,), Durability.HOST)
-    return combine(written, local.record_cooldowns())
+    return Persist((Leased(given),), (Leased(kept).record_key,), Durability.HOST)

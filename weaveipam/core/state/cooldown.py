@@ -31,8 +31,8 @@ class CooldownRecords:
         """
         self._withheld: dict[RingId, tuple[Range, ...]] = {}
         """Addresses that must not be allocated, as a decision may remove them."""
-        self._changed: dict[tuple[RingId, int], None] = {}
-        """Where disk and memory may differ, apart from what `Space.take_cooling_changes` returns."""
+        self._changed: dict[tuple[RingId, int], Range | None] = {}
+        """Where the disk may be out of date, and the range that cooled there at the last `_collect`."""
 
     def restore(self, records: Iterable[Cooling]) -> None:
         """Load the stored ranges. Call it before the same ranges start a cooldown in `Pools`."""
@@ -51,6 +51,7 @@ class CooldownRecords:
 
         The caller removes them from the pools, and starts their cooldown again after it has changed these.
         """
+        self._collect(pools)  # their slices may be replaced
         cooling = [
             Cooling(span.ring, cooling)
             for span in (region if pools.cooling else ())
@@ -92,10 +93,9 @@ class CooldownRecords:
                     self._changed[ring, cooling.start] = None
             pools.remove_free(ring, both)
 
-    def note(self, pools: Pools) -> Persist | None:
-        """The write that makes the disk agree with the cooling ranges in memory; None if it does."""
-        changed: dict[tuple[RingId, int], Range | None] = dict.fromkeys(self._changed)
-        self._changed.clear()
+    def _collect(self, pools: Pools) -> None:
+        """Take over the changes that the spaces have noted."""
+        changed: dict[tuple[RingId, int], Range | None] = {}
         for pool_slice in list(pools.cooling):
             space = pools.spaces[pool_slice].space
             for at, addresses in space.take_cooling_changes():
@@ -103,8 +103,15 @@ class CooldownRecords:
                 changed[pool_slice.ring, at] = addresses or changed.get((pool_slice.ring, at))
             if not space.cooling_count:
                 del pools.cooling[pool_slice]
-        if not changed:
+        self._changed.update(changed)
+
+    def note(self, pools: Pools) -> Persist | None:
+        """The write that makes the disk agree with the cooling ranges in memory; None if it does."""
+        if pools.cooling:
+            self._collect(pools)
+        if not self._changed:
             return None
+        changed, self._changed = self._changed, {}
         put: list[Record] = []
         delete: list[RecordKey] = []
         for place, cooling in changed.items():

@@ -18,7 +18,6 @@ from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
-from weaveipam.core.state.rings import combine
 
 EXPIRED_MAX = 1024
 """The most allocations that end in one call. Others are served in between."""
@@ -97,10 +96,8 @@ class LeaseManager:
 
         `boot` is the host's boot in which a pod asks. Write the result before you answer.
         """
-        local = self._local
-        local.leases.add(allocation, boot)
-        given = Persist((Leased(allocation, boot),), (), _durability(allocation))
-        return combine(given, local.record_cooldowns())
+        self._local.leases.add(allocation, boot)
+        return Persist((Leased(allocation, boot),), (), _durability(allocation))
 
     def move_to_key(
         self, old: Allocation, allocation: Allocation, boot: str = "", ending: Ending = Ending.RELEASED
@@ -194,6 +191,7 @@ class LeaseManager:
         steps: list[Step] = []
         over: list[Allocation] = []
         for allocation in allocations:
+            local.changes.freed = True
             keeps = allocation.name and not (allocation.waits or allocation.cluster_wide)
             if keeps and not local.foreign.includes(allocation):
                 kept = local.dated(allocation.as_kept(), now)
@@ -207,10 +205,7 @@ class LeaseManager:
             ended.append(Leased(allocation).record_key)
             for address in allocation.addresses:
                 local.release(RingId(allocation.network, address.family), address, now)
-        if not ended:
-            return steps
-        taken = Persist((), tuple(ended), _durability(*over))
-        return [*steps, combine(taken, local.record_cooldowns())]
+        return [*steps, Persist((), tuple(ended), _durability(*over))] if ended else steps
 
 
 def _durability(*allocations: Allocation) -> Durability:

@@ -11,9 +11,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
 
-from ring.address import Range, meeting, subtract, union
+from ring.address import Family, Range, meeting, subtract, union
 from ring.changes import divide, grant, is_marked
 from ring.ring import Peer, Ring, Run
 from weaveipam.core.protocol.codec import digest_key
@@ -35,6 +34,7 @@ from weaveipam.core.protocol.records import (
 from weaveipam.core.protocol.requests.conflicts import ReportVanished
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, Birth, Pool, RingId, RingRuns
+from weaveipam.core.state.changes import Changes
 from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.cooldown import CooldownRecords
 from weaveipam.core.state.cordons import Cordons
@@ -55,10 +55,15 @@ from weaveipam.core.state.trust import TrustFilter
 
 
 class LocalState:
-    """The rings, pools and allocations of one daemon. Methods return the writes that store a change."""
+    """
+    The rings, pools and allocations of one daemon. Methods return the writes that store a change.
+
+    Cooldowns are the exception: `record_cooldowns` returns one write for all, at the end of an input.
+    """
 
     def __init__(self, me: Peer, settings: AllocationSettings) -> None:
         self.me = me
+        self.changes = Changes()
         self.settings = settings
         self.readiness = Readiness()
         self.pools = Pools((), settings.cooldown_s)
@@ -96,6 +101,12 @@ class LocalState:
         """Change the labels that this node has in Kubernetes."""
         self.node_labels = dict((*self.settings.node_labels, *labels))
         self.pools.review_all()
+        self.changes.conditions = True
+
+    def set_pod_cidrs(self, ranges: Iterable[tuple[Family, Range]]) -> None:
+        """Change the `podCIDRs` of this node, which it takes as its blocks."""
+        self.pod_cidrs = dict(ranges)
+        self.changes.conditions = True
 
     # Start
 
@@ -210,8 +221,10 @@ class LocalState:
             for pool_slice in list(self.pools.cooling)
             for addresses in self.pools.spaces[pool_slice].space.end_cooldowns(now)
         ]
-        stored = self.record_cooldowns() if ended else None
-        return [] if stored is None else [combine(stored, self._reuse_order.note(self.pools, ended))]
+        if not ended:
+            return []
+        self.changes.freed = True
+        return [self._reuse_order.note(self.pools, ended)]
 
     def record_cooldowns(self) -> Persist | None:
         """The write that makes the disk agree with the addresses that are cooling now; None if it does."""
@@ -219,7 +232,7 @@ class LocalState:
 
     def start_cooldown(self, ring: RingId, addresses: Range, now: float, *, withheld: bool = False) -> None:
         """
-        Start a full cooldown of the free and cooling addresses of a range. Call `record_cooldowns` next.
+        Start a full cooldown of the free and cooling addresses of a range.
 
         Args:
             ring: The ring of the range.
@@ -236,11 +249,7 @@ class LocalState:
         self.cooldowns.set_aside(self.pools, ring, addresses)
 
     def release(self, ring: RingId, assigned: Assigned, now: float) -> None:
-        """
-        Start the cooldown of a released address, if this daemon owns it.
-
-        Call `record_cooldowns` afterwards.
-        """
+        """Start the cooldown of a released address, if this daemon owns it."""
         self.pools.unmark_used(ring, assigned.range)
         for owned in self.exclusive(ring, assigned.range):
             for pool_space, addresses in self.pools.spaces_in(ring, owned):
@@ -267,7 +276,7 @@ class LocalState:
             if self.rings.owns(record.loan.ring, record.loan.range) and self.loans.keep(record, until):
                 self.pools.remove_free(record.loan.ring, record.loan.range)
                 added.append(record)
-        return [combine(Persist(tuple(added), (), Durability.HOST), self.record_cooldowns())] if added else []
+        return [Persist(tuple(added), (), Durability.HOST)] if added else []
 
     def end_loans(self, now: float) -> list[Step]:
         """Start the cooldown of lent addresses that were released, or not requested again in time."""
@@ -276,13 +285,7 @@ class LocalState:
             return []
         for lent in over:
             self.start_cooldown(lent.loan.ring, lent.loan.range, now, withheld=True)
-        ended = Persist((), tuple(lent.record_key for lent in over), Durability.PROCESS)
-        return [combine(ended, self.record_cooldowns())]
-
-    def _with_cooldowns(self, change: RingChange) -> RingChange:
-        """A change whose write also stores which addresses are cooling since."""
-        stored = self.record_cooldowns()
-        return change if stored is None else replace(change, persist=combine(change.persist, stored))
+        return [Persist((), tuple(lent.record_key for lent in over), Durability.PROCESS)]
 
     # Decisions
 
@@ -300,7 +303,7 @@ class LocalState:
         pools = tuple(pools)
         changes = differences(self.pools.listed, pools)
         region = merge_spans((*changed_ranges(changes), *self.cooldowns.all_withheld()))
-        writes = [Persist((), (), Durability.PROCESS), self.record_cooldowns()]
+        writes: list[Persist | None] = [Persist((), (), Durability.PROCESS)]
         cooling = self.cooldowns.end(self.pools, region)
         near = self.pools.overlapping(region)
         cooled = self._reuse_order.withdraw(part for pool in near for part in self.pools.slices_of(pool.name))
@@ -315,7 +318,8 @@ class LocalState:
             self.start_cooldown(record.ring, record.range, now)
         self._reuse_order.restore(self.pools, cooled)
         self.withhold(vacated)
-        return combine(*writes, self.record_cooldowns())
+        self.changes.pools = True
+        return combine(*writes)
 
     def _empty_spaces(self, span: RingRanges, deleted: Container[str]) -> None:
         """Count nothing of some ranges as free, cooling, owned or used, except in pools that are deleted."""
@@ -391,7 +395,7 @@ class LocalState:
         for gained in change.gained:
             for run in () if gained.start in NAMES else before.within(gained):
                 self.start_cooldown(decided.ring, run.range, now)
-        return self._with_cooldowns(change)
+        return change
 
     # Changes of ownership
 
@@ -408,7 +412,9 @@ class LocalState:
         """Merge statements into a ring, and update the free space. Write `persist`, then call `announce`."""
         before = self.rings[ring]
         change = self.rings.merge(ring, theirs)
+        self.changes.gained += ((ring, gained) for gained in change.gained)
         for lost in change.lost:
+            self.changes.lost = True
             for owned in subtract([lost], self.awaited(before.within(lost))):
                 self.pools.lose(ring, owned)
             for allocation in self.leases.within(ring, lost):
@@ -418,7 +424,7 @@ class LocalState:
             self._gain(ring, gained)
         if change.gained:
             self.foreign.drop_owned(self.has_received)
-        return self._with_cooldowns(change)
+        return change
 
     def _gain(self, ring: RingId, gained: Range) -> None:
         self.pools.gain(ring, gained)
@@ -438,7 +444,8 @@ class LocalState:
         """
         delta = grant(self.rings[ring], addresses, self.me, receiver)
         self.pools.lose(ring, addresses)
-        return self._with_cooldowns(self.rings.merge(ring, delta))
+        self.changes.lost = True
+        return self.rings.merge(ring, delta)
 
     def restate(self, ring: RingId, addresses: Range, now: float) -> list[Step]:
         """Raise the token of addresses that this daemon owns."""
@@ -483,6 +490,7 @@ class LocalState:
     def receive_awaited(self, ring: RingId, addresses: Range, now: float) -> None:
         """Start to use addresses that were awaited: their grant has arrived."""
         self._gain(ring, addresses)
+        self.changes.gained.append((ring, addresses))
         for loan in self.leases.held_within(ring, addresses):  # they may no longer count as foreign
             self.pools.remove_free(ring, loan.range)
         self.foreign.drop_owned(self.has_received)
@@ -503,6 +511,7 @@ class LocalState:
     def drop_lease(self, allocation: Allocation) -> tuple[RecordKey, ...]:
         """Delete an allocation that goes to another daemon, and return the records to delete."""
         self.leases.remove(allocation, Ending.TRANSFERRED)
+        self.changes.lost = True
         for ring, addresses in allocation.ranges:
             self.pools.unmark_used(ring, addresses)
         return (Leased(allocation).record_key,)

@@ -13,7 +13,7 @@ from weaveipam.core.protocol.codec import run_digests
 from weaveipam.core.protocol.effects import Durability, Persist, Publish, Step
 from weaveipam.core.protocol.messages.anti_entropy import Ownership, RingShare
 from weaveipam.core.protocol.name_pools import size_without_names
-from weaveipam.core.protocol.records import Owned, Record
+from weaveipam.core.protocol.records import Owned, Record, RecordKey
 from weaveipam.core.protocol.values import RingId, by_ring
 
 
@@ -293,14 +293,13 @@ def combine(*persists: Persist | None) -> Persist:
     writes = [persist for persist in persists if persist is not None]
     if len(writes) == 1:
         return writes[0]
-    put: list[Record] = []
-    for write in writes:
-        if put and write.delete:  # a write deletes before it puts
-            deleted = set(write.delete)
-            put = [record for record in put if record.record_key not in deleted]
-        put += write.put
+    kept: list[list[Record]] = []
+    deleted_later: set[RecordKey] = set()
+    for write in reversed(writes):  # a write deletes before it puts
+        kept.append([put for put in write.put if not deleted_later or put.record_key not in deleted_later])
+        deleted_later.update(write.delete)
     return Persist(
-        tuple(put),
+        tuple(record for put in reversed(kept) for record in put),
         tuple(key for write in writes for key in write.delete),
         max(write.durability for write in writes),
     )

@@ -32,7 +32,7 @@ from weaveipam.core.protocol.values import NAMES, Allocation, RingId
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.pools import Pools
-from weaveipam.core.state.rings import RingChange, combine
+from weaveipam.core.state.rings import RingChange
 
 RESERVED_S = 60
 """How long a new name keeps addresses that no client has got."""
@@ -146,8 +146,7 @@ def keep_names(
             stored.append(Leased(idle))
         elif not has_name(local, allocation):
             reports.append(lose_name(local, allocation, now))
-    persist = Persist(tuple(stored), (), Durability.HOST)
-    return combine(persist, local.record_cooldowns()) if stored else None, reports
+    return Persist(tuple(stored), (), Durability.HOST) if stored else None, reports
 
 
 def can_keep(local: LocalState, kept: Allocation) -> bool:

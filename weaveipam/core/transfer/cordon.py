@@ -67,7 +67,7 @@ class Cordon:
         """Begin or end the cordon. Addresses that were given away do not come back by themselves."""
         if cordoned == self._local.cordons.here:
             return []
-        self._local.cordons.here = cordoned
+        self._local.cordons.here, self._local.changes.conditions = cordoned, True
         told, self._told, self._staying = self._told, set(), set()
         self._notices.soon(now)
         self._postponed = 0
@@ -76,7 +76,6 @@ class Cordon:
             detail = "this node may go soon, so the daemon gives its free addresses to nodes that stay"
             return [Report.info("cordoned", detail=detail)]
         self.wake_at = math.inf
-        self._giver.defragment_timer.start(now)
         members = (member for member in self._neighbours.alive() if member.peer in told)
         notices = (Tell(member.endpoint, CordonNotice(cordoned=False)) for member in members)
         return [Report.info("uncordoned"), *notices]

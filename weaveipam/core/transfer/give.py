@@ -147,7 +147,6 @@ class Giver:
         """
         bundle = RangeBundle(receiver, tuple(sorted(kept.ranges)))
         steps = self.transfer(bundle, now, request, "name-moved")
-        self.defragment_timer.start(now)
         return [step for step in steps if not isinstance(step, Publish)]
 
     def _is_leaving_or_removed(self, peer: Peer) -> bool:
@@ -310,7 +309,6 @@ class Giver:
             now: Seconds on the monotonic clock.
             cooling: The parts that must cool down at the receiver.
         """
-        self.defragment_timer.start(now)
         event = "space-drifted" if request == UNSOLICITED else "space-granted"
         change = self._local.give_away(ring, addresses, receiver)
         assert change.persist is not None, "a grant raises epochs, so it always changes the ring"

@@ -62,11 +62,7 @@ def take_contents(
     is_of_name = any(lease.name for lease in leases.values())
     changes = [_restate(local, ring, ranges, receiver, marked=is_of_name) for ring, ranges in parts.items()]
     dropped = tuple(key for lease in leases.values() for key in local.drop_lease(lease))
-    persist = combine(
-        *(change.persist for change in changes),
-        Persist((), dropped, Durability.HOST),
-        local.record_cooldowns(),
-    )
+    persist = combine(*(change.persist for change in changes), Persist((), dropped, Durability.HOST))
     return TransferredContents(tuple(changes), tuple(leases.values()), tuple(cooling), persist)
 
 
@@ -101,7 +97,7 @@ def forget_departed(local: LocalState, peer: Peer, now: float) -> list[Step]:
             local.start_cooldown(ring, addresses, now)
     attempt = local.departing.pop(peer, None)
     ended = None if attempt is None else Persist((), (Departing(peer, attempt).record_key,), Durability.HOST)
-    return _commit(changes, ended, local.record_cooldowns())
+    return _commit(changes, ended)
 
 
 def end_stale_waits(local: LocalState, now: float) -> list[Step]:
@@ -125,7 +121,7 @@ def end_stale_waits(local: LocalState, now: float) -> list[Step]:
     for ring, addresses in stale:
         local.receive_awaited(ring, addresses, now)
         local.start_cooldown(ring, addresses, now)
-    return _commit(changes, local.record_cooldowns()) if stale else []
+    return _commit(changes)
 
 
 def _commit(changes: Sequence[RingChange], *others: Persist | None) -> list[Step]:
@@ -193,7 +189,7 @@ def accept_contents(
             if both is not None:
                 local.start_cooldown(cooling.ring, both, now)
     leases = Persist(tuple(kept), (), Durability.HOST) if kept else None
-    return [*_commit(restated, leases, local.record_cooldowns()), *reports]
+    return [*_commit(restated, leases), *reports]
 
 
 def _cooling(message: Grant, me: Peer) -> list[CoolingRange]:

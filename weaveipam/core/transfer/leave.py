@@ -21,16 +21,7 @@ from collections.abc import Iterable
 from random import Random
 
 from ring.ring import Peer
-from weaveipam.core.protocol.effects import (
-    Durability,
-    FinishLeave,
-    Persist,
-    Reply,
-    Report,
-    Step,
-    Stop,
-    Tell,
-)
+from weaveipam.core.protocol.effects import Durability, FinishLeave, Persist, Reply, Report, Step, Stop, Tell
 from weaveipam.core.protocol.keys import is_of_node
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.transfer import LeaveCancelled, LeaveNotice, LeaveNoticeAck
@@ -47,13 +38,7 @@ from weaveipam.core.state.neighbours import Neighbours, with_advice
 from weaveipam.core.transfer.defragment import GIFTS_MAX
 from weaveipam.core.transfer.give import Giver
 from weaveipam.core.transfer.grant_contents import forget_departed, note_departing
-from weaveipam.core.transfer.leave_obstacles import (
-    obstacles,
-    owned,
-    why_not_begin,
-    why_not_end,
-    why_not_give,
-)
+from weaveipam.core.transfer.leave_obstacles import obstacles, owned, why_not_begin, why_not_end, why_not_give
 from weaveipam.core.transfer.leave_plan import plan
 
 WHY_LEAVING = (
@@ -162,7 +147,7 @@ class Leaver:
         steps.append(Report.info("leaving", detail=detail))
         own = [lease for lease in self._local.leases if is_of_node(lease.key, self._local.me.name)]
         steps += LeaseManager(self._local).release(own, now)
-        return [*steps, *self.wake(now), Reply(request_id, self.departure())]
+        return [*steps, *self._repeat(now), Reply(request_id, self.departure())]
 
     def stay(self, request_id: int) -> list[Step]:
         """Cancel the leave, unless the daemon has left already. Transferred ranges do not come back."""
@@ -171,7 +156,7 @@ class Leaver:
             return [Reply(request_id, Refusal(Reason.CONFLICT, detail))]
         steps: list[Step] = []
         if self.leaving:
-            self.leaving, self._wake_at = False, math.inf
+            self.leaving, self._wake_at, self._local.changes.conditions = False, math.inf, True
             steps.append(Persist((Leaving(self._attempt, stays=True),), (), Durability.HOST))
             steps.append(Report.info("staying"))
             for neighbour in self._neighbours.alive():
@@ -257,10 +242,14 @@ class Leaver:
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` or `forget_left` has something to do."""
+        """Seconds on the monotonic clock: when `wake` has something to do."""
         return min(self._wake_at, self._ask_at) if self._local.departing else self._wake_at
 
     def wake(self, now: float) -> list[Step]:
+        """Follow the leaves of other members, and go on with that of this daemon."""
+        return [*self._forget_left(now), *self._repeat(now)]
+
+    def _repeat(self, now: float) -> list[Step]:
         """Tell members that have not answered, transfer what is possible, and end if nothing is left."""
         if now < self._wake_at:
             return []
@@ -376,7 +365,7 @@ class Leaver:
             return []
         return self._forget(header.sender, now)
 
-    def forget_left(self, now: float) -> list[Step]:
+    def _forget_left(self, now: float) -> list[Step]:
         """Delete the records of members that have left, and ask the others whether they still leave."""
         departing = self._local.departing
         left = [peer for peer in departing if self._neighbours.state_of(peer) is MemberState.LEFT]

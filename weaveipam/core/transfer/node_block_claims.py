@@ -128,8 +128,8 @@ class NodeBlockClaims:
 
     def answered(self, request: PeerRequest, answer: PeerAnswer | None, now: float) -> list[Step]:
         """Handle an owner's answer; see `Requester`."""
-        if isinstance(answer, Grant):  # the caller calls `follow` after each grant
-            return []
+        if isinstance(answer, Grant):
+            return self.follow(now)
         if isinstance(answer, SpaceRefusal) and answer.reason is RefusalReason.NOT_READY:
             self._look_at = now + self._local.settings.round_pause_s
             return []

@@ -153,7 +153,7 @@ class Reclaimer:
         wanted = self._asked.get(refusal.request)
         if wanted is None or wanted[1] != header.sender:
             return None
-        loan = wanted[0]
+        loan, self._local.changes.confirmed = wanted[0], True
         key = "" if refusal.held is None else refusal.held.key
         allocation = self._local.leases.get(loan.ring.network, loan.key)
         is_of_name = allocation and allocation.name and allocation.name_place == (loan.ring, loan.range)

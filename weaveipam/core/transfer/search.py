@@ -65,10 +65,13 @@ class Searches:
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` or `refill_all` has something to do."""
-        if self._to_retry:
-            return -math.inf
-        return min([self._paused.wake_at, *[search.resume_at for search in self._searches.values()]])
+        """Seconds on the monotonic clock: when a search that runs goes on."""
+        return min([search.resume_at for search in self._searches.values()]) if self._searches else math.inf
+
+    @property
+    def refill_at(self) -> float:
+        """Seconds on the monotonic clock: when to call `refill_all` at the latest."""
+        return self._paused.wake_at
 
     def take_queries_to_retry(self) -> list[SpaceQuery]:
         """The queries that got addresses, or failed, since the last call. Try their clients again."""

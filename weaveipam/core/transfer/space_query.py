@@ -11,8 +11,8 @@ from typing import NamedTuple
 from ring.address import Range
 from ring.ring import Peer
 from weaveipam.core.protocol.messages.transfer import Need, RefusalReason
+from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.pools import PoolSlice
-from weaveipam.core.state.rings import RingChange
 
 FREE_ROUNDS_MAX = 3
 """After so many rounds in which ranges moved, a search accepts addresses in cooldown."""
@@ -33,13 +33,9 @@ class SpaceQuery(NamedTuple):
         return self.size == 1 and not self.within
 
 
-def helps(change: RingChange, query: SpaceQuery) -> bool:
-    """Whether a ring change brought addresses that may match a query."""
-    if change.ring != query.pool_slice.ring:
-        return False
-    return not query.within or any(
-        addresses.meet(gained) for addresses in query.within for gained in change.gained
-    )
+def helps(ring: RingId, gained: Range, query: SpaceQuery) -> bool:
+    """Whether new addresses may match a query."""
+    return ring == query.pool_slice.ring and (not query.within or any(map(gained.meet, query.within)))
 
 
 @dataclass(slots=True)

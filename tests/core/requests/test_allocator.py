@@ -18,7 +18,8 @@ from weaveipam.core.protocol.messages.transfer import Need, RefusalReason, Space
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Collect, Release, Released, Want
 from weaveipam.core.protocol.values import Birth, Pool, PoolRange, RingId
-from weaveipam.core.requests.allocator import Allocator
+from weaveipam.core.requests.address_manager import AddressManager
+from weaveipam.core.state.changes import Changes
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.transfer.refill import REFILL_DOUBLINGS_MAX
@@ -39,22 +40,20 @@ class World:
 
     def __init__(self, settings: AllocationSettings = SETTINGS) -> None:
         members = Members(YOU, hints={YOU: FreeHint("blue", Family.V4, 9)})
-        allocator = Allocator(ME, settings, members, Random(1), 0)
-        self.local = allocator.local
+        self.manager = manager = AddressManager(ME, settings, members, Random(1), 0)
+        self.local = manager.local
         self.local.join_cluster(BIRTH)
-        self.readiness = allocator.readiness
+        self.readiness = manager.readiness
         self.readiness.serving = self.readiness.admitted = True
-        self.waiting = allocator.waiting
-        self.asking = allocator._peer_requests
-        self.searches = allocator._searches
-        self.clients = allocator.clients
+        self.local.changes = Changes()
+        self.waiting = manager.waiting
+        self.asking = manager._peer_requests
+        self.searches = manager._searches
+        self.clients, self.releases = manager.allocator, manager.releases
 
     def go_on(self, steps: list[Step], now: float = 0.0) -> list[Step]:
-        """Try clients again whose search has ended. Returns all steps."""
-        while ended := self.searches.take_queries_to_retry():
-            steps = [*steps, *self.clients.retry(now, ended)]
-            steps += self.searches.wake(now)
-        return steps
+        """Some steps, and their consequences."""
+        return [*steps, *self.manager.settle(now)]
 
     def allocate(self, number: int, wait_s: float = 5.0) -> list[Step]:
         """Ask for any address with a new key."""
@@ -99,7 +98,7 @@ def test_a_local_address_is_allocated_at_once(world: World) -> None:
 
     assert isinstance(first, Allocated)
     assert first == again
-    assert world.clients.release(3, Release("k1"), 0.0)[-1] == Reply(3, Released((first.allocation,)))
+    assert world.releases.release(3, Release("k1"), 0.0)[-1] == Reply(3, Released((first.allocation,)))
 
 
 def test_a_dry_run_allocates_nothing(world: World) -> None:
@@ -147,7 +146,7 @@ def test_a_waiting_request_gets_a_cooling_address_last(world: World) -> None:
     world.allocate(2)
     waits = world.allocate(3)
     assert needs(waits) == [Need.FREE]
-    steps = world.clients.collect(7, Collect("k1", ()), 0.0)
+    steps = world.go_on(world.releases.collect(7, Collect("k1", ()), 0.0))
     assert len(answers(steps)) == 1
     assert len(world.waiting) == 1
     assert world.searches.accepts_cooling(ANY) is False
@@ -177,8 +176,8 @@ def test_a_node_asks_others_once_admitted(world: World) -> None:
     assert world.allocate(3) == []
     world.readiness.admitted = True
 
-    assert needs(world.clients.retry(0.0)) == [Need.FREE]
-    assert answers(world.clients.refuse_waiting("because")) == [Refusal(Reason.NOT_READY, "because")]
+    assert needs(world.clients.retry(world.waiting, 0.0)) == [Need.FREE]
+    assert answers(world.clients.replies.refuse_all("because")) == [Refusal(Reason.NOT_READY, "because")]
 
 
 def test_a_node_that_runs_low_asks_for_a_refill(world: World) -> None:
@@ -189,8 +188,8 @@ def test_a_node_that_runs_low_asks_for_a_refill(world: World) -> None:
     pauses: list[float] = []
     for _ in range(REFILL_DOUBLINGS_MAX + 2):
         world.refuse(steps, now)
-        pauses.append(world.searches.wake_at - now)
-        now = world.searches.wake_at
+        pauses.append(world.searches.refill_at - now)
+        now = world.searches.refill_at
         assert world.searches.refill_all(math.nextafter(now, 0.0)) == []
         steps = world.searches.refill_all(now)
         assert needs(steps) == [Need.REFILL]
@@ -220,7 +219,7 @@ def test_searches_in_removed_pools_end(world: World) -> None:
 
     world.searches.follow_pools()
     assert not world.searches.busy
-    assert world.searches.wake_at == math.inf
+    assert world.searches.wake_at == world.searches.refill_at == math.inf
 
 
 def test_a_pool_with_unknown_owners_is_not_exhausted(world: World) -> None:

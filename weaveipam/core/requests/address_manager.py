@@ -1,0 +1,408 @@
+"""
+The addresses of one node: answers clients, and exchanges addresses with other members.
+
+`AddressManager` passes each request and message to the part that handles it. The parts only change the state,
+and note that in `LocalState.changes`. Then `settle` draws all consequences.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+from random import Random
+
+from ring.address import Range
+from ring.ring import Peer
+from weaveipam.core.forming.new_identity import lost_statement
+from weaveipam.core.forming.rollback import RollbackWitness
+from weaveipam.core.protocol.effects import Notify, Reply, Report, Step, TakeNewIdentity, Tell
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.messages.membership import FreeHint
+from weaveipam.core.protocol.messages.transfer import (
+    CordonNotice,
+    CordonNoticeAck,
+    Grant,
+    GrantAck,
+    LeaveCancelled,
+    LeaveNotice,
+    LeaveNoticeAck,
+    PieceFindings,
+    PieceRequest,
+    PieceSurvey,
+    SpaceRefusal,
+    SpaceRequest,
+    TransferMessage,
+)
+from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.notifications import Ready
+from weaveipam.core.protocol.records import Leased, PendingGrant, Record, RecordKey, RollbackMark
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Release, Released
+from weaveipam.core.protocol.requests.membership import Leave, Stay
+from weaveipam.core.protocol.values import Birth, Pool, RingId
+from weaveipam.core.requests.allocator import Allocator
+from weaveipam.core.requests.cluster_keys import ClusterKeys
+from weaveipam.core.requests.confirmation import Confirmation
+from weaveipam.core.requests.name_claims import NameClaims
+from weaveipam.core.requests.name_releases import NameReleases
+from weaveipam.core.requests.node_block_limits import NodeBlockLimits
+from weaveipam.core.requests.releases import Releases
+from weaveipam.core.state.changes import Changes
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.neighbours import Neighbours
+from weaveipam.core.state.settings import AllocationSettings
+from weaveipam.core.state.sticky_names import is_name_address, name_place
+from weaveipam.core.timers import Timed, Timer
+from weaveipam.core.transfer.cordon import Cordon
+from weaveipam.core.transfer.donor_choice import DonorChoice
+from weaveipam.core.transfer.gateway_claims import GatewayClaims
+from weaveipam.core.transfer.give import Giver
+from weaveipam.core.transfer.grant_contents import (
+    accept_contents,
+    end_stale_waits,
+    is_accepted_whole,
+    is_withheld,
+    parts_of,
+)
+from weaveipam.core.transfer.leave import WHY_LEAVING, Leaver
+from weaveipam.core.transfer.node_block_claims import NodeBlockClaims
+from weaveipam.core.transfer.peer_requests import PeerRequests
+from weaveipam.core.transfer.reclaim import Reclaimer
+from weaveipam.core.transfer.refill import Refiller
+from weaveipam.core.transfer.search import Searches
+from weaveipam.core.transfer.space_query import SpaceQuery, helps
+from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClients
+
+
+class AddressManager:
+    """The entry point for all requests and messages about the addresses of one node."""
+
+    def __init__(
+        self, me: Peer, settings: AllocationSettings, neighbours: Neighbours, rng: Random, process: int
+    ) -> None:
+        self._neighbours = neighbours
+        self.local = LocalState(me, settings)
+        self.readiness = self.local.readiness
+        self.waiting = WaitingClients()
+        self.giver = Giver(neighbours, rng, self.local)
+        self.rollback = RollbackWitness(me, settings, neighbours, process, self.readiness)
+        self.reclaimer = Reclaimer(neighbours, rng, self.local, self.giver)
+        self.leaver = Leaver(neighbours, rng, self.local, self.giver)
+        self.cordon = Cordon(neighbours, rng, self.local, self.giver, self.leaver)
+        self._peer_requests = PeerRequests(neighbours, rng, self.local)
+        self._claims = NodeBlockClaims(neighbours, rng, self.local, self.leaver, self._peer_requests)
+        self._known_blocks = self._claims.state
+        self._refiller = Refiller(neighbours, rng, self.local, self.giver.home_ranges, self.leaver)
+        self._searches = Searches(
+            rng,
+            self._peer_requests,
+            DonorChoice(neighbours, rng, self.local),
+            self.local,
+            self._refiller,
+            self.waiting,
+        )
+        confirmation = Confirmation(self.local, self.reclaimer, neighbours)
+        self._cluster_keys = ClusterKeys(self.local, self.waiting, self.giver, confirmation)
+        self.names = NameClaims(neighbours, rng, self.local, self.waiting)
+        self.name_releases = NameReleases(self.local, self.names)
+        limits = NodeBlockLimits(self.local, self._claims)
+        self.allocator = Allocator(self.local, self.waiting, self._searches, confirmation, limits, self.names)
+        self.releases = Releases(self.local, self.waiting, self.allocator.replies, self.names)
+        self._gateway_claims = GatewayClaims(self.local, self._peer_requests, self.allocator.supply.gateways)
+        self._timed_before_serving, self._timed = self._list_timed()
+
+    @property
+    def serving(self) -> bool:
+        """Whether requests are answered. Until then, they wait."""
+        return self.readiness.serving
+
+    def restore(
+        self, birth: Birth, pools: Iterable[Pool], records: Sequence[Record], now: float
+    ) -> list[Step]:
+        """Load the state from the records of the store. Unacknowledged grants are sent again."""
+        few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
+        self.giver.grants.restore((record for record in few if isinstance(record, PendingGrant)), now)
+        self.leaver.restore(few, now)
+        self.rollback.restore((record for record in few if isinstance(record, RollbackMark)), now)
+        return [*self.local.restore(birth, pools, records, now), *end_stale_waits(self.local, now)]
+
+    def serve(self, now: float) -> list[Step]:
+        """Begin to answer requests, the waiting ones first."""
+        self.readiness.serving = self.local.changes.conditions = True
+        if self.local.leases:  # the last process may have stopped before it counted the last one
+            self.rollback.raise_soon(now)
+        return self._say_if_ready()
+
+    def admit(self, now: float) -> list[Step]:
+        """Note that this daemon is admitted, and begin to ask members for addresses."""
+        self.readiness.admitted = self.local.changes.conditions = True
+        self.reclaimer.ask_soon(now)
+        return self._say_if_ready()
+
+    def _say_if_ready(self) -> list[Step]:
+        return [Report.info("ready"), Notify(Ready())] if self.serving and self.readiness.admitted else []
+
+    def follow_name_owners(self) -> None:
+        """After a decision, search again for the names that clients wait for: owners may have changed."""
+        for client in self.waiting:
+            self.local.changes.conditions |= name_place(client.request) is not None
+            if client.query is not None and is_name_address(client.query.within):
+                self._searches.cancel(client.query)
+
+    def follow_lateness(self, round_trip_s: float) -> None:
+        """Wait this many seconds longer for answers of donors. Only with 0 does this daemon defragment."""
+        self._peer_requests.round_trip_s = round_trip_s
+
+    def identity_records(self) -> tuple[RecordKey, ...]:
+        """The keys of the records to delete when this daemon takes a new identity."""
+        ours = (*self.local.identity_keys(), *self.giver.grants.keys(), *self.rollback.identity_keys())
+        return (*ours, *self.leaver.identity_keys())
+
+    # Consequences
+
+    def settle(self, now: float) -> list[Step]:
+        """Retry requests, begin refills and set timers for all that has changed, until nothing follows."""
+        steps = self.name_releases.wake(now)
+        while (
+            (ended := self._searches.take_queries_to_retry())
+            or self.local.changes
+            or self._has_other_blocks()
+        ):
+            changes, self.local.changes = self.local.changes, Changes()
+            steps += self._follow(changes, frozenset(ended), now)
+        return steps
+
+    def _has_other_blocks(self) -> bool:
+        """Whether requests wait, and this node has got or lost a block since they were tried."""
+        return bool(self.waiting) and self._claims.state != self._known_blocks
+
+    def _follow(self, changes: Changes, ended: frozenset[SpaceQuery], now: float) -> list[Step]:
+        """The direct consequences of some changes, and of the end of some searches."""
+        affects_all = changes.pools or changes.conditions
+        if changes.pools:
+            self._searches.follow_pools()
+            if self.serving and self.readiness.admitted:
+                self._refiller.take_turns(now)
+        if affects_all or changes.gained or changes.lost or changes.freed:
+            self.giver.defragment_timer.start(now)
+        if changes.allocated:
+            self.giver.defragment_timer.postpone(now)
+        if not self.serving:
+            return []
+        steps = self._claims.follow(now) if affects_all or changes.gained else []
+        for pool_slice in changes.allocated:
+            steps += self._searches.allocated(pool_slice, now)
+        if self.waiting:
+            steps += self.allocator.retry(self._helped(changes, ended), now)
+        if ended:  # after the retries, as a search goes on only for clients that still wait
+            steps += self._searches.wake(now)
+        return [*steps, *self._searches.refill_all(now)] if affects_all else steps
+
+    def _helped(self, changes: Changes, ended: frozenset[SpaceQuery]) -> Iterable[WaitingClient]:
+        """The waiting requests that may have another result now."""
+        known, self._known_blocks = self._known_blocks, self._claims.state
+        if changes.pools or changes.conditions or changes.freed or known != self._known_blocks:
+            return self.waiting
+        queries = {client.query for client in self.waiting} if changes.gained else ()
+        helped = {
+            *ended,
+            *(query for query in queries if not query or any(helps(*new, query) for new in changes.gained)),
+        }
+        confirms = changes.confirmed or changes.gained
+        return [
+            client for client in self.waiting if client.query in helped or (confirms and client.unconfirmed)
+        ]
+
+    # The clients' side
+
+    def allocate(self, request_id: int, request: Allocate, now: float) -> list[Step]:
+        """Answer at once, or let the request wait for addresses."""
+        if request.at:
+            self.local.clock_offset_s = request.at - now
+        steps = self.leaver.client_asked()
+        refusal = self.leaver.refuses(request)
+        if refusal is not None:
+            return [*steps, Reply(request_id, refusal)]
+        steps += self.allocator.allocate(request_id, request, now)
+        self.local.changes.conditions |= self.giver.home_ranges.name(request)
+        return steps
+
+    def release(self, request_id: int, request: Release, now: float) -> list[Step]:
+        """Release the addresses of a key, or one address. For a sticky name, the answer comes later."""
+        steps: list[Step] = []
+        for step in self.release_here(request_id, request, now):
+            if isinstance(step, Reply) and isinstance(step.answer, Released):
+                steps += self.name_releases.answer(
+                    request, step.answer, step, partial(Reply, request_id), now
+                )
+            else:
+                steps.append(step)
+        return steps
+
+    def release_here(self, request_id: int, request: Release, now: float) -> list[Step]:
+        """As `release`, but the answer comes at once. Pass it through `name_releases`."""
+        handed = None if request.key is None else self.leaver.transferred(request.network, request.key)
+        if handed is not None:
+            return [Reply(request_id, handed)]
+        if request.key is not None and request.address is not None:
+            family, address = request.address
+            held = self.local.leases.at(RingId(request.network, family), address)
+            if held is None or held.key != request.key:
+                return [Reply(request_id, Refusal(Reason.NOT_FOUND, "the key no longer has this address"))]
+        return self.releases.release(request_id, request, now)
+
+    def leave(self, request_id: int, request: Leave | Stay, now: float) -> list[Step]:
+        """Handle `Leave`, which also refuses all waiting requests, or `Stay`, which cancels a leave."""
+        if isinstance(request, Stay):
+            return self.leaver.stay(request_id)
+        steps = self.leaver.leave(request_id, now)
+        return [*steps, *(self.allocator.replies.refuse_all(WHY_LEAVING) if self.leaver.leaving else ())]
+
+    # The peers' side
+
+    def learn(self, ownership: Ownership, now: float) -> list[Step]:
+        """Merge a member's statements about owners, and publish those that were new here."""
+        if self.local.rings.knows(ownership):
+            return []
+        trusted = self.local.trusted(ownership)
+        if trusted is None:
+            return [Report.warning("bad-statement", ring=str(ownership.ring))]
+        change = self.local.merge(ownership.ring, trusted)
+        unknown = lost_statement(self.local.me, change)
+        if unknown is not None:
+            text = range_in_words(ownership.ring.family, Range(unknown.start, unknown.stop))
+            return [
+                TakeNewIdentity(
+                    f"members know what this daemon once said of {text}, and its own store does not"
+                )
+            ]
+        for addresses in change.gained:
+            # A cordoned member also gives cooling addresses, and 0.2.0 does not mark the address of a name.
+            is_of_name = addresses.size == 1 and self.allocator.shortage.may_bring_names(now)
+            if is_of_name or any(
+                self.local.cordons.has(run.author, now) for run in trusted.within(addresses)
+            ):
+                self.local.start_cooldown(ownership.ring, addresses, now)
+        return [*change.writes, *self.local.announce(change, now)]
+
+    def receive(self, header: Header, message: TransferMessage, now: float) -> list[Step]:
+        """Handle a message of another member about its addresses or those of this node."""
+        match message:
+            case SpaceRequest():
+                return self._give(header, message, now)
+            case Grant():
+                return self._granted(header, message, now)
+            case GrantAck():
+                steps = self.giver.grants.acknowledged(message.grant, header.sender)
+                return [*steps, *self.leaver.acknowledged(header, now)]
+            case SpaceRefusal():
+                return self._refused(header, message, now)
+            case PieceSurvey():
+                return self.giver.survey(header, message)
+            case PieceRequest():
+                return self.giver.give_piece(header, message, now)
+            case PieceFindings():
+                return self._peer_requests.receive(header.sender, message, now)
+            case LeaveNotice() | LeaveNoticeAck() | LeaveCancelled():
+                return self.leaver.hear(header, message, now)
+            case CordonNotice() | CordonNoticeAck():
+                return self.cordon.hear(header, message, now)
+
+    def _give(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
+        """Grant addresses to a member that asks, or refuse."""
+        if request.key:
+            steps = self.reclaimer.answer(header, request, now)
+        elif is_name_address(request.within):
+            steps = self._cluster_keys.answer(header, request, now)
+        else:
+            steps = self.giver.give(header, request, now)
+        if header.sender in self.local.departing:
+            steps += self.leaver.confirm_leaving(header.sender, header.endpoint)
+        return steps
+
+    def _granted(self, header: Header, grant: Grant, now: float) -> list[Step]:
+        """
+        Store the addresses of a grant, and acknowledge it.
+
+        A repeated grant is only acknowledged again. A node that is leaving transfers the addresses further,
+        and one that has left does not answer.
+        """
+        parts = parts_of(grant)
+        if self.leaver.left or not all(part.runs for part in parts):  # no member sends an empty grant
+            return []
+        trusted = [self.local.trusted(part) for part in parts]
+        if None in trusted or any(run.owner != self.local.me for part in parts for run in part.runs):
+            # Invalid, or sent to an earlier identity: learn what is valid, but do not acknowledge it.
+            return [step for part in parts for step in self.learn(part, now)]
+        if not is_accepted_whole(parts, trusted) or is_withheld(self.local, grant):
+            return []  # not trusted, or too early: its sender repeats it
+        changes = [
+            self.local.merge(part.ring, ring) for part, ring in zip(parts, trusted, strict=True) if ring
+        ]
+        steps = [step for change in changes for step in change.writes]
+        steps += accept_contents(self.local, grant, header.sender.name, changes, now)
+        others = (lent for lent in grant.lent if lent.holder.name != self.local.me.name)
+        steps += self.local.lend(others, now + self.local.settings.unrenewed_loan_s)
+        steps.append(Tell(header.endpoint, GrantAck(grant.grant)))
+        steps += [step for change in changes for step in self.local.announce(change, now)]
+        return [*steps, *self._peer_requests.receive(header.sender, grant, now), *self.leaver.go_on(now)]
+
+    def _refused(self, header: Header, refusal: SpaceRefusal, now: float) -> list[Step]:
+        """Handle an owner's refusal, and ask the next one."""
+        reclaimed = self.reclaimer.refused(header, refusal, now)
+        if reclaimed is not None:
+            return reclaimed
+        # The owner of a name keeps it while it is in use, and tells its allocation instead.
+        held = refusal.held
+        steps = [] if held is None else self._cluster_keys.hear_holder(header.sender, refusal.request, held)
+        return [*steps, *self._peer_requests.receive(header.sender, refusal, now)]
+
+    def hints(self) -> tuple[FreeHint, ...]:
+        """The rough number of free addresses by pool, for gossip. Empty while this node can give none."""
+        return self.local.pools.hints() if self.serving and not self.leaver.leaving else ()
+
+    # Time
+
+    def _list_timed(self) -> tuple[tuple[Timed, ...], tuple[Timed, ...]]:
+        """The parts to wake, in order: before this daemon serves, and afterwards."""
+        local, giver = self.local, self.giver
+        first = (
+            self._peer_requests,
+            self._searches,
+            self.allocator,
+            Timer(lambda: giver.grants.wake_at, partial(giver.grants.wake, self._neighbours)),
+            Timer(lambda: local.cooldown_ends_at, local.end_cooldowns),
+        )
+        serving = (
+            self.releases,
+            self.names,
+            Timer(lambda: self._searches.refill_at, self._searches.refill_all),
+            Timer(lambda: local.coalesce_at, local.coalesce),
+            self._claims,
+            Timer(lambda: giver.defragment_timer.wake_at, self._defragment),
+            Timer(lambda: self.cordon.wake_at, lambda now: self.cordon.wake(now, busy=self._is_busy)),
+            self.rollback,
+            self.reclaimer,
+            self._gateway_claims,
+        )
+        last = (self.name_releases, self.leaver)
+        return (*first, *last), (*first, *serving, *last)
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when `wake` has something to do."""
+        return min([part.wake_at for part in (self._timed if self.serving else self._timed_before_serving)])
+
+    def wake(self, now: float) -> list[Step]:
+        """Do what is due: repeat requests and grants, end cooldowns and leases, refill, defragment."""
+        parts = self._timed if self.serving else self._timed_before_serving
+        return [step for part in parts for step in part.wake(now)]
+
+    @property
+    def _is_busy(self) -> bool:
+        return bool(self.waiting) or self._searches.busy or self.leaver.leaving
+
+    def _defragment(self, now: float) -> list[Step]:
+        is_late = self._peer_requests.round_trip_s > 0
+        return self.giver.defragment(now, busy=self._is_busy or is_late or self.local.cordons.here)

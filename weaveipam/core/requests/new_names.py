@@ -1,0 +1,119 @@
+"""
+Allocates for a sticky name or cluster-wide key that has no fitting addresses at this node.
+
+The request first needs the name's own address. If another member owns it, the grant brings the name's other
+addresses too. New addresses of a sticky name are only reserved for it, until the electors have stored them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from weaveipam.core.protocol.effects import Step
+from weaveipam.core.protocol.requests import Refusal
+from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.requests.name_claims import NameClaims
+from weaveipam.core.requests.replies import Attempt, Replies
+from weaveipam.core.requests.resolve import AddressQuery, name_query
+from weaveipam.core.requests.shortage import Shortage
+from weaveipam.core.requests.supply import Supply, allocation_for
+from weaveipam.core.requests.swap import exchange, reusable
+from weaveipam.core.state.lease_manager import LeaseManager, Taken
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.sticky_names import as_reserved, lacks_name_pool, name_place, sticky_name_of
+from weaveipam.core.transfer.waiting_clients import WaitingClient
+
+
+class NewNames:
+    """Gives names their addresses. `attempt` tries a request again from the beginning."""
+
+    def __init__(
+        self,
+        local: LocalState,
+        replies: Replies,
+        supply: Supply,
+        shortage: Shortage,
+        names: NameClaims,
+        attempt: Attempt,
+    ) -> None:
+        self._local = local
+        self._replies = replies
+        self._supply = supply
+        self._shortage = shortage
+        self._names = names
+        self._attempt = attempt
+        self._lease_manager = LeaseManager(local)
+
+    def allocate(
+        self,
+        waiting: WaitingClient,
+        queries: tuple[AddressQuery, ...],
+        now: float,
+        kept: Allocation | None = None,
+    ) -> list[Step]:
+        """
+        Answer with new addresses, or let the request wait.
+
+        Args:
+            waiting: The request.
+            queries: What it asks for.
+            now: Seconds on the monotonic clock.
+            kept: The addresses that are kept for the request's name. Those that fit a query are used again.
+        """
+        request, name = waiting.request, sticky_name_of(waiting.request)
+        if lacks_name_pool(request, self._local.pools):
+            return self._replies.wait_for_name_pool(waiting)
+        reused = (None,) * len(queries) if kept is None else reusable(kept, queries)
+        missing = [query for query, address in zip(queries, reused, strict=True) if address is None]
+        own = name_query(name, request.network, self._local.pools) if kept is None else None
+        allowed = self._allowed(missing, own)
+        if not isinstance(allowed, tuple):
+            return self._replies.wait(waiting) if allowed is None else self._replies.refuse(waiting, allowed)
+        place = None if own is None else name_place(request)
+        if place is not None and (refusal := self._names.refusal(place, name)):
+            return self._replies.refuse(waiting, refusal)
+        if place is not None and self._local.has_received(*place) and not self._names.may_use(place, now):
+            return self._replies.wait_for_electors(waiting)
+        taken, steps = self._supply.take_all(allowed, waiting, now)
+        if taken is None:
+            return steps
+        new = iter(self._supply.assigned(taken))
+        for_name = next(new) if kept is None else kept.addresses[-1]
+        allocation = allocation_for(request, (*(address or next(new) for address in reused), for_name), name)
+        return [*steps, *self._store(waiting, taken, allocation, now, kept)]
+
+    def _allowed(
+        self, queries: Sequence[AddressQuery], own: AddressQuery | Refusal | None
+    ) -> tuple[AddressQuery, ...] | Refusal | None:
+        """As `Supply.allowed`. `own`, the query for the address of the name, comes first."""
+        if isinstance(own, Refusal):
+            return own
+        if own is not None and self._shortage.is_elsewhere(own):
+            return (own,)  # the grant brings all addresses of the name, also of pools that do not serve
+        served = self._supply.allowed(queries, sticky=True)
+        return (own, *served) if own is not None and isinstance(served, tuple) else served
+
+    def _store(
+        self,
+        waiting: WaitingClient,
+        taken: list[Taken],
+        allocation: Allocation,
+        now: float,
+        replaced: Allocation | None,
+    ) -> list[Step]:
+        """Store an allocation, which may replace the kept one of its name, and go on with its request."""
+        steps: list[Step] = []
+        boot, is_sticky = waiting.request.boot, not allocation.cluster_wide
+        if is_sticky:
+            boot, allocation = "", as_reserved(allocation, is_new=replaced is None)
+            if self._local.has_received(*allocation.name_place):
+                steps += self._local.restate(*allocation.name_place, now)  # the name's new record must win
+        steps.append(
+            self._lease_manager.lease(allocation, boot)
+            if replaced is None
+            else exchange(self._local, replaced, allocation, now)
+        )
+        steps += self._supply.use(taken, waiting.request, allocation, now)
+        if is_sticky:
+            return [*steps, *self._attempt(waiting, now)]
+        return [*steps, *self._replies.answer(waiting, allocation, now)]

@@ -1,0 +1,108 @@
+"""Ends allocations: at a client's request, or when their time is over."""
+
+from __future__ import annotations
+
+from ring.address import Range
+from weaveipam.core.protocol.effects import Reply, Report, Step
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Collect, Release, Released
+from weaveipam.core.protocol.requests.history import Ending
+from weaveipam.core.protocol.values import Allocation, RingId
+from weaveipam.core.requests import shared_leases
+from weaveipam.core.requests.explain import text_of
+from weaveipam.core.requests.name_claims import NameClaims
+from weaveipam.core.requests.name_releases import released_place
+from weaveipam.core.requests.replies import Replies
+from weaveipam.core.state.lease_manager import LeaseManager
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.name_store import Place
+from weaveipam.core.transfer.waiting_clients import WaitingClients
+
+
+class Releases:
+    """Releases the allocations of one node."""
+
+    def __init__(
+        self, local: LocalState, waiting: WaitingClients, replies: Replies, names: NameClaims
+    ) -> None:
+        self._local = local
+        self._waiting = waiting
+        self._replies = replies
+        self._names = names
+        self._lease_manager = LeaseManager(local)
+
+    def release(self, request_id: int, request: Release, now: float) -> list[Step]:
+        """Release the addresses of a key, or one address."""
+        steps: list[Step] = []
+        existing = None
+        if request.key is not None:
+            for waiting in self._waiting.of_key(request.network, request.key):
+                refusal = Refusal(Reason.CONFLICT, "the key was released while it waited")
+                steps += self._replies.refuse(waiting, refusal)
+            existing = self._local.leases.get(request.network, request.key)
+            others = (
+                None
+                if existing is None
+                else shared_leases.detach(self._local.leases, existing, [request.key])
+            )
+            if others is not None:
+                return [*steps, others, Reply(request_id, Released(()))]
+        elif request.address is not None:
+            family, address = request.address
+            ring = RingId(request.network, family)
+            existing = self._local.leases.at(ring, address)
+            elsewhere = self._why_elsewhere(ring, address) if existing is None else ""
+            if elsewhere:
+                return [Reply(request_id, Refusal(Reason.NOT_OWNER, f"{elsewhere}. Release it there."))]
+        released = () if existing is None else (existing,)
+        name = released_place(request, released)
+        return [*steps, *self._release(request_id, released, now, Ending.RELEASED, name)]
+
+    def _why_elsewhere(self, ring: RingId, address: int) -> str:
+        """A sentence that names the other node which uses or owns an address. Empty: there is none."""
+        for lent in self._local.loans.meeting(ring, Range(address, address + 1)):
+            return f"key {lent.loan.key} has this address at {lent.holder.name}"
+        run = self._local.rings[ring].at(address)
+        return "" if run is None or run.owner == self._local.me else f"{run.owner.name} owns this address"
+
+    def collect(self, request_id: int, request: Collect, now: float) -> list[Step]:
+        """Release all keys with a prefix, except those to keep. Addresses that are kept for names stay."""
+        if request.boot:
+            unused, steps = self._lease_manager.of_earlier_boots(
+                request.network, request.prefix, request.boot
+            )
+        else:
+            unused, steps = shared_leases.collected(self._local.leases, request)
+        ending = Ending.REBOOTED if request.boot else Ending.COLLECTED
+        return [*steps, *self._release(request_id, unused, now, ending)]
+
+    def _release(
+        self,
+        request_id: int,
+        allocations: tuple[Allocation, ...],
+        now: float,
+        ending: Ending,
+        name: Place | None = None,
+    ) -> list[Step]:
+        steps = self._lease_manager.release(allocations, now, ending)
+        steps.append(Reply(request_id, Released(allocations)))
+        if name is not None:
+            self._names.release(name, was_here=bool(allocations))
+        return steps
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when `wake` has something to do."""
+        return self._local.leases.expirations.wake_at
+
+    def wake(self, now: float) -> list[Step]:
+        """Release leases whose time is over, and kept addresses of names that another node owns now."""
+        over = self._lease_manager.take_expired(now)
+        lost = self._local.foreign.waiting()
+        if not over and not lost:
+            return []
+        steps = self._lease_manager.release((*over, *lost), now, Ending.EXPIRED)
+        for allocation in over:
+            key, network, text = allocation.key, allocation.network, text_of(allocation)
+            steps.append(Report.info("lease-expired", key=key, network=network, addresses=text))
+        return steps

@@ -1,0 +1,117 @@
+"""Handles requests for which this node has no address: searches at other members, or says why not."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+from ring.address import Range
+from ring.ring import Peer
+from weaveipam.core.protocol.effects import Step
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.values import RingId
+from weaveipam.core.requests.explain import why_away, why_late, why_no_names, why_none, why_unstored
+from weaveipam.core.requests.name_claims import NameClaims
+from weaveipam.core.requests.node_block_limits import NodeBlockLimits
+from weaveipam.core.requests.replies import Replies
+from weaveipam.core.requests.resolve import AddressQuery
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.sticky_names import is_name_address, lacks_name_pool, name_place
+from weaveipam.core.transfer.search import Searches
+from weaveipam.core.transfer.space_query import Search, SpaceQuery
+from weaveipam.core.transfer.waiting_clients import WaitingClient
+
+
+class Shortage:
+    """Lets requests wait for `Searches`, and refuses them once no member has a matching address."""
+
+    def __init__(
+        self,
+        local: LocalState,
+        replies: Replies,
+        searches: Searches,
+        block_limits: NodeBlockLimits,
+        names: NameClaims,
+    ) -> None:
+        self._local = local
+        self._replies = replies
+        self._searches = searches
+        self._block_limits = block_limits
+        self._names = names
+        self._names_until = -math.inf
+        """Until when a grant with the addresses of a name may arrive, long after its client has gone."""
+
+    def search(self, query: AddressQuery, waiting: WaitingClient, now: float) -> list[Step]:
+        """Search other members for a query, or refuse the request if all searches have failed."""
+        overloaded = self._replies.wait(waiting)
+        if overloaded:
+            return overloaded
+        if is_name_address(query.within):
+            self._names.want((query.ring, query.within[0]), now)
+            self._names_until = max(self._names_until, waiting.deadline + self._local.settings.cooldown_s)
+        if not self._local.readiness.admitted:
+            return []
+        for pool_slice in query.slices:
+            wanted = SpaceQuery(pool_slice, query.within, query.size)
+            if wanted not in waiting.failed:
+                waiting.query = wanted
+                return self._searches.start(wanted, now)
+        reachable, failed = self._searches.reachable(), waiting.failed.values()
+        silent = any(reachable.intersection(search.silent) for search in failed)
+        unsure = silent or self.is_elsewhere(query) or self._has_unknown_owner(query)
+        if unsure and not any(search.taken for search in failed):
+            # Search again after a pause: a member that did not answer or is not known yet may have some.
+            waiting.failed.clear()
+            waiting.query = SpaceQuery(query.slices[0], query.within, query.size)
+            self._searches.start_later(waiting.query, now + self._local.settings.round_pause_s)
+            return []
+        refusal = why_none(self._local, query, waiting, reachable)
+        if refusal.reason is Reason.EXHAUSTED:
+            refusal = self._block_limits.why_full(query) or refusal
+        return self._replies.refuse(waiting, refusal)
+
+    def search_for(self, waiting: WaitingClient) -> Search | None:
+        """The search for which a request waits, if any."""
+        return None if waiting.query is None else self._searches.get(waiting.query)
+
+    def why_late(self, waiting: WaitingClient, search: Search | None) -> Refusal:
+        """The refusal for a request at its deadline. `search` is the one for which it has waited."""
+        query, ready = waiting.query, self._local.readiness.serving and self._local.readiness.admitted
+        holder = None if query is None else self._holder_of_name(query.pool_slice.ring, query.within)
+        place = name_place(waiting.request)
+        if place is not None and (electors := self._names.why_waiting(place)):
+            why = why_unstored(waiting, electors)
+        elif holder is None or holder in self._searches.reachable():
+            why = why_late(waiting, search, "" if ready else self._local.readiness.reason)
+            if ready and query is None and not waiting.unconfirmed:
+                why = self._block_limits.why_waiting() or why
+            if ready and lacks_name_pool(waiting.request, self._local.pools):
+                why = why_no_names(waiting.request)
+        else:
+            is_certain = place is not None and self._names.is_in_use(place)
+            why = why_away(self._local, waiting, holder, self._searches.reachable(), is_certain=is_certain)
+        return Refusal(Reason.NOT_READY, why)
+
+    def may_bring_names(self, now: float) -> bool:
+        """Whether an address that this node gains may belong to a name that a client here has asked for."""
+        return now < self._names_until
+
+    def is_elsewhere(self, query: AddressQuery) -> bool:
+        """Whether a query is for a name whose addresses are at another node, or on the way here."""
+        return self._holder_of_name(query.ring, query.within) not in {None, self._local.me}
+
+    def _has_unknown_owner(self, query: AddressQuery) -> bool:
+        """
+        Whether the owner of some of the addresses is not known here yet.
+
+        A node that took no part in the decision for a pool learns of the pool first, and then of its owners.
+        """
+        ring = self._local.rings[query.ring]
+        return any(
+            sum(run.size for run in ring.within(addresses)) < addresses.size
+            for addresses in query.matching(self._local.pools)
+        )
+
+    def _holder_of_name(self, ring: RingId, within: Sequence[Range]) -> Peer | None:
+        """The member with the addresses of a name. None: the query is for no name, or the name has none."""
+        return self._local.holder_at(ring, within[0].start) if is_name_address(within) else None

@@ -156,7 +156,7 @@ class Removal:
         self._asked_earlier = {name for name in self._earlier if self._at not in self._unknown.get(name, ())}
         if not self._asked and not self._asked_earlier:
             self._not_known(())  # daemons that knew them may be gone since
-            self._turn(1.0)
+            self._turn(1.0, self._refusers())
             self._again()
             return
         survivors = tuple(self._left()) if self._survivors else None
@@ -169,9 +169,15 @@ class Removal:
     def _again(self) -> None:
         self._world.timeline.after(REPEAT_S, self.ask)
 
-    def _turn(self, chance: float) -> None:
+    def _refusers(self) -> set[str]:
+        """The daemons that know none of the named ones. A person would not ask them again."""
+        unknown = [self._unknown.get(name, set()) for name in (*self._names, *self._earlier)]
+        return set.intersection(*unknown) if unknown else set()
+
+    def _turn(self, chance: float, avoided: Collection[str] = ()) -> None:
         """Switch to another daemon, with this chance."""
-        up = [machine.name for machine in self._world.running() if machine.name not in self._names]
+        skipped = {*self._names, *avoided}
+        up = [machine.name for machine in self._world.running() if machine.name not in skipped]
         if up and self._rng.random() < chance:
             self._at = self._rng.choice(up)
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 import select
 import socket
-import struct
 import time
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
+from weaveipam.routing.icmp import ECHO_FORMATS
 from weaveipam.routing.model import Address
 from weaveipam.routing.netlink import FAMILIES
 
@@ -19,8 +19,6 @@ SMALL_BYTES = 84
 _PAUSE_S = 0.25
 _ANSWERS = 2
 """The first packet may wait for ARP, so each is timed twice."""
-_ICMP = struct.Struct("!BBHHH")
-"""Type, code, checksum, identifier, sequence number."""
 _TOKEN_BYTES = 8
 _PACKET_BYTES_MAX = 1 << 16
 _BUFFER_BYTES = 1 << 20
@@ -29,17 +27,14 @@ _PMTUDISC_PROBE = 3
 
 
 class _Version(NamedTuple):
-    protocol: int
-    request: int
-    reply: int
     header_bytes: int
     discovery: tuple[int, int]
     """Level and number of the option `IP_MTU_DISCOVER`."""
 
 
 _VERSIONS: Mapping[int, _Version] = {
-    4: _Version(socket.IPPROTO_ICMP, 8, 0, 20, (socket.IPPROTO_IP, 10)),
-    6: _Version(socket.IPPROTO_ICMPV6, 128, 129, 40, (socket.IPPROTO_IPV6, 23)),
+    4: _Version(20, (socket.IPPROTO_IP, 10)),
+    6: _Version(40, (socket.IPPROTO_IPV6, 23)),
 }
 
 
@@ -87,8 +82,8 @@ def measure(echoes: Collection[Echo], most_s: float) -> dict[Echo, float]:
 
 
 def _open(stack: ExitStack, source: Address) -> socket.socket:
-    version = _VERSIONS[source.version]
-    raw = stack.enter_context(socket.socket(FAMILIES[source.version], socket.SOCK_RAW, version.protocol))
+    version, protocol = _VERSIONS[source.version], ECHO_FORMATS[source.version].protocol
+    raw = stack.enter_context(socket.socket(FAMILIES[source.version], socket.SOCK_RAW, protocol))
     raw.setsockopt(*version.discovery, _PMTUDISC_PROBE)
     raw.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
     if raw.family == socket.AF_INET6:
@@ -99,19 +94,10 @@ def _open(stack: ExitStack, source: Address) -> socket.socket:
 
 
 def _request(echo: Echo, token: bytes, sequence: int) -> bytes:
-    """An echo request. In IPv6, the kernel replaces the checksum."""
-    version = _VERSIONS[echo.source.version]
-    data = token.ljust(echo.size_bytes - version.header_bytes - _ICMP.size, b"\0")
-    identifier = int.from_bytes(token[:2], "big")
-    checksum = _checksum(
-        struct.unpack("!8H", _ICMP.pack(version.request, 0, 0, identifier, sequence) + token)
-    )
-    return _ICMP.pack(version.request, 0, checksum, identifier, sequence) + data
-
-
-def _checksum(words: Iterable[int]) -> int:
-    """RFC 1071. The zeros after the token add nothing."""
-    return -sum(words) % 0xFFFF
+    """An echo request. The zeros after the token add nothing to its checksum."""
+    version = echo.source.version
+    packet = ECHO_FORMATS[version].request(int.from_bytes(token[:2], "big"), sequence, token)
+    return packet.ljust(echo.size_bytes - _VERSIONS[version].header_bytes, b"\0")
 
 
 def _answers(sockets: Mapping[Address, socket.socket], token: bytes, wait_s: float) -> Sequence[int]:
@@ -120,10 +106,8 @@ def _answers(sockets: Mapping[Address, socket.socket], token: bytes, wait_s: flo
     found = []
     for source, raw in sockets.items():
         if raw in ready:
-            with suppress(OSError, struct.error):
-                packet = raw.recv(_PACKET_BYTES_MAX)
-                start = (packet[0] & 0xF) * 4 if raw.family == socket.AF_INET else 0
-                kind, _, _, _, sequence = _ICMP.unpack_from(packet, start)
-                if kind == _VERSIONS[source.version].reply and packet.startswith(token, start + _ICMP.size):
-                    found.append(sequence)
+            with suppress(OSError):
+                reply = ECHO_FORMATS[source.version].reply_in(raw.recv(_PACKET_BYTES_MAX))
+                if reply is not None and reply[1].startswith(token):
+                    found.append(reply[0])
     return found

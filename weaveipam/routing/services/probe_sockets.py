@@ -16,6 +16,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
+from weaveipam.routing.icmp import ECHO_FORMATS, checksum
 from weaveipam.routing.model import Address
 from weaveipam.routing.netlink import FAMILIES
 from weaveipam.routing.services.gratuitous_arp import (
@@ -39,8 +40,6 @@ _SOURCE_OPTION, _HARDWARE_OPTION = bytes((1, 1)), bytes((2, 1))
 _ATTACH_FILTER = 26
 _ONLY_REPLIES = ((0x28, 0, 0, 6), (0x15, 0, 1, REPLY), (0x06, 0, 0, ARP_PACKET.size), (0x06, 0, 0, 0))
 """Classic BPF: load the operation of an ARP packet, compare it, and accept or drop the packet."""
-_ECHOES = {4: (socket.IPPROTO_ICMP, b"\x08\0\xf7\xff", 0), 6: (socket.IPPROTO_ICMPV6, b"\x80\0\0\0", 129)}
-"""For each family: the protocol, the type, code and checksum of an empty request, and the type of a reply."""
 
 
 def open_prober(channel: Channel) -> Prober:
@@ -128,25 +127,24 @@ class PingSocket:
     """Sends ICMP echo requests of one family on one device."""
 
     def __init__(self, device: str, version: int) -> None:
-        protocol, self._request, self._reply = _ECHOES[version]
+        self._format = ECHO_FORMATS[version]
         with ExitStack() as stack:
             kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK
-            self._socket = stack.enter_context(socket.socket(FAMILIES[version], kind, protocol))
+            self._socket = stack.enter_context(socket.socket(FAMILIES[version], kind, self._format.protocol))
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, device.encode())
             self.close = stack.pop_all().close
 
     def ask_host(self, address: Address, _hardware: str, _source: Address, /) -> None:
         """Sends one request."""
         with suppress(OSError):  # no route, or a firewall here: it is lost
-            self._socket.sendto(self._request + bytes(4), (str(address), 0))
+            self._socket.sendto(self._format.request(), (str(address), 0))
 
     def answers(self) -> Iterator[tuple[Address, str]]:
         """The sender of each reply, without a hardware address."""
         with suppress(BlockingIOError):
             while True:
                 packet, sender = self._socket.recvfrom(128)
-                start = (packet[0] & 0xF) * 4 if self._socket.family == socket.AF_INET else 0
-                if self._reply in packet[start : start + 1]:
+                if self._format.reply_in(packet) is not None:
                     yield ip_address(sender[0]), ""
 
 
@@ -233,9 +231,8 @@ def _solicitation(source: bytes, receiver: bytes, body: bytes) -> bytes:
     rest = bytes(4) + body
     length, ends = 4 + len(rest), source + receiver
     summed = ends + struct.pack("!IIBx", length, socket.IPPROTO_ICMPV6, _SOLICITATION) + rest
-    checksum = -int.from_bytes(summed, "big") % 0xFFFF  # as the sum of 16-bit words in ones' complement
     header = struct.pack("!IHBB", 6 << 28, length, socket.IPPROTO_ICMPV6, HOPS) + ends
-    return header + struct.pack("!BxH", _SOLICITATION, checksum) + rest
+    return header + struct.pack("!BxH", _SOLICITATION, checksum(summed)) + rest
 
 
 def _hardware_in(options: bytes) -> str:

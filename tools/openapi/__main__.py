@@ -14,7 +14,6 @@ from weaveipam.daemon.http.application import BODY_BYTES_MAX
 from weaveipam.daemon.http.documents import PROBLEMS
 from weaveipam.daemon.http.fields import Body, Field, Schema
 from weaveipam.daemon.http.operations import GROUPS, OPERATIONS, Operation
-from weaveipam.daemon.http.schema import ALLOCATION, EXCLUDED
 from weaveipam.daemon.http.scopes import ALLOCATING, READING
 
 FILE = Path(__file__).resolve().parents[2] / "weaveipam/daemon/http/openapi.json"
@@ -73,8 +72,8 @@ def bodies(body: Body) -> dict[str, Schema]:
         schema, description = field.schema, field.description
         if inner := schema.get("$ref"):
             found, schema = found | bodies(inner), ref(inner.name)
-        if body is ALLOCATION and key in EXCLUDED:
-            description += f" Not with {', '.join(f'`{other}`' for other in EXCLUDED[key])}."
+        if key in body.exclusions:
+            description += f" Not with {', '.join(f'`{other}`' for other in body.exclusions[key])}."
         properties[key] = {"description": description, **(schema if field.missing else nullable(schema))}
     required = [key for key, field in body.form.items() if field.missing]
     own = {"type": "object", "required": required, "properties": properties, "additionalProperties": False}

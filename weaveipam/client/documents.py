@@ -1,4 +1,4 @@
-"""What the daemon and its clients agree on, besides the types in `answers`."""
+"""Values that the daemon and its clients agree on, besides the types in `answers`."""
 
 from __future__ import annotations
 

@@ -112,6 +112,8 @@ class Body(NamedTuple):
     form: Form = NO_FIELDS
     """Empty if another table has its fields. `tools/openapi` then takes them from there."""
     is_optional: bool = False
+    exclusions: Mapping[str, tuple[str, ...]] = MappingProxyType({})
+    """For some fields, the others that a request cannot have beside them."""
 
     def fields(self, document: Mapping[str, Any]) -> Fields:
         """The fields of a body. Raises RequestError if one is unknown or missing."""

@@ -55,14 +55,6 @@ OWNER_CHARACTERS_MAX = 253
 POOLS_MAX = 64
 """Most pools in one request."""
 SELECTOR_CHARACTERS_MAX = 4096
-EXCLUDED: Mapping[str, tuple[str, ...]] = {
-    "index": ("address", "prefix_length"),
-    "addresses": ("address", "family", "prefix_length", "index"),
-    "within": ("address", "addresses", "family", "index"),
-    "pools": ("pool",),
-    "selector": ("pool", "pools"),
-}
-"""Fields that an allocation cannot have beside another one."""
 
 
 def _family(fields: Fields, key: str) -> Family | str:
@@ -166,6 +158,13 @@ ALLOCATION = Body(
         "labels": labels("They are stored and shown."),
         "ttl": number("Seconds after which the key loses all its addresses. Default: never.", 1, TTL_MAX_S),
         "within": parsed("Only from this range of the pools. It also decides the family.", parse_range),
+    },
+    exclusions={
+        "index": ("address", "prefix_length"),
+        "addresses": ("address", "family", "prefix_length", "index"),
+        "within": ("address", "addresses", "family", "index"),
+        "pools": ("pool",),
+        "selector": ("pool", "pools"),
     },
 )
 RESOLUTION = Body(
@@ -366,7 +365,7 @@ def _subject(fields: Fields | None) -> Subject:
 
 def _wants(fields: Fields) -> tuple[Want, ...]:
     """The wanted addresses: one, or several with `addresses` or `dual`."""
-    for key, others in EXCLUDED.items():
+    for key, others in ALLOCATION.exclusions.items():
         if _is_given(fields, key) and any(_is_given(fields, other) for other in others):
             fields.wrong(key, f"leave out {' and '.join(others)}")
     pools = (fields["pool"],) if _is_given(fields, "pool") else fields["pools"]

@@ -14,7 +14,7 @@ from dataclasses import replace
 import click
 
 from simulations import scenarios
-from simulations.bench.cli import bench, bench_compare
+from simulations.bench.cli import bench, bench_compare, scale
 from simulations.explorer.cli import explore
 from simulations.options import (
     NO_FAULTS,
@@ -28,7 +28,6 @@ from simulations.options import (
     size_options,
 )
 from simulations.progress import Meter
-from simulations.scale.cli import scale
 from simulations.simulator.cluster_dask import ClusterError
 from simulations.simulator.plan import SWARM, Plan
 from simulations.simulator.session import EXIT_INTERRUPTED, SessionOptions, carry_out, conclude

@@ -7,6 +7,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 
+class FailedError(Exception):
+    """Something could not be measured; the message says why."""
+
+
 @dataclass(frozen=True, slots=True)
 class Bench:
     """The surroundings of one part's run."""

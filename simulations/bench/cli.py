@@ -1,25 +1,35 @@
-"""The commands `bench` and `bench-compare` of the simulator."""
+"""The commands `bench`, `bench-compare` and `scale` of the simulator."""
 
 from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
 import click
 
-from simulations.bench.results import Results
+from simulations.bench.bench import FailedError
+from simulations.bench.page import missed, section
+from simulations.bench.published import benchmarks_page, scale_page
+from simulations.bench.results import Entry, FleetRun, Results, Table, Taken
 from simulations.options import Cannot, examples, names_option
 from simulations.simulator.session import EXIT_INTERRUPTED
 
 PAGE = Path("docs/reference/benchmarks.md")
+SCALE_PAGE = Path("docs/reference/scale.md")
 
 
 def _parts() -> Collection[str]:
     from simulations.bench.parts import PARTS  # noqa: PLC0415 - help must be quick
 
     return PARTS
+
+
+def _measurements() -> Collection[str]:
+    from simulations.scale.measures import ALL  # noqa: PLC0415 - help must be quick
+
+    return ALL
 
 
 @examples(
@@ -44,39 +54,29 @@ def _parts() -> Collection[str]:
     metavar="FILE",
     default=PAGE,
     show_default=True,
-    help="The page. Results as JSON and plots are written beside it.",
+    help="The page. All results are written as JSON beside it.",
 )
 def bench(*, only: list[str] | None, share: float, out: Path) -> None:
     """
     Measure real daemons, and compare them with other programs.
 
-    A file keeps the latest results of each part. The page shows all results in it.
+    Prints the results. A file keeps the latest of each part, and the page shows the main ones.
     """
-    from simulations.bench.page import missed, page, plots  # noqa: PLC0415 - help must be quick
-    from simulations.bench.parts import PARTS  # noqa: PLC0415 - as above
-    from simulations.bench.taking import FailedError, take  # noqa: PLC0415 - as above
-
     if not out.parent.is_dir():
         raise Cannot(f"the directory {out.parent} does not exist. Create it, or use another --out")
-    results, status = _results(out.with_suffix(".json")), 0
-    for name, part in PARTS.items():
-        if only is not None and name not in only:
-            continue
-        try:
-            results.put(taken := take(name, part, share, _tell))
-        except FailedError as error:
-            print(error, file=sys.stderr)
-            status = 1
-            continue
-        except KeyboardInterrupt:
-            status = EXIT_INTERRUPTED
-            break
-        for line in missed(taken):
-            _tell(f"misses its bar: {line}")
-    out.write_text(page(results, {name: part.title for name, part in PARTS.items()}))
-    for name, drawn in plots(results).items():
-        out.with_name(name).write_text(drawn + "\n")
+    results = _results(out.with_suffix(".json"), Taken)
+    status = _measure((_part(name, share) for name in _parts() if only is None or name in only), results)
+    out.write_text(benchmarks_page([*results]))
     sys.exit(status)
+
+
+def _part(name: str, share: float) -> Iterator[Taken]:
+    from simulations.bench.parts import PARTS  # noqa: PLC0415 - help must be quick
+    from simulations.bench.taking import take  # noqa: PLC0415 - as above
+
+    taken = take(name, PARTS[name], share, _tell)
+    yield taken
+    _show(taken.tables)
 
 
 @examples("bench-compare old.json new.json")
@@ -91,7 +91,7 @@ def bench_compare(*, old: Path, new: Path) -> None:
     """
     from simulations.bench.compare import slower  # noqa: PLC0415 - help must be quick
 
-    changes = slower(_results(old), _results(new))
+    changes = slower(_results(old, Taken), _results(new, Taken))
     for change in changes:
         print(f"{change.factor:6.2f} times  {change.where}: {change.old} -> {change.new}")
     if not changes:
@@ -99,9 +99,91 @@ def bench_compare(*, old: Path, new: Path) -> None:
     sys.exit(int(bool(changes)))
 
 
-def _results(path: Path) -> Results:
+@examples(
+    "scale                                   makes all missing runs; takes hours",
+    "scale --nodes 10,100                    takes some minutes",
+    "scale --only idle,crash --again         repeats these, in all sizes",
+    "scale --nodes '' --out scale.md         only writes the page",
+)
+@click.command()
+@click.option("--nodes", metavar="N,...", help="Sizes of clusters. Default: 10,100,1000,5000.")
+@click.option(
+    "--only",
+    metavar="NAME,...",
+    callback=names_option("measurement", _measurements),
+    help="Measurements. Default: all.",
+)
+@click.option("--again", is_flag=True, help="Also repeat the runs that are in the file.")
+@click.option(
+    "--json",
+    "json_file",
+    type=click.Path(dir_okay=False, path_type=Path),
+    metavar="FILE",
+    default=SCALE_PAGE.with_suffix(".json"),
+    show_default=True,
+    help="The file with the results of all runs. An interrupted command continues from it.",
+)
+@click.option(
+    "--out",
+    type=click.Path(dir_okay=False, path_type=Path),
+    metavar="FILE",
+    default=SCALE_PAGE,
+    show_default=True,
+    help="The page.",
+)
+def scale(*, nodes: str | None, only: list[str] | None, again: bool, json_file: Path, out: Path) -> None:
+    """
+    Measure the cost and speed of gossip, from 10 to 5,000 nodes.
+
+    A file keeps the results of all runs. Prints all of them, and the page shows the main ones.
+    """
+    from simulations.bench.fleet_runs import fleet_runs  # noqa: PLC0415 - help must be quick
+    from simulations.bench.scale_tables import scale_tables  # noqa: PLC0415 - as above
+    from simulations.scale.measures import ALL, SIZES  # noqa: PLC0415 - as above
+
+    sizes = SIZES if nodes is None else _sizes_of(nodes)
+    results = _results(json_file, FleetRun)
+    chosen = [measurement for name, measurement in ALL.items() if only is None or name in only]
+    done = set() if again else {run.key for run in results}
+    status = _measure([fleet_runs(chosen, sizes, _tell, done)], results)
+    tables = [*scale_tables([*results])]
+    out.write_text(scale_page(tables, {run.commit for run in results}))
+    _show(tables)
+    sys.exit(status)
+
+
+def _sizes_of(text: str) -> list[int]:
+    parts = [part for part in text.split(",") if part]
+    if not all(part.isdigit() and int(part) > 1 for part in parts):
+        raise click.BadParameter(f"--nodes {text!r} is not a list of numbers over 1, as in 10,100")
+    return sorted({int(part) for part in parts})
+
+
+def _measure(jobs: Iterable[Iterator[Entry]], results: Results[Entry]) -> int:
+    """Store each run when it is done, and return the exit status. After a failure, the next job begins."""
+    status = 0
+    for job in jobs:
+        try:
+            for entry in job:
+                results.put(entry)
+        except FailedError as error:
+            print(error, file=sys.stderr)
+            status = 1
+        except KeyboardInterrupt:
+            return EXIT_INTERRUPTED
+    return status
+
+
+def _show(tables: Iterable[Table]) -> None:
+    for table in tables:
+        print(section(table), flush=True)
+        for line in missed(table):
+            _tell(f"misses its bar: {line}")
+
+
+def _results(path: Path, kind: type[Entry]) -> Results[Entry]:
     try:
-        return Results(path)
+        return Results(path, kind)
     except (OSError, ValueError, LookupError, TypeError) as error:
         raise Cannot(f"{path} is not a file of results: {error}") from None
 

@@ -10,7 +10,7 @@ from simulations.bench.bench import Bench
 from simulations.bench.callers import Spell
 from simulations.bench.peers import ECHO, HOST_LOCAL, NOTHING, OURS, Peers, peers, version
 from simulations.bench.results import Row, Table
-from simulations.scale.tables import percentile
+from simulations.bench.timing import percentile
 
 HELD = (0, 1_000, 10_000, 50_000)
 """Numbers of addresses in use during the measurement."""
@@ -103,7 +103,6 @@ def _one_caller(times: Times, columns: Sequence[int], peer: str) -> Table:
         ),
         columns=columns,
         across="addresses in use",
-        drawn=("ADD, weaveipam", "ADD, host-local"),
         rows=[
             Row(text="ADD, weaveipam", unit="s", values=[add[load] for load in ours]),
             Row(text="ADD, host-local", unit="s", values=[add[load] for load in theirs]),
@@ -152,7 +151,6 @@ def _many_callers(times: Times, in_use: int) -> Table:
         text="Calls in a second, and the 99th percentile of their time, while so many programs run.",
         columns=AT_ONCE,
         across="callers at once",
-        drawn=("ADD, weaveipam", "ADD, host-local") if not in_use else (),
         rows=[
             *rows,
             Row(text="as many ADDs as host-local", unit="x", values=rates, bar=bar, more_is_better=True),

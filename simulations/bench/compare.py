@@ -27,12 +27,12 @@ class Change:
     new: str
 
 
-def slower(old: Results, new: Results, factor_min: float = FACTOR_MIN) -> list[Change]:
+def slower(old: Results[Taken], new: Results[Taken], factor_min: float = FACTOR_MIN) -> list[Change]:
     """The numbers in both results that became worse by this factor, the worst first."""
     changes = [
         change
         for taken in new
-        if (before := old.get(taken.name)) is not None
+        if (before := old.get(taken.key)) is not None
         for change in _changes(before, taken)
         if change.factor >= factor_min
     ]

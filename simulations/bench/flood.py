@@ -18,7 +18,7 @@ from typing import get_args
 from simulations.bench.bench import Bench
 from simulations.bench.daemons import alone, call, start
 from simulations.bench.results import Row, Table
-from simulations.scale.tables import percentile
+from simulations.bench.timing import percentile
 from simulations.testbeds.hosts.flood import Flood, Kind
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.ports import free_port

@@ -8,14 +8,13 @@ from collections.abc import Sequence
 from functools import partial
 from statistics import median
 
-from simulations.bench.bench import Bench
+from simulations.bench.bench import Bench, FailedError
 from simulations.bench.daemons import POLL_S, alone, give, start
+from simulations.bench.fleet_runs import fleet_runs
 from simulations.bench.peers import install
-from simulations.bench.results import Row, Table
+from simulations.bench.results import FleetRun, Row, Table
 from simulations.scale import live
 from simulations.scale.measures import Measurement
-from simulations.scale.results import Results
-from simulations.scale.taking import FailedError, take
 from simulations.sources import HOME
 
 MEMBERS = (3, 100, 1000)
@@ -49,29 +48,29 @@ def idle(bench: Bench, sizes: Sequence[int] = MEMBERS) -> Table:
         seconds={0: bench.rounds(IDLE_S)},
         loopback=True,
     )
-    results = Results(bench.directory / "idle.json")
+    runs: dict[int, FleetRun] = {}
     simulated = [members - 1 for members in sizes]
     for count in simulated:
         try:
-            take([one], [count], results, again=False, tell=bench.tell)
+            (runs[count],) = fleet_runs([one], [count], bench.tell)
         except FailedError as error:  # a thousand nodes in real time need an otherwise idle machine
             bench.tell(str(error))
     rows = [
-        Row(text=text, unit=unit, values=[_reading(results, count, name) for count in simulated])
+        Row(text=text, unit=unit, values=[_reading(runs.get(count), name) for count in simulated])
         for text, unit, name in READINGS
     ]
     text = "One real daemon. The other members are simulated, and send it real packets."
     return Table(title="An idle daemon", text=text, columns=sizes, across="members", rows=rows)
 
 
-def _reading(results: Results, nodes: int, name: str) -> float | None:
+def _reading(run: FleetRun | None, name: str) -> float | None:
     """A reading; None if it could not be measured."""
-    for taken in results.of("idle", nodes):
-        value, late_s = taken.readings[name], taken.readings["lag_s"]
-        assert isinstance(value, float)
-        assert isinstance(late_s, float)
-        return None if name == "cpu_share" and late_s > LATE_MAX_S else value
-    return None
+    if run is None:
+        return None
+    value, late_s = run.readings[name], run.readings["lag_s"]
+    assert isinstance(value, float)
+    assert isinstance(late_s, float)
+    return None if name == "cpu_share" and late_s > LATE_MAX_S else value
 
 
 def starts(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:

@@ -22,7 +22,7 @@ from simulations.bench.callers import SOURCE, Program, build, configuration
 from simulations.bench.daemons import RANGE, start_all, together
 from simulations.bench.peers import OURS, install
 from simulations.bench.results import Row, Table
-from simulations.scale.tables import percentile
+from simulations.bench.timing import percentile
 from simulations.testbeds.hosts.processes import Daemon
 from weaveipam.core.protocol.codec import encode_packet
 from weaveipam.core.protocol.messages import Header

@@ -1,5 +1,5 @@
 """
-The parts of `make bench`, in the order of the page.
+The parts of `make bench`, in the order in which they run.
 
 A part is a module with a function `measure`; to add one, write it and name it here.
 """
@@ -40,7 +40,7 @@ from simulations.bench.bench import Bench
 from simulations.bench.results import Table
 
 Measure: TypeAlias = Callable[[Bench], Sequence[Table]]
-"""Measures for a minute or two, and returns the tables for the page."""
+"""Measures for a minute or two, and returns its tables."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ class Part:
     """One part."""
 
     title: str
-    """Title of its chapter."""
+    """What it measures."""
     measure: Measure
 
 

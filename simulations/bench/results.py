@@ -1,4 +1,4 @@
-"""Measurements as tables of numbers, kept in a file, so that the page can be rendered again."""
+"""Results of `bench` and `scale`, kept in a file, so that a page can be written again without measuring."""
 
 from __future__ import annotations
 
@@ -6,10 +6,12 @@ import json
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any, ClassVar, Generic, Self, TypeAlias, TypeVar
 
 Column: TypeAlias = int | str
 """Its heading: a number, or text."""
+Key: TypeAlias = tuple[str, int, int]
+"""Name, number of nodes, and seed of a run."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,9 +52,7 @@ class Table:
     columns: Sequence[Column]
     rows: Sequence[Row]
     across: str = ""
-    """What the numbers in the headings count, if the table has a plot."""
-    drawn: Sequence[str] = ()
-    """The rows that are lines of that plot, by their texts; all with the same unit."""
+    """What the numbers in the headings count."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,11 +73,65 @@ class Taken:
     """As of `Bench.share`."""
     tables: Sequence[Table] = field(default_factory=tuple)
 
+    LIST: ClassVar[str] = "parts"
+    """The name of their list in the file."""
 
-class Results:
-    """The latest run of each part, in one file."""
+    @property
+    def key(self) -> Key:
+        """A later run with this key replaces it."""
+        return (self.name, 0, 0)
 
-    def __init__(self, path: Path) -> None:
+    @classmethod
+    def from_json(cls, document: dict[str, Any]) -> Self:
+        """Read an entry of a file. Older files also name the rows of plots, which are ignored."""
+        tables = [
+            Table(
+                title=table["title"],
+                text=table["text"],
+                columns=table["columns"],
+                rows=[Row(**row) for row in table["rows"]],
+                across=table.get("across", ""),
+            )
+            for table in document["tables"]
+        ]
+        return cls(**{**document, "tables": tables})
+
+
+@dataclass(frozen=True, slots=True)
+class FleetRun:
+    """One run of one measurement of `scale`."""
+
+    name: str
+    nodes: int
+    seed: int
+    commit: str
+    """Commit of the sources."""
+    wall_s: float
+    """Duration of the run in real seconds."""
+    readings: dict[str, float | list[float] | None]
+    """By name: numbers, samples, or None for what never came."""
+
+    LIST: ClassVar[str] = "runs"
+    """The name of their list in the file."""
+
+    @property
+    def key(self) -> Key:
+        """A later run with this key replaces it."""
+        return (self.name, self.nodes, self.seed)
+
+    @classmethod
+    def from_json(cls, document: dict[str, Any]) -> Self:
+        """Read an entry of a file."""
+        return cls(**document)
+
+
+Entry = TypeVar("Entry", Taken, FleetRun)
+
+
+class Results(Generic[Entry]):
+    """The latest run for each key, in one file."""
+
+    def __init__(self, path: Path, kind: type[Entry]) -> None:
         """
         Read the file, which may not exist yet.
 
@@ -85,39 +139,30 @@ class Results:
             OSError, ValueError, LookupError, TypeError: the file has other contents.
         """
         self._path = path
-        self._taken: dict[str, Taken] = {}
-        if path.exists():
-            for load in json.loads(path.read_text())["parts"]:
-                self._taken[load["name"]] = _taken(load)
+        documents = json.loads(path.read_text())[kind.LIST] if path.exists() else []
+        self._entries: dict[Key, Entry] = {entry.key: entry for entry in map(kind.from_json, documents)}
 
-    def __iter__(self) -> Iterator[Taken]:
-        """Sorted by name."""
-        return (self._taken[name] for name in sorted(self._taken))
+    def __iter__(self) -> Iterator[Entry]:
+        """Sorted by key."""
+        return (self._entries[key] for key in sorted(self._entries))
 
-    def get(self, name: str) -> Taken | None:
-        """The latest run of a part; None if there was none."""
-        return self._taken.get(name)
+    def get(self, key: Key) -> Entry | None:
+        """The latest run with this key; None if there was none."""
+        return self._entries.get(key)
 
-    def put(self, entry: Taken) -> None:
-        """Add a run and write the file; replaces an earlier run of the same part."""
-        self._taken[entry.name] = entry
+    def put(self, entry: Entry) -> None:
+        """Add a run, and write the file."""
+        self._entries[entry.key] = entry
+        lines = [json.dumps(_rounded(asdict(each)), ensure_ascii=False) for each in self]
         written = self._path.with_suffix(".tmp")
-        parts = [json.dumps(_rounded(asdict(entry)), ensure_ascii=False) for entry in self]
-        written.write_text('{"parts": [\n' + ",\n".join(parts) + "\n]}\n")
+        written.write_text(f'{{"{entry.LIST}": [\n' + ",\n".join(lines) + "\n]}\n")
         written.replace(self._path)
 
 
-def _taken(document: dict[str, Any]) -> Taken:
-    tables = [
-        Table(**{**table, "rows": [Row(**row) for row in table["rows"]]}) for table in document["tables"]
-    ]
-    return Taken(**{**document, "tables": tables})
-
-
 def _rounded(value: Any) -> Any:
-    """The same with four digits in each number: no measurement is more precise."""
+    """The same with five digits in each number: no measurement is more precise."""
     if isinstance(value, dict):
         return {name: _rounded(item) for name, item in value.items()}
     if isinstance(value, list | tuple):
         return [_rounded(item) for item in value]
-    return float(f"{value:.4g}") if isinstance(value, float) else value
+    return float(f"{value:.5g}") if isinstance(value, float) else value

@@ -97,7 +97,7 @@ def measure(bench: Bench) -> list[Table]:
         rows.append(Row(text=f"{name}, beside the smallest ring", unit="x", values=growth, bar=bar))
     text = "The data structure alone, without a daemon and a disk; medians."
     return [
-        Table(title="Changes of the ring", text=text, columns=RUNS, across="runs", rows=rows, drawn=[*WORK]),
+        Table(title="Changes of the ring", text=text, columns=RUNS, across="runs", rows=rows),
         equal(bench),
     ]
 

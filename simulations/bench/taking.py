@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from simulations.bench.bench import Bench
+from simulations.bench.bench import Bench, FailedError
 from simulations.bench.callers import CallError
 from simulations.bench.hardware import machine, pace_s
 from simulations.bench.parts import Part
@@ -16,10 +16,6 @@ from simulations.bench.results import Taken
 from simulations.sources import commit
 from simulations.testbeds.hosts.conflist import PluginError
 from simulations.testbeds.hosts.processes import DaemonError
-
-
-class FailedError(Exception):
-    """A part could not be measured; the message says why."""
 
 
 def take(name: str, part: Part, share: float, tell: Callable[[str], None]) -> Taken:

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from math import ceil
 from time import perf_counter
 from typing import TypeVar
 
 K = TypeVar("K")
+
+
+def percentile(values: Sequence[float], share: float) -> float:
+    """The smallest value that at least this share of values does not exceed."""
+    ordered = sorted(values)
+    return ordered[ceil(share * len(ordered)) - 1]
 
 
 def seconds_of(job: Callable[[], object]) -> float:

@@ -1,9 +1,8 @@
 """
 A large cluster that looks as if it was formed long ago, observed only by its measurements.
 
-As `simulations.simulator.settled_cluster`, for thousands: every node starts with the roster in its table and
-the rings on its disk, without announcing them; all disks share one copy.  There are no checkers, and no
-trace.
+It is made for thousands of nodes. Each starts with all members in its table, without announcing them, and all
+disks share one copy of the rings. There are no checkers, and no trace.
 """
 
 from __future__ import annotations
@@ -20,33 +19,26 @@ from simulations.scale.policies import Policy
 from simulations.simulator.disk import Disk, Opened, commit_s
 from simulations.simulator.machine import Machine
 from simulations.simulator.network import Quality
+from simulations.simulator.settled_cluster import ACQUAINTANCES, Settled
 from simulations.simulator.timeline import Timeline
 from simulations.simulator.trace import Trace
 from weaveipam.config.pools import parse_pools
-from weaveipam.core.decisions.electors import next_electors
 from weaveipam.core.gossip.gossip import Gossip
 from weaveipam.core.gossip.seal import SESSION_BYTES, Seal
 from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.node.node import Node
 from weaveipam.core.protocol import codec
-from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.keyring import UNSEALED, Key, KeyRing
 from weaveipam.core.protocol.messages import Header, Message
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.membership import Rumour
 from weaveipam.core.protocol.records import (
-    Admitted,
-    Born,
-    ConfigRecord,
-    Identity,
-    KnownPeer,
     Owned,
     Record,
-    RosterEntry,
 )
 from weaveipam.core.protocol.requests.status import GetRing, RingView
-from weaveipam.core.protocol.values import Birth, Endpoint, MemberState, Pool, RingId
+from weaveipam.core.protocol.values import Birth, Endpoint, Pool, RingId
 from weaveipam.core.settings import NodeSettings
 from weaveipam.core.state.settings import AllocationSettings
 
@@ -58,8 +50,6 @@ PORT = 6783
 FORMED_MS = 1_700_000_000_000
 """Incarnation time of the first node, in milliseconds since 1970; a second before the next one."""
 KEYRING = KeyRing((Key(b"sixteen bytes..."),))
-ACQUAINTANCES = 4
-"""Number of other nodes on a disk, for a restart."""
 FOREIGN_RUN_ADDRESSES = 64
 FOREIGN_OWNERS = 1000
 """Lost identities that own the additional runs, beyond one run for each node."""
@@ -217,27 +207,18 @@ class Fleet:
 
     def _season(self) -> None:
         """Start all hosts, and let them settle."""
-        endpoints = [self._endpoint(number) for number in range(len(self._lives))]
-        roster = [
-            Rumour(identity, endpoint, MemberState.ALIVE, 0)
-            for identity, endpoint in zip(self._lives, endpoints, strict=True)
-        ]
-        owned = [Owned(self.ring, run) for run in self._runs()]
-        met = [KnownPeer(rumour.peer, rumour.endpoint) for rumour in roster]
-        electors = next_electors(frozenset(), frozenset(self._lives), {})
-        charter = ClusterConfig(1, electors, self._birth.pools, by_majority=True)
-        common: Sequence[Record] = (Born(self._birth), ConfigRecord(charter), Admitted(1), *owned)
-        enrolled = [RosterEntry(identity) for identity in self._lives]
+        members = [(identity, self._endpoint(number)) for number, identity in enumerate(self._lives)]
+        settled = Settled(self._birth, members, (Owned(self.ring, run) for run in self._runs()))
         rng = Random(f"{self._seed}/fleet")
-        for identity, endpoint in zip(self._lives, endpoints, strict=True):
+        for identity, endpoint in members:
             host = self._host(identity.name, endpoint, ())
-            own: list[Record] = [Identity(identity), *(enrolled if identity in charter.electors else ())]
-            disk = _ThinDisk(Random(rng.random()), common, (*own, *met))
+            own = settled.own(identity)
+            disk = _ThinDisk(Random(rng.random()), settled.common, (*own, *settled.known))
             host.disk = disk
-            host.know(self._policy, roster)
+            host.know(self._policy, settled.rumours)
             host.start()
             host.know(self._policy, ())
-            disk.own = (*own, *rng.sample(met, min(ACQUAINTANCES, len(met))))
+            disk.own = (*own, *rng.sample(settled.known, min(ACQUAINTANCES, len(members))))
         self.run(SETTLE_S)
 
     def _host(self, name: str, endpoint: Endpoint, join: tuple[Endpoint, ...]) -> Host:

@@ -7,17 +7,18 @@ their disks, and tells each daemon once who the members are.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from random import Random
 
 from ring.ring import Peer, Run, Token
 from simulations.simulator.disk import Disk
 from simulations.simulator.machine import Machine
 from simulations.simulator.world import World
+from weaveipam.core.decisions.electors import next_electors
 from weaveipam.core.gossip.member_digest import PLACES
 from weaveipam.core.gossip.seal import SESSION_BYTES, Seal
 from weaveipam.core.protocol import codec
-from weaveipam.core.protocol.decisions import ELECTORS_MAX, ClusterConfig
+from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.anti_entropy import MemberShare
@@ -32,37 +33,56 @@ from weaveipam.core.protocol.records import (
     Record,
     RosterEntry,
 )
-from weaveipam.core.protocol.values import Birth, MemberState, Pool, RingId
+from weaveipam.core.protocol.values import Birth, Endpoint, MemberState, Pool, RingId
 
 ACQUAINTANCES = 4
 """Other daemons that each daemon has on its disk, to find its cluster again."""
 
 
+class Settled:
+    """
+    What the daemons of a cluster know long after it was formed.
+
+    Args:
+        birth: That of the cluster.
+        members: All of them, with their endpoints.
+        owned: The runs of all rings.
+    """
+
+    def __init__(
+        self, birth: Birth, members: Sequence[tuple[Peer, Endpoint]], owned: Iterable[Owned]
+    ) -> None:
+        self.rumours = tuple(Rumour(peer, endpoint, MemberState.ALIVE, 0) for peer, endpoint in members)
+        """That each member is alive."""
+        self.known = [KnownPeer(peer, endpoint) for peer, endpoint in members]
+        """The record by which a daemon finds each member."""
+        self._roster = [RosterEntry(peer) for peer, _ in members]
+        self._electors = next_electors(frozenset(), frozenset(peer for peer, _ in members), {})
+        config = ClusterConfig(1, self._electors, birth.pools, by_majority=True)
+        self.common: Sequence[Record] = (Born(birth), ConfigRecord(config), Admitted(config.number), *owned)
+        """The records on all disks."""
+
+    def own(self, member: Peer) -> list[Record]:
+        """The further records on the disk of one member, without those of `known`."""
+        return [Identity(member), *(self._roster if member in self._electors else ())]
+
+
 def season(world: World, machines: Sequence[Machine], rng: Random) -> None:
     """Start new machines as a cluster that was formed long ago."""
-    lives = {machine.name: Peer(machine.name, 1 + rng.getrandbits(40)) for machine in machines}
-    seeds = tuple(sorted(lives[machine.name] for machine in machines[: world.layout.seeds]))
+    peers = [Peer(machine.name, 1 + rng.getrandbits(40)) for machine in machines]
+    endpoints = [machine.settings.endpoint for machine in machines]
+    seeds = tuple(sorted(peers[: world.layout.seeds]))
     birth = Birth(rng.randbytes(16), seeds, tuple(sorted(world.layout.pools, key=lambda pool: pool.name)))
-    electors = tuple(sorted(lives.values())[: min(ELECTORS_MAX, len(lives))])
-    charter = ClusterConfig(1, electors, birth.pools)  # as many as a cluster chooses once it can
-    decided: list[Record] = [ConfigRecord(charter), Admitted(charter.number)]
-    common = _written(Disk(rng), [Born(birth), *decided, *_shares(birth.pools, list(lives.values()))])
-    roster = [RosterEntry(life) for life in lives.values()]
-    news = [
-        Rumour(lives[machine.name], machine.settings.endpoint, MemberState.ALIVE, 0) for machine in machines
-    ]
-    told = MemberShare(0, PLACES, False, tuple(news))
+    settled = Settled(birth, [*zip(peers, endpoints, strict=True)], _shares(birth.pools, peers))
+    common = _written(Disk(rng), settled.common)
+    told = MemberShare(0, PLACES, False, settled.rumours)
     teller = Seal(world.layout.keyring, rng.randbytes(SESSION_BYTES))
     for number, machine in enumerate(machines):
-        met = [machines[(number + 1 + other) % len(machines)] for other in range(ACQUAINTANCES)]
-        own = [KnownPeer(lives[other.name], other.settings.endpoint) for other in met if other is not machine]
-        seed = Random(rng.random())
-        enrolled = roster if lives[machine.name] in electors else []
-        machine.disk = _written(common.copy(seed), [Identity(lives[machine.name]), *own, *enrolled])
+        met = [(number + 1 + other) % len(machines) for other in range(ACQUAINTANCES)]
+        known = [settled.known[other] for other in met if other != number]
+        machine.disk = _written(common.copy(Random(rng.random())), [*settled.own(peers[number]), *known])
         machine.start()
-        header = Header(
-            codec.cluster_id(birth), lives[met[0].name], met[0].settings.endpoint, codec.WIRE_VERSION
-        )
+        header = Header(codec.cluster_id(birth), peers[met[0]], endpoints[met[0]], codec.WIRE_VERSION)
         packet = teller.seal(codec.encode_content(header, (told,)), stream=True)
         machine.deliver(packet, header.endpoint)
 

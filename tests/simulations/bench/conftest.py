@@ -22,7 +22,6 @@ def _run_of(add_s: float, pace_s: float = 0.01) -> Taken:
         columns=[0, 1000],
         rows=rows,
         across="addresses in use",
-        drawn=["ADD"],
     )
     return Taken(
         name="cni",

@@ -1,4 +1,4 @@
-"""The commands `bench` and `bench-compare`."""
+"""The commands `bench`, `bench-compare` and `scale`."""
 
 from __future__ import annotations
 
@@ -17,17 +17,16 @@ from simulations.cli import program
 
 @pytest.mark.slow
 def test_parts_are_renewed_one_by_one(tmp_path: Path) -> None:
-    """Each call measures one part, keeps the other results, and writes the page, plots and results."""
+    """Each call measures one part, prints it, keeps the other results, and writes the page."""
     out = tmp_path / "b.md"
-    for name in ("ring", "sealing"):
+    for name, title in (("ring", "Changes of the ring"), ("sealing", "One datagram")):
         command = ["bench", "--only", name, "--share", "0.01", "--out", str(out)]
         outcome = CliRunner().invoke(program, command)
         assert outcome.exit_code == 0, outcome.output
+        assert f"## {title}" in outcome.stdout
 
-    assert [result.name for result in Results(out.with_suffix(".json"))] == ["ring", "sealing"]
-    assert "### Changes of the ring" in out.read_text()
-    assert "### One datagram" in out.read_text()
-    assert (tmp_path / "benchmarks-ring-0.svg").exists()
+    assert [result.name for result in Results(out.with_suffix(".json"), Taken)] == ["ring", "sealing"]
+    assert out.read_text().startswith("# Benchmarks")
 
 
 @pytest.mark.nightly
@@ -42,14 +41,32 @@ def test_a_part_that_fails_leaves_the_others(tmp_path: Path) -> None:
 
     assert ran.returncode == 1
     assert b"flood was not measured" in ran.stderr
-    assert "### One datagram" in out.read_text()
+    assert b"## One datagram" in ran.stdout
+    assert out.exists()
+
+
+@pytest.mark.nightly
+def test_scale_measures_writes_and_goes_on(tmp_path: Path) -> None:
+    """The first call makes the runs, the second reuses them, and `--again` repeats them."""
+    out = tmp_path / "s.md"
+    command = ["scale", "--nodes", "4", "--only", "mass-restart", "--json", str(tmp_path / "s.json")]
+    pages = set()
+    for more, is_measured in (([], True), ([], False), (["--again"], True)):
+        outcome = CliRunner().invoke(program, [*command, "--out", str(out), *more])
+        assert outcome.exit_code == 0, outcome.output
+        assert ("mass-restart, 4 nodes, 5 of 5" in outcome.output) is is_measured
+        pages.add(out.read_text())
+        out.unlink()
+
+    (page,) = pages
+    assert "| nine tenths restart: all see all |" in page
 
 
 def test_a_comparison_says_what_got_slower(tmp_path: Path, run_of: Callable[..., Taken]) -> None:
     """The exit status is 1 if something became slower, and 0 otherwise."""
     old, new = tmp_path / "old.json", tmp_path / "new.json"
-    Results(old).put(run_of(0.001))
-    Results(new).put(run_of(0.002))
+    Results(old, Taken).put(run_of(0.001))
+    Results(new, Taken).put(run_of(0.002))
 
     outcome = CliRunner().invoke(program, ["bench-compare", str(old), str(new)])
     assert outcome.exit_code == 1
@@ -62,13 +79,17 @@ def test_a_comparison_says_what_got_slower(tmp_path: Path, run_of: Callable[...,
 @pytest.mark.parametrize(
     ("arguments", "why"),
     [
-        (["--only", "cnl"], "there is no part 'cnl'. Use some of cni"),
-        (["--share", "0"], "0"),
-        (["--out", "/nowhere/b.md"], "the directory /nowhere does not exist"),
+        (["bench", "--only", "cnl"], "there is no part 'cnl'. Use some of cni"),
+        (["bench", "--share", "0"], "0"),
+        (["bench", "--out", "/nowhere/b.md"], "the directory /nowhere does not exist"),
+        (["scale", "--nodes", "ten"], "not a list of numbers"),
+        (["scale", "--nodes", "1"], "not a list of numbers"),
+        (["scale", "--only", "idel"], "no measurement 'idel'"),
+        (["scale", "--nodes", "2", "--json", __file__], "is not a file of results"),
     ],
 )
 def test_mistakes_are_told(arguments: list[str], why: str) -> None:
     """A wrong option gives an error message and exit status 2 before anything runs."""
-    outcome = CliRunner().invoke(program, ["bench", *arguments])
+    outcome = CliRunner().invoke(program, arguments)
     assert outcome.exit_code == 2
     assert why in outcome.output

@@ -9,9 +9,9 @@ from simulations.bench.compare import slower
 from simulations.bench.results import Results, Taken
 
 
-def results_of(path: Path, taken: Taken) -> Results:
+def results_of(path: Path, taken: Taken) -> Results[Taken]:
     """A results file with one run."""
-    results = Results(path)
+    results = Results(path, Taken)
     results.put(taken)
     return results
 

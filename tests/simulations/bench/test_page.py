@@ -1,54 +1,57 @@
-"""The page with benchmark results."""
+"""Results as Markdown."""
 
 from __future__ import annotations
 
-from dataclasses import replace
-from pathlib import Path
-
-import pytest
-
-from simulations.bench.page import missed, page, plots
-from simulations.bench.results import Results, Taken
+from simulations.bench.page import Cell, Excerpt, Page, missed, section
+from simulations.bench.results import Row, Table, Taken
 
 
-@pytest.fixture
-def results(tmp_path: Path, taken: Taken) -> Results:
-    """The results of one part."""
-    made = Results(tmp_path / "b.json")
-    made.put(taken)
-    return made
-
-
-def test_bars_are_not_on_the_page(results: Results, taken: Taken) -> None:
+def test_bars_are_not_on_the_page(taken: Taken) -> None:
     """The table shows only values, and `missed` names the values that miss their bar."""
-    lines = page(results, {"cni": "ADD and DEL"}).splitlines()
+    (table,) = taken.tables
 
-    assert "| ADD | 1 ms | 2 ms |" in lines
-    assert "| beside host-local | 5x | 50x |" in lines
-    assert missed(taken) == ["One caller: beside host-local, 1,000: 50x, bar 100x"]
-
-
-def test_the_page_says_how_to_renew_a_part(results: Results) -> None:
-    """The page also says where, when and at which commit a part was measured. Deleted parts are left out."""
-    text = page(results, {"cni": "ADD and DEL"})
-
-    assert '`make bench ARGS="--only cni"` took 12 s.' in text
-    assert "Measured on 2026-01-02 at abcdef: a machine.\n" in text
-    assert "ADD" not in page(results, {"other": "Others"})
+    assert "| beside host-local | 5x | 50x |" in section(table).splitlines()
+    assert missed(table) == ["One caller: beside host-local, 1,000: 50x, bar 100x"]
 
 
-def test_the_page_says_if_parts_were_measured_apart(results: Results, taken: Taken) -> None:
-    """Each commit has a line, with its parts."""
-    results.put(replace(taken, name="ring", commit="fedcba"))
-    lines = page(results, {"cni": "ADD and DEL", "ring": "The ring"}).splitlines()
+def test_empty_rows_and_columns_are_left_out() -> None:
+    """A single empty cell stays, and so does a zero."""
+    rows = [
+        Row(text="time", unit="s", values=[0, None, 3]),
+        Row(text="nothing", unit="s", values=[None] * 3),
+        Row(text="size", unit="B", values=[None, None, 2]),
+    ]
+    table = Table(title="T", text="How.", columns=[10, 100, 1000], across="nodes", rows=rows)
 
-    assert "Measured on 2026-01-02 at abcdef: a machine (cni)." in lines
-    assert "Measured on 2026-01-02 at fedcba: a machine (ring)." in lines
+    assert section(table).splitlines()[4:] == [
+        "| nodes | 10 | 1,000 |",
+        "| --- | ---: | ---: |",
+        "| time | 0 s | 3 s |",
+        "| size |  | 2 B |",
+    ]
 
 
-def test_plots_stand_beside_it(results: Results) -> None:
-    """Each plot that the page shows is a file. A column can be zero."""
-    (name,) = files = plots(results)
+def test_a_page_has_the_chosen_results_that_were_measured(taken: Taken) -> None:
+    """Other sentences, rows and tables are left out."""
+    page = Page(
+        introduction="# Page\n",
+        headlines={
+            "ADD takes {}.": [Cell("One caller", "ADD", 0)],
+            "{} and {}.": [Cell("One caller", "ADDs", 0), Cell("One caller", "ADDs", 1000)],
+        },
+        excerpts=[
+            Excerpt(
+                title="Pods", rows={("One caller", "DEL"): "it ends", ("One caller", "ADD"): "it starts"}
+            ),
+            Excerpt(title="Services", rows={("Failover", "mean"): "mean"}),
+        ],
+    )
 
-    assert f"]({name})" in page(results, {"cni": "ADD and DEL"})
-    assert "addresses in use" in files[name]
+    assert page.write(taken.tables, ["Measured here."]).split("\n\n") == [
+        "# Page",
+        "- ADD takes 1 ms.",
+        "## Pods",
+        "Medians.",
+        "| addresses in use | 0 | 1,000 |\n| --- | ---: | ---: |\n| it starts | 1 ms | 2 ms |",
+        "Measured here.\n",
+    ]

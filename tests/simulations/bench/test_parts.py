@@ -13,7 +13,7 @@ QUICK = ("allocating", "flood", "pausing", "ring", "sealing")
 @pytest.mark.nightly
 @pytest.mark.parametrize("name", QUICK)
 def test_a_part_fills_its_tables(name: str) -> None:
-    """Each row has one value for each column, and each plotted line is a row."""
+    """Each row has one value for each column."""
     told: list[str] = []
 
     taken = take(name, PARTS[name], 0.0005, told.append)
@@ -22,4 +22,3 @@ def test_a_part_fills_its_tables(name: str) -> None:
     assert taken.tables
     for table in taken.tables:
         assert all(len(row.values) == len(table.columns) == len(row.bars()) for row in table.rows)
-        assert set(table.drawn) <= {row.text for row in table.rows}

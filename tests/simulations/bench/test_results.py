@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 from pathlib import Path
 
-from simulations.bench.results import Results, Row, Taken
+import pytest
+
+from simulations.bench.results import FleetRun, Results, Row, Taken
 
 
 def test_a_bar_is_missed_on_its_wrong_side() -> None:
@@ -20,10 +23,42 @@ def test_a_bar_is_missed_on_its_wrong_side() -> None:
 def test_a_file_has_the_latest_run_of_each_part(tmp_path: Path, taken: Taken) -> None:
     """The file returns what was written. A new run replaces the last run of the same part."""
     path = tmp_path / "b.json"
-    Results(path).put(taken)
-    Results(path).put(replace(taken, name="other"))
-    Results(path).put(replace(taken, wall_s=7.0))
+    Results(path, Taken).put(taken)
+    Results(path, Taken).put(replace(taken, name="other"))
+    Results(path, Taken).put(replace(taken, wall_s=7.0))
 
-    held = [*Results(path)]
+    held = [*Results(path, Taken)]
     assert [(taken.name, taken.wall_s) for taken in held] == [("cni", 7.0), ("other", taken.wall_s)]
     assert held[0].tables == taken.tables
+
+
+def test_a_file_has_the_latest_run_of_each_size_and_seed(tmp_path: Path) -> None:
+    """The file returns all runs in order, with each kind of reading."""
+    path = tmp_path / "scale.json"
+    runs = [
+        FleetRun("spread-0", nodes, seed, "abc", 1.5, {"last_s": [0.1, 0.2], "copies": 12.0, "equal_s": None})
+        for nodes in (10, 100)
+        for seed in (0, 1)
+    ]
+    for run in [replace(runs[0], commit="replaced"), *reversed(runs)]:
+        Results(path, FleetRun).put(run)
+
+    assert list(Results(path, FleetRun)) == runs
+
+
+def test_a_file_that_names_plots_can_be_read(tmp_path: Path, taken: Taken) -> None:
+    """Results of earlier commits stay comparable."""
+    path = tmp_path / "b.json"
+    Results(path, Taken).put(taken)
+    document = json.loads(path.read_text())
+    document["parts"][0]["tables"][0]["drawn"] = ["ADD"]
+    path.write_text(json.dumps(document))
+
+    assert list(Results(path, Taken)) == [taken]
+
+
+def test_a_file_of_the_other_command_is_refused(tmp_path: Path, taken: Taken) -> None:
+    """Otherwise a wrong option would overwrite it."""
+    Results(tmp_path / "b.json", Taken).put(taken)
+    with pytest.raises(KeyError):
+        Results(tmp_path / "b.json", FleetRun)

@@ -1,23 +1,19 @@
-"""The tables of the page, and the limits for their values."""
+"""The runs of `scale` as tables with a column for each size, and the limits for their values."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from math import ceil
+from math import inf
 from statistics import median
 from typing import TypeAlias
 
-from simulations.scale.spreading import LARGE, STATEMENTS, STATEMENTS_LARGE
+from simulations.bench.results import FleetRun, Row, Table
+from simulations.bench.timing import percentile
+from simulations.scale.spreading import LARGE, STATEMENTS, STATEMENTS_LARGE, statements
 
 Fold: TypeAlias = Callable[[Sequence[float]], float]
 """Reduces many numbers to one."""
-
-
-def percentile(values: Sequence[float], share: float) -> float:
-    """The smallest value that at least this share of values does not exceed."""
-    ordered = sorted(values)
-    return ordered[ceil(share * len(ordered)) - 1]
 
 
 def percentile_95(values: Sequence[float]) -> float:
@@ -26,8 +22,8 @@ def percentile_95(values: Sequence[float]) -> float:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Row:
-    """One line of a table: one reading of one measurement in all sizes."""
+class Summary:
+    """How a row follows from one reading of one measurement."""
 
     text: str
     name: str
@@ -38,10 +34,22 @@ class Row:
     bar: float | None = None
     """The maximum, in the row's unit."""
 
+    def value(self, runs: Sequence[FleetRun], nodes: int) -> float | None:
+        """The value for one size; infinite if the event never came; None without runs."""
+        values: list[float] = []
+        for read in (
+            run.readings[self.reading] for run in runs if (run.name, run.nodes) == (self.name, nodes)
+        ):
+            if isinstance(read, list):
+                values += [*read, *[inf] * (statements(nodes) - len(read))]
+            else:
+                values.append(inf if read is None else read)
+        return self.fold(values) if values else None
 
-def _rows(name: str, *rows: tuple[str, str, Fold, str, float | None]) -> list[Row]:
+
+def _rows(name: str, *rows: tuple[str, str, Fold, str, float | None]) -> list[Summary]:
     return [
-        Row(text=text, name=name, reading=reading, fold=fold, unit=unit, bar=bar)
+        Summary(text=text, name=name, reading=reading, fold=fold, unit=unit, bar=bar)
         for text, reading, fold, unit, bar in rows
     ]
 
@@ -50,7 +58,7 @@ _LOSSES = {"0": (0.25, 0.5), "5": (0.25, 0.5), "25": (None, 0.8)}
 """Percentages of lost datagrams, and the limits for 99 % and for the last node, in seconds."""
 
 
-def _spread_rows(prefix: str, *, barred: bool) -> Iterator[Row]:
+def _spread_rows(prefix: str, *, barred: bool) -> Iterator[Summary]:
     for loss, (most, last) in _LOSSES.items():
         yield from _rows(
             f"{prefix}-{loss}",
@@ -67,7 +75,7 @@ def _spread_rows(prefix: str, *, barred: bool) -> Iterator[Row]:
         )
 
 
-def _removal_rows(name: str, usable_bar_s: float | None) -> list[Row]:
+def _removal_rows(name: str, usable_bar_s: float | None) -> list[Summary]:
     return _rows(
         name,
         ("until the command is done (max)", "removed_s", max, "s", None),
@@ -95,7 +103,7 @@ _DEATHS: Sequence[tuple[str, str, Fold, str, float | None]] = (
     ("sent by each node", "sent_bytes_per_s", median, "B/s", None),
 )
 
-TABLES: Mapping[str, tuple[str, Sequence[Row]]] = {
+TABLES: Mapping[str, tuple[str, Sequence[Summary]]] = {
     "A change of ownership": (
         (
             "The time until nodes have a change of ownership on disk."
@@ -248,3 +256,21 @@ TABLES: Mapping[str, tuple[str, Sequence[Row]]] = {
     ),
 }
 """By title: a paragraph, and the rows of the table."""
+
+
+def scale_tables(runs: Sequence[FleetRun]) -> Iterator[Table]:
+    """The tables that have at least one of these runs."""
+    sizes, names = sorted({run.nodes for run in runs}), {run.name for run in runs}
+    for title, (text, summaries) in TABLES.items():
+        rows = [
+            Row(
+                text=each.text,
+                unit=each.unit,
+                values=[each.value(runs, nodes) for nodes in sizes],
+                bar=each.bar,
+            )
+            for each in summaries
+            if each.name in names
+        ]
+        if rows:
+            yield Table(title=title, text=text, columns=sizes, across="nodes", rows=rows)

@@ -1,17 +1,18 @@
-"""Make measurements: each cluster is built once, and each run has its own process with a copy of it."""
+"""Measure simulated clusters: each is built once, and each run has its own process with a copy of it."""
 
 from __future__ import annotations
 
 import gc
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from multiprocessing import get_context
 from multiprocessing.connection import Connection
 
+from simulations.bench.bench import FailedError
+from simulations.bench.results import FleetRun, Key
 from simulations.scale.fleet import Fleet, Shape
 from simulations.scale.measures import Measurement
 from simulations.scale.policies import POLICIES
-from simulations.scale.results import Results, Taken
 from simulations.scale.spreading import Readings
 from simulations.simulator.timeline import Timeline
 from simulations.sources import commit
@@ -22,30 +23,23 @@ TELL_EVERY_S = 60.0
 """Real seconds between two lines about the progress of virtual time."""
 
 
-class FailedError(Exception):
-    """A run ended without readings."""
-
-
-def take(
+def fleet_runs(
     measurements: Sequence[Measurement],
     sizes: Sequence[int],
-    results: Results,
-    *,
-    again: bool,
     tell: Callable[[str], None],
-) -> None:
+    done: Collection[Key] = (),
+) -> Iterator[FleetRun]:
     """
-    Make every run that the results lack, the smallest clusters first, and add each to them.
+    Make the runs one by one, the smallest clusters first.
 
     Args:
         measurements: Which; those with the same cluster must be adjacent.
         sizes: Numbers of nodes.
-        results: Receives the runs, one by one.
-        again: Whether to repeat existing runs.
         tell: Called with a line before and after each long step.
+        done: The runs to leave out.
 
     Raises:
-        FailedError: a run has failed; earlier ones are kept.
+        FailedError: a run has failed.
     """
     for nodes in sizes:
         held: tuple[Shape, Fleet] | None = None
@@ -53,7 +47,7 @@ def take(
             seeds = [
                 seed
                 for seed in range(measurement.seeds_count(nodes))
-                if again or not results.has(measurement.name, nodes, seed)
+                if (measurement.name, nodes, seed) not in done
             ]
             shape = measurement.shape(nodes)
             if seeds and (held is None or held[0] != shape):
@@ -64,7 +58,7 @@ def take(
                 began = time.monotonic()
                 readings = _forked(measurement, held[1], seed)
                 wall_s = time.monotonic() - began
-                results.add(Taken(measurement.name, nodes, seed, commit(), wall_s, readings))
+                yield FleetRun(measurement.name, nodes, seed, commit(), wall_s, readings)
                 run = f"{seed + 1} of {measurement.seeds_count(nodes)}"
                 tell(f"{measurement.name}, {nodes} nodes, {run}: {wall_s:.1f} s")
 

@@ -1,0 +1,54 @@
+"""The results in the manual and in the README."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from simulations.bench.published import BENCHMARKS, SCALE, benchmarks_page, scale_page
+from simulations.bench.results import FleetRun, Results, Taken
+from simulations.bench.scale_tables import scale_tables
+
+ROOT = Path(__file__).parents[3]
+PAGE = ROOT / "docs" / "reference" / "benchmarks.md"
+
+
+def test_the_benchmarks_are_those_of_their_file() -> None:
+    """The page has all its sentences and rows, so a renamed row cannot vanish from it."""
+    text = benchmarks_page([*Results(PAGE.with_suffix(".json"), Taken)])
+
+    assert text == PAGE.read_text()
+    assert text.count("\n- ") == len(BENCHMARKS.headlines)
+    assert text.count("\n| ") == sum(2 + len(excerpt.rows) for excerpt in BENCHMARKS.excerpts)
+
+
+def test_the_scale_page_is_that_of_its_file() -> None:
+    """It is one table with all its rows."""
+    runs = [*Results(PAGE.with_name("scale.json"), FleetRun)]
+    text = scale_page([*scale_tables(runs)], {run.commit for run in runs})
+    (excerpt,) = SCALE.excerpts
+
+    assert text == PAGE.with_name("scale.md").read_text()
+    assert text.count("\n| ") == 2 + len(excerpt.rows)
+
+
+def test_the_page_says_where_its_parts_were_measured(taken: Taken) -> None:
+    """Each commit has a line with its parts, if the page shows them."""
+    others = [
+        replace(taken, name="rough", commit="fedcba", share=0.1),
+        replace(taken, name="ring", tables=[]),
+    ]
+    lines = benchmarks_page([taken, *others]).splitlines()
+
+    assert "Measured on 2026-01-02 at abcdef: a machine (`cni`)." in lines
+    assert "Measured on 2026-01-02 at fedcba: a machine (`rough` with `--share 0.1`)." in lines
+
+
+def test_the_readme_has_no_number_that_the_page_does_not_hold() -> None:
+    """Each line with a number in the README's section on costs is also on the page."""
+    _, _, rest = (ROOT / "README.md").read_text().partition("## What it costs\n")
+    costs, _, _ = rest.partition("\n## ")
+    told = [line for line in costs.splitlines() if any(map(str.isdigit, line))]
+
+    assert costs
+    assert set(told) <= set(PAGE.read_text().splitlines())

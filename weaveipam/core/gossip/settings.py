@@ -150,7 +150,7 @@ class GossipSettings:
 
     More repeats tolerate more loss.
 
-    Source: our own, by simulation; see docs/reference/scale.md.
+    Source: our own, by simulation.
     """
     push_lossy_s: tuple[float, ...] = (0.3, 0.4)
     """

@@ -126,6 +126,23 @@ def test_a_record_that_an_elector_has_failed_to_delete_does_not_win(between: str
     assert "name-lost" not in it.events()
 
 
+def test_a_name_of_a_removed_member_stays_released() -> None:
+    """The configuration still lists it as kept, when a decision takes unused names from its absent keeper."""
+    it = formed("abcde")
+    stopped(it, "e", "db")
+    remove(it, "e", "a")
+    (keeper,) = (name for name in "abcd" if it.answer(name, GetAllocations()).allocations)
+    assert isinstance(release(it, keeper, "db"), Released)
+    it.crash(keeper)
+    it.run(5)
+    new = [f"new-{index}" for index in range(10)]
+    for name in new:
+        stopped(it, "b" if keeper == "a" else "a", name)
+
+    assert kept(it) == new
+    assert "name-lost" not in it.events()
+
+
 def test_a_released_name_does_not_wait_for_its_absent_owner() -> None:
     """One of the two electors that answer still has its record."""
     it = formed()

@@ -487,7 +487,7 @@ class Acceptor:
             writes.append(change.persist)
             # No gossip: members that know the decision have the statements, and others would ignore them.
             after += [step for step in self._local.announce(change, now) if not isinstance(step, Publish)]
-        kept = names_to_keep(self._local, state.config.kept, changes, frozenset(removed))
+        kept = names_to_keep(self._local, state.config.still_kept, changes, frozenset(removed))
         if self._local.names:
             writes += self._forget_names(before.config, name_space)
         owned = self._local.rings.owned() if removed else ()

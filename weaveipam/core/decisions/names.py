@@ -108,7 +108,7 @@ class EndedNames:
             span.ring: span.ranges for span in (name_space(config.pools) if space is None else space)
         }
         self._stated = {statement.ring: Ring.of(statement.runs) for statement in config.statements}
-        self._kept = {allocation.name_place for allocation in config.kept}
+        self._kept = {allocation.name_place for allocation in config.still_kept}
 
     def exceeds(self, earlier: EndedNames) -> bool:
         """Whether it may be true of a record of which an earlier predicate was not."""

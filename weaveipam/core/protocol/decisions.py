@@ -15,7 +15,7 @@ from typing import Annotated, NamedTuple
 
 from ring.address import Range, subtract, union
 from ring.merge import merge
-from ring.ring import Peer, Ring, Run, Token
+from ring.ring import EMPTY, Peer, Ring, Run, Token
 from weaveipam.core.protocol.marks import Since
 from weaveipam.core.protocol.values import (
     DEFAULT_NETWORK,
@@ -165,7 +165,21 @@ class ClusterConfig:
     statements: tuple[RingRuns, ...] = ()
     """The owners that decisions have named, as far as a member that was away may lack them; by ring."""
     kept: tuple[Allocation, ...] = ()
-    """As in `Command`, for these statements."""
+    """As in `Command`, for the earliest of these statements. Read `still_kept`."""
+
+    @property
+    def still_kept(self) -> tuple[Allocation, ...]:
+        """`kept`, without the names that a later decision has found unused: they were released since."""
+        if not self.kept or not self.statements:
+            return self.kept
+        stated = {statement.ring: Ring.of(statement.runs) for statement in self.statements}
+        earliest = min(run.token.generation for statement in self.statements for run in statement.runs)
+
+        def is_taken(ring: RingId, address: Range) -> bool:
+            run = stated.get(ring, EMPTY).at(address.start)
+            return run is not None and run.token.generation > earliest
+
+        return tuple(allocation for allocation in self.kept if not is_taken(*allocation.name_place))
 
     @property
     def removed_peers(self) -> frozenset[Peer]:

@@ -16,7 +16,7 @@ def test_no_push_reaches_the_one(selective: Fleet) -> None:
         assert isinstance(host.gossip, SelectiveGossip)
         host.gossip.push_past(past.settings.endpoint)
     wave = Wave(selective, Random(1).choice([host for host in selective.running() if host is not past]))
-    selective.run(0.05)
+    selective.run(0.005)  # enough for pushes. Later, a probe makes the members reconcile
 
     assert len(wave.times_s) >= 9
     assert not wave.has(past)

@@ -13,6 +13,7 @@ import os
 import shlex
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tarfile
@@ -155,6 +156,8 @@ class Engine(Closable):
         config, runtime = self.directory / "containerd.toml", self.directory / "run" / "containerd.sock"
         config.write_text(_CONTAINERD_CONFIG)
         self._launch(CONTAINERD, [program(CONTAINERD), f"--config={config}", f"--address={runtime}"])
+        # As under systemd. An earlier dockerd shows its old containers as running, without their networks.
+        _wait(lambda: _is_listening(runtime), "no answer of containerd", self._log)
         command = [
             program(self.dockerd),
             f"--host={self._url}",
@@ -261,6 +264,11 @@ class DockerHost(Engine):
         if self.daemon.pid is not None:
             self.daemon.kill()
         super().close()
+
+
+def _is_listening(path: Path) -> bool:
+    with socket.socket(socket.AF_UNIX) as client:
+        return client.connect_ex(str(path)) == 0
 
 
 def _wait(holds: Callable[[], bool], what: str, log: Path) -> None:

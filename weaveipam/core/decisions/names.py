@@ -107,7 +107,7 @@ class EndedNames:
         self._space = {
             span.ring: span.ranges for span in (name_space(config.pools) if space is None else space)
         }
-        self._stated = {statement.ring: Ring.of(statement.runs) for statement in config.statements}
+        self._stated = config.stated
         self._kept = {allocation.name_place for allocation in config.still_kept}
 
     def exceeds(self, earlier: EndedNames) -> bool:

@@ -168,11 +168,16 @@ class ClusterConfig:
     """As in `Command`, for the earliest of these statements. Read `still_kept`."""
 
     @property
+    def stated(self) -> dict[RingId, Ring]:
+        """`statements`, as rings."""
+        return {statement.ring: Ring.of(statement.runs) for statement in self.statements}
+
+    @property
     def still_kept(self) -> tuple[Allocation, ...]:
         """`kept`, without the names that a later decision has found unused: they were released since."""
         if not self.kept or not self.statements:
             return self.kept
-        stated = {statement.ring: Ring.of(statement.runs) for statement in self.statements}
+        stated = self.stated
         earliest = min(run.token.generation for statement in self.statements for run in statement.runs)
 
         def is_taken(ring: RingId, address: Range) -> bool:

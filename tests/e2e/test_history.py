@@ -65,6 +65,17 @@ def test_an_address_with_a_port_does_not_look_unused(trio: Cluster) -> None:
     assert "taken as a key" not in forks.run(*command, "vm/7").stderr
 
 
+def test_a_pod_without_its_namespace_does_not_look_unknown(build_cluster: Callable[..., Cluster]) -> None:
+    """The command says how to ask for the pod, unless it has found a key or got an address."""
+    socket = build_cluster("a").daemons["a"].socket
+    Client(socket).allocate("first", labels=POD)
+    command = ("--socket", socket, "history")
+
+    assert forks.run(*command, "web-0").stderr.endswith("weaveipam history NAMESPACE/web-0\n")
+    for subject in ("first", "shop/web-1", "10.0.0.9", "fd00::9"):
+        assert not forks.run(*command, subject).stderr
+
+
 def test_it_says_why_an_allocation_ended(build_cluster: Callable[..., Cluster]) -> None:
     """An idle sticky name is no user of its address."""
     cluster = build_cluster("a")

@@ -19,6 +19,7 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 _TIME = re.compile(r"(\d{4}-\d\d-\d\d)(?:[ T](\d\d?:\d\d)(:\d\d(?:[.,]\d+)?)?)? ?(Z|UTC|GMT|[+-][\d:]+)?")
 _WITH_SUFFIX = re.compile(r"([\d.]+):\d+|\[(.+)\](?::\d+)?|(.+)/\d+")
+_POD_NAME = re.compile(r"(?![\d.]+$)[a-z0-9.-]+")
 
 
 def period(text: str) -> tuple[str, str]:
@@ -67,6 +68,8 @@ def history(subject: str, at: tuple[str, str] | None) -> None:
         note("older entries are left out. To see them, name their time with --at")
     if not rows and (address := _address_in(subject)):
         note(f"{subject} was taken as a key. For the address, use: weaveipam history {address}")
+    elif not rows and _POD_NAME.fullmatch(subject):
+        note(f"{subject} was taken as a key or container. For a pod: weaveipam history NAMESPACE/{subject}")
 
 
 def _address_in(subject: str) -> str | None:

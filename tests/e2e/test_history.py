@@ -76,6 +76,19 @@ def test_a_pod_without_its_namespace_does_not_look_unknown(build_cluster: Callab
         assert not forks.run(*command, subject).stderr
 
 
+def test_a_date_is_a_whole_local_day(build_cluster: Callable[..., Cluster]) -> None:
+    """This holds for `at` and for `until`."""
+    client = Client(build_cluster("a").daemons["a"].socket)
+    since = client.allocate("first").since
+    assert since is not None
+    today, day = since.astimezone().date(), timedelta(days=1)
+
+    assert client.history("first", at=today).entries
+    assert client.history("first", at=today - day, until=today).entries
+    assert not client.history("first", at=today - day).entries
+    assert not client.history("first", until=today - day).entries
+
+
 def test_it_says_why_an_allocation_ended(build_cluster: Callable[..., Cluster]) -> None:
     """An idle sticky name is no user of its address."""
     cluster = build_cluster("a")

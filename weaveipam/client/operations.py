@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime, time
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypeVar
 
@@ -308,8 +308,8 @@ def lookup(
 def history(
     subject: str | IPAddress,
     *,
-    at: datetime | None = None,
-    until: datetime | None = None,
+    at: datetime | date | None = None,
+    until: datetime | date | None = None,
     local: bool = False,
     wait: float | None = None,
 ) -> Call[History]:
@@ -318,14 +318,21 @@ def history(
 
     Args:
         subject: It is sought at all daemons, in all networks.
-        at: Only those that existed in this second. A time without a zone is local time.
+        at: Only those that existed in this second, or on this day. Without a zone, it is local time.
         until: Only those that existed at any time from `at` to this one.
         local: Ask only this daemon.
         wait: Seconds that the other daemons have to answer. Default: 2.
     """
-    first, last = (moment and moment.astimezone(UTC).isoformat() for moment in (at, until))
+    end = until or at
+    first, last = at and _moment(at, time.min), end and _moment(end, time.max)
     query = {"at": first, "until": last, "local": "true" if local else None}
     return call(history_of, "GET", "cluster", "history", str(subject), wait=wait, **query)
+
+
+def _moment(when: date, of_day: time) -> str:
+    """A time as the daemon reads it. A day stands for this local time on it."""
+    moment = when if isinstance(when, datetime) else datetime.combine(when, of_day)
+    return moment.astimezone(UTC).isoformat()
 
 
 class Listing:

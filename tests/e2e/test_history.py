@@ -17,7 +17,8 @@ from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.hosts.relay import Relay
-from weaveipam import Client
+from weaveipam import Client, InvalidRequestError
+from weaveipam.client.blocking import Transport
 
 pytestmark = pytest.mark.slow
 POD = {"namespace": "shop", "pod": "web-0"}
@@ -87,6 +88,20 @@ def test_a_date_is_a_whole_local_day(build_cluster: Callable[..., Cluster]) -> N
     assert client.history("first", at=today - day, until=today).entries
     assert not client.history("first", at=today - day).entries
     assert not client.history("first", until=today - day).entries
+
+
+def test_the_plus_of_an_offset_needs_no_escape(build_cluster: Callable[..., Cluster]) -> None:
+    """A time without an offset is still refused."""
+    daemon = build_cluster("a").daemons["a"]
+    since = Client(daemon.socket).allocate("first").since
+    assert since is not None
+    target = f"/v1/cluster/history/first?at={since + timedelta(hours=1):%Y-%m-%dT%H:%M:%S}"
+
+    for offset in ("+01:00", "%2B01:00", ".25+0100", "+01"):
+        assert daemon.ask("GET", target + offset)["entries"]
+    assert not daemon.ask("GET", f"{target}+02:00")["entries"]
+    with pytest.raises(InvalidRequestError, match="expected a time"):
+        Transport(str(daemon.socket)).ask("GET", "/v1/cluster/history/first?at=2026-12-22+14:03")
 
 
 def test_it_says_why_an_allocation_ended(build_cluster: Callable[..., Cluster]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from datetime import datetime
 from ipaddress import ip_interface, ip_network
@@ -17,6 +18,8 @@ WAIT_S = 8.0
 WAIT_S_MAX = 86_400
 POLL_S_MAX = 3600
 """The limit for requests that wait for changes, so that a client can notice a broken connection."""
+_LOST_PLUS = re.compile(r"(?<=:\d\d)([.,]\d+)? (?=\d\d(:?\d\d)?$)")
+"""The sign of an offset such as `+01:00`. In a URL, a plus that is not escaped means a blank."""
 
 
 def _family(query: Fields, name: str) -> Family:
@@ -33,8 +36,9 @@ def _event_id(query: Fields, name: str) -> int:
 
 
 def _time(query: Fields, name: str) -> int:
+    written = _LOST_PLUS.sub("+", query.text(name).upper())
     with suppress(ValueError):
-        if (moment := datetime.fromisoformat(query.text(name).upper())).tzinfo is not None:
+        if (moment := datetime.fromisoformat(written)).tzinfo is not None:
             return max(0, int(moment.timestamp()))
     return query.wrong(name, f"expected a time such as 2026-12-22T14:03:00Z, not {query.get(name)!r}")
 

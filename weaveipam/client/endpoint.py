@@ -52,7 +52,7 @@ class Endpoint(NamedTuple):
         if ca_file == "":  # it would mean the authorities of the system
             raise ValueError(f"{_ca_file(setting)} is empty. Name a file, or leave it out")
         try:
-            return cls(host, token, setting, ssl.create_default_context(cafile=ca_file) if has_tls else None)
+            return cls(host, token, setting, trusting(ca_file) if has_tls else None)
         except OSError as error:
             why = f"cannot read certificates in {ca_file}: {error.strerror}"
             raise ValueError(f"{why}. Name a PEM file with {_ca_file(setting)}") from None
@@ -96,6 +96,14 @@ class Endpoint(NamedTuple):
             case _:
                 why = f"{type(error).__name__}: {error}"
         return UnreachableError(self.path, why)
+
+
+def trusting(ca_file: str | None) -> ssl.SSLContext:
+    """For a client that trusts the authorities in a file, or else those of the system. Raises OSError."""
+    context = ssl.create_default_context(cafile=ca_file)
+    # Python 3.13 refuses an authority without keyUsage, as `openssl req -x509` makes it. curl accepts it.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
 
 
 def _ca_file(setting: str) -> str:

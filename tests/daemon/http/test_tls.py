@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -11,6 +12,8 @@ import pytest
 
 from support.tls_daemon import Port, certify, tls_daemon
 from weaveipam.client.blocking import Transport
+from weaveipam.client.endpoint import Endpoint
+from weaveipam.client.errors import TlsError
 from weaveipam.daemon.http.connections import LIMITS
 from weaveipam.daemon.http.tls import Certificate
 from weaveipam.errors import ConfigError
@@ -54,3 +57,17 @@ def test_unfinished_handshakes_are_limited(port: Port) -> None:
             )
         assert client.ask("GET", "/healthz")
         assert len([*files.iterdir()]) < before + LIMITS.connections_max + 10
+
+
+def test_an_authority_needs_no_optional_extensions(tmp_path: Path) -> None:
+    """Every release of Python accepts one with the defaults of OpenSSL, and only for what it has signed."""
+    with tls_daemon(tmp_path) as port:
+        token, (authority, _) = port.token("reader"), certify(tmp_path / "ca")
+        client = Transport(Endpoint.at(port.host, token, ca_file=str(authority)))
+        with pytest.raises(TlsError):
+            client.ask("GET", "/healthz")
+        signing = "openssl req -x509 -key server.key -subj /CN=n -CA ca.crt -CAkey ca.key -out server.crt"
+        names = ["-addext", "subjectAltName=IP:127.0.0.1"]
+        subprocess.run([*signing.split(), *names], cwd=tmp_path, check=True, capture_output=True)
+
+        assert client.ask("GET", "/healthz")

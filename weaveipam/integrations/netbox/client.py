@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-import ssl
 from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
 from pathlib import Path
@@ -14,6 +13,7 @@ from typing import Any, NamedTuple, TypeAlias
 import aiohttp
 from yarl import URL
 
+from weaveipam.client.endpoint import trusting
 from weaveipam.integrations.address_manager import AbsentError, ManagerError
 
 Record: TypeAlias = dict[str, Any]
@@ -125,7 +125,7 @@ class NetBox:
         self._timeout_s = timeout_s
         self._session: aiohttp.ClientSession | None = None
         try:
-            self._tls = ssl.create_default_context(cafile=ca_file) if ca_file else None
+            self._tls = trusting(str(ca_file)) if ca_file else None
         except OSError as error:
             raise ManagerError(f"cannot read certificates from {ca_file}: {error.strerror}") from None
 

@@ -196,3 +196,11 @@ def test_a_key_keeps_its_hash_sign(heading: str, cell: str) -> None:
 def test_quotes_keep_a_key_together_between_blanks(line: str) -> None:
     """A list needs no commas for that."""
     assert ["Printer #1"] == [entry.holder for entry in read_list(line.encode(), "list").entries]
+
+
+def test_a_table_with_tabs_keeps_its_keys_whole() -> None:
+    """Cells that are copied from a spreadsheet have no quotes."""
+    rows = '10.0.0.1\tPrinter #A\r\n10.0.0.2\t\tPrinter #2\t#old\n10.0.0.3\t"a # b" # old\n10.0.0.4 web\n'
+    found = read_list(f"ip\tname\n{rows}10.0.0.5 db\t#old".encode(), "list")
+
+    assert ["Printer #A", "Printer #2", "a # b", "web", "db"] == [entry.holder for entry in found.entries]

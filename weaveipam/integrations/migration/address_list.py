@@ -34,6 +34,7 @@ _DOTTED = re.compile(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}(?:/[0-9]+)?")
 _COMMENT_OF_WORDS = re.compile(r'"[^"]*"|(?<!\S)#(?!\d)|#(?=\s)')
 _COMMENT_OF_CELLS = re.compile(r'"[^"]*"|(?<![^\s,;"])#(?!\S)')
 """Both find quotes too, to skip them. Spreadsheets write `Printer #A` without quotes."""
+_TAB_COMMENT = re.compile(r"\t *#(?!\d).*")
 _NAME_COLUMNS = "name the columns in the first line, such as ipv4,ipv6,name"
 
 
@@ -78,7 +79,7 @@ def read_list(text: bytes, name: str) -> Findings:
                 heading = found
             elif heading and heading.is_needed:
                 entries += _row(where, heading, line, (following for _, following in lines))
-            elif fields := _fields(line):
+            elif fields := _fields(line, has_tabs=heading is not None and heading.separator == "\t"):
                 entries += _pair(where, fields)
         except ValueError as error:
             faults.append(Fault(where, str(error)))
@@ -143,8 +144,10 @@ def _row(where: str, heading: _Heading, line: str, following: Iterator[str]) -> 
     return _entries(where, texts, "" if columns.key is None else values.get(columns.key, ""))
 
 
-def _fields(line: str) -> list[str]:
-    """The words of a line, without its comment."""
+def _fields(line: str, *, has_tabs: bool = False) -> list[str]:
+    """The words of a line, without its comment. With `has_tabs`, blanks can be inside a cell."""
+    if has_tabs and "\t" in (text := _without_comment(_TAB_COMMENT.sub("", line), _COMMENT_OF_CELLS)):
+        return list(filter(None, _cells(iter([text]), "\t")))
     text = _without_comment(line, _COMMENT_OF_WORDS)
     cells = _CELLS.match(text)
     if cells is None:

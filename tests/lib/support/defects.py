@@ -307,9 +307,9 @@ DEFECTS = (
     defect(
         "repair-ignores-rings",
         "A daemon that serves does not learn who owns what by anti-entropy.",
-        Mutation(AntiEntropy.receive, "message.runs", "() if self._allocator.serving else message.runs"),
+        Mutation(AntiEntropy.receive, "message.runs", "() if self._manager.serving else message.runs"),
         caught_by="convergence",
-        seed=33,
+        seed=10,
     ),
     defect(
         "repeat-answered-anew",
@@ -443,7 +443,7 @@ DEFECTS = (
             "(self._state, state if self._state.config.number or not self._state.electors else self._state)",
         ),
         caught_by="names",
-        seed=18,
+        seed=11,
         faults=("upgrade", "remove"),
     ),
 )

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import ast
 import inspect
+import re
 import textwrap
 from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import dataclass
+from pathlib import Path
 from types import CodeType, FunctionType
 
 
@@ -53,9 +55,14 @@ class Mutation:
         Check that the mutation applies, without applying it.
 
         Raises:
-            GoneError: as for `apply`.
+            GoneError: as for `apply`, or `new` uses an attribute of `self` that the module no longer has.
         """
-        self._changed(_plain(self.function))
+        function = _plain(self.function)
+        self._changed(function)
+        # Otherwise the changed function would only raise, which can look like the intended defect.
+        words = set(re.findall(r"\w+", Path(function.__code__.co_filename).read_text()))
+        if gone := set(re.findall(r"\bself\.(\w+)", self.new)) - words:
+            raise GoneError(f"{function.__module__} has no {', '.join(sorted(gone))}")
 
     def _changed(self, function: FunctionType) -> ast.Module:
         tree = deepcopy(_changed[function]) if function in _changed else _source(function)

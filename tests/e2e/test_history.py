@@ -72,9 +72,12 @@ def test_a_pod_without_its_namespace_does_not_look_unknown(build_cluster: Callab
     Client(socket).allocate("first", labels=POD)
     command = ("--socket", socket, "history")
 
-    assert forks.run(*command, "web-0").stderr.endswith("weaveipam history NAMESPACE/web-0\n")
-    for subject in ("first", "shop/web-1", "10.0.0.9", "fd00::9"):
-        assert not forks.run(*command, subject).stderr
+    notes = forks.run(*command, "web-0").stderr
+    assert "was removed took its history with it" in notes
+    assert notes.endswith("weaveipam history NAMESPACE/web-0\n")
+    assert not forks.run(*command, "first").stderr
+    for subject in ("shop/web-1", "10.0.0.9", "fd00::9"):
+        assert "NAMESPACE" not in forks.run(*command, subject).stderr
 
 
 def test_a_date_is_a_whole_local_day(build_cluster: Callable[..., Cluster]) -> None:

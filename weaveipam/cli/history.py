@@ -66,9 +66,12 @@ def history(subject: str, at: tuple[str, str] | None) -> None:
     emit(document, table, facts={**facts, "known since": _known_since(document["members"])})
     if document["more"]:
         note("older entries are left out. To see them, name their time with --at")
-    if not rows and (address := _address_in(subject)):
+    if rows:
+        return
+    note("nothing was found. A node that has left or was removed took its history with it")
+    if address := _address_in(subject):
         note(f"{subject} was taken as a key. For the address, use: weaveipam history {address}")
-    elif not rows and _POD_NAME.fullmatch(subject):
+    elif _POD_NAME.fullmatch(subject):
         note(f"{subject} was taken as a key or container. For a pod: weaveipam history NAMESPACE/{subject}")
 
 

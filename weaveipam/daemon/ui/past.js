@@ -42,7 +42,9 @@ function tell({entries, more, members, unanswered}) {
     zone = Intl.DateTimeFormat().resolvedOptions().timeZone,
     silent = unanswered.map(member => member.name);
   return [
-    entries.length ? table(HEADS, entries.map(row)) : el("p", {}, "Nothing was found."),
+    entries.length
+      ? table(HEADS, entries.map(row))
+      : el("p", {}, "Nothing was found. A node that has left or was removed took its history with it."),
     el(
       "p",
       {class: "note"},

@@ -68,3 +68,15 @@ def test_a_record_ends_when_a_decision_takes_its_address() -> None:
 
     assert list(map(EndedNames(config), records)) == [True, False, False, False]
     assert all(map(EndedNames(replace(config, pools=POOLS[1:])), records))
+
+
+def test_a_name_is_kept_until_a_later_decision_takes_it() -> None:
+    """The old transfers that a removal repeats are no decision."""
+    first, second = (record.kept for record in (sticky(1), sticky(5)))
+    assert first is not None
+    assert second is not None
+    transfer = run(names(8, 9), B, X)._replace(token=Token(0, 7))
+    runs = (run(names(0, 4), A, generation=3), run(names(4, 8), B, generation=4), transfer)
+    config = ClusterConfig(4, (A,), POOLS, statements=(RingRuns(V6, runs),), kept=(first, second))
+
+    assert config.still_kept == (first,)

@@ -6,6 +6,7 @@ Decisions are numbered from 1. `weaveipam.core.decisions` makes them, with Paxos
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -165,7 +166,7 @@ class ClusterConfig:
     statements: tuple[RingRuns, ...] = ()
     """The owners that decisions have named, as far as a member that was away may lack them; by ring."""
     kept: tuple[Allocation, ...] = ()
-    """As in `Command`, for the earliest of these statements. Read `still_kept`."""
+    """As in `Command`, for the earliest decision among these statements. Read `still_kept`."""
 
     @property
     def stated(self) -> dict[RingId, Ring]:
@@ -175,14 +176,16 @@ class ClusterConfig:
     @property
     def still_kept(self) -> tuple[Allocation, ...]:
         """`kept`, without the names that a later decision has found unused: they were released since."""
-        if not self.kept or not self.statements:
-            return self.kept
+        if not self.kept:
+            return ()
         stated = self.stated
-        earliest = min(run.token.generation for statement in self.statements for run in statement.runs)
+        # A removal also repeats the last transfers of its members. These are older, and have an epoch.
+        decided = (run.token.generation for ring in stated.values() for run in ring if not run.token.epoch)
+        removal = min(decided, default=math.inf)
 
         def is_taken(ring: RingId, address: Range) -> bool:
             run = stated.get(ring, EMPTY).at(address.start)
-            return run is not None and run.token.generation > earliest
+            return run is not None and run.token.generation > removal
 
         return tuple(allocation for allocation in self.kept if not is_taken(*allocation.name_place))
 

@@ -165,6 +165,23 @@ def test_the_only_elector_leaves_after_another_is_chosen(cluster: MakeCluster, m
     world.allocate("c", "k")
 
 
+def test_the_only_elector_waits_while_no_other_answers(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """It decides alone and stays the elector. It must not do that again after each input."""
+    world = cluster()
+    world.add("a", seeds="a", pools=(make_pool("p", "10.0.0.0/24"),))
+    world.add("b", join="a")
+    world.run(2)
+    world.crash("b")
+    world.answer("a", Leave())
+    for _ in range(100):
+        world.ask("a", GetLeaveProgress(), wait_s=0.02)
+
+    assert state(world, "a").config.number < 5
+    world.start("b")
+    wait(world, "a", 20)
+    assert {world.hosts["b"].peer} == state(world, "b").electors
+
+
 def test_the_next_identity_starts_without_promises(three: Cluster) -> None:
     """It is not admitted, and not bound by what the last one promised."""
     durable(three, "a", "k")

@@ -173,8 +173,9 @@ class DecisionMember:
             return []
         leaving = frozenset((self._me, *self._local.departing))
         staying = self.acceptor.state.roster - leaving
-        present = any(member.peer in staying for member in self._neighbours.alive())
-        return self.proposer.replace_electors(now, leaving) if present else []
+        # A ballot waits only for these. Without one, an only elector would choose itself after each input.
+        is_expected = any(self.proposer.attendance.is_expected(member, now) for member in staying)
+        return self.proposer.replace_electors(now, leaving) if is_expected else []
 
     def replace_electors(self, names: Collection[str], now: float) -> list[Step]:
         """Choose other electors than these daemons, whose hosts will be gone soon."""

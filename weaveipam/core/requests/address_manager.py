@@ -163,7 +163,7 @@ class AddressManager:
 
     def settle(self, now: float) -> list[Step]:
         """Retry requests, begin refills and set timers for all that has changed, until nothing follows."""
-        steps = self.name_releases.wake(now)
+        steps = self.name_releases.take_stored()
         while (
             (ended := self._searches.take_queries_to_retry())
             or self.local.changes

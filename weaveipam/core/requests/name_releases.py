@@ -50,7 +50,7 @@ class NameReleases:
         now: float,
     ) -> list[Step]:
         """
-        The step that answers a release; nothing if `wake` returns it later.
+        The step that answers a release; nothing if it has to wait for the electors.
 
         Args:
             request: The release.
@@ -81,18 +81,19 @@ class NameReleases:
         return self._delayed[0].deadline if self._delayed else math.inf
 
     def wake(self, now: float) -> list[Step]:
-        """The answers for names whose end is stored, and refusals for those whose time is over."""
+        """The answers of `take_stored`, and refusals for the names whose time is over."""
+        steps = self.take_stored()
+        while self.wake_at <= now:
+            delayed = self._delayed.pop(0)
+            steps.append(delayed.refuse(self._why_late(delayed)))
+        return steps
+
+    def take_stored(self) -> list[Step]:
+        """The answers for the names whose end the electors have stored."""
         if not self._delayed:
             return []
-        steps: list[Step] = []
-        waiting, self._delayed = self._delayed, []
-        for delayed in waiting:
-            if not self._claims.is_ending(delayed.place):
-                steps.append(delayed.answer)
-            elif delayed.deadline <= now:
-                steps.append(delayed.refuse(self._why_late(delayed)))
-            else:
-                self._delayed.append(delayed)
+        steps = [delayed.answer for delayed in self._delayed if not self._claims.is_ending(delayed.place)]
+        self._delayed = [delayed for delayed in self._delayed if self._claims.is_ending(delayed.place)]
         return steps
 
     def _why_late(self, delayed: _Delayed) -> Refusal:

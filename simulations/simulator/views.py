@@ -108,7 +108,7 @@ def free_for(machine: Machine, request: Allocate) -> int | None:
     return (
         None
         if any(_is_hidden(pool_use.pool) for pool_use in asked)
-        else sum(pool_use.free for pool_use in asked)
+        else sum(pool_use.free for pool_use in asked if not pool_use.pool.disabled)
     )
 
 

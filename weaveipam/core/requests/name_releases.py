@@ -83,7 +83,7 @@ class NameReleases:
     def wake(self, now: float) -> list[Step]:
         """The answers of `take_stored`, and refusals for the names whose time is over."""
         steps = self.take_stored()
-        while self.wake_at <= now:
+        while self._delayed and self._delayed[0].deadline <= now:
             delayed = self._delayed.pop(0)
             steps.append(delayed.refuse(self._why_late(delayed)))
         return steps

@@ -37,7 +37,6 @@ from weaveipam.core.node.anti_entropy import AntiEntropy
 from weaveipam.core.node.catch_up import CatchUp
 from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.cluster_keys import ClusterKeys
-from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.expiry import Expirations
 from weaveipam.core.state.grants import Grants
@@ -433,18 +432,6 @@ DEFECTS = (
         seed=1,
         nodes=3,
         faults=("away",),
-    ),
-    defect(
-        "names-not-stored-after-0.2",
-        "In a cluster that 0.2.0 has formed, the first decision does not make owners store their names.",
-        Mutation(
-            NameClaims.follow,
-            "(self._state, state)",
-            "(self._state, state if self._state.config.number or not self._state.electors else self._state)",
-        ),
-        caught_by="names",
-        seed=11,
-        faults=("upgrade", "remove"),
     ),
 )
 

@@ -203,11 +203,15 @@ class Policies:
     def _is_one_possible(self, wish: Allocate, want: Want, node_labels: Labels) -> bool:
         if want.prefix_length is not None:
             return False
+        pools = self._serving(wish, want, node_labels)
+        # Named pools decide the family, even if only the fallback has addresses for this node.
+        named = [pool for pool in pools if pool.name in want.pools and not (want.family or want.within)]
+        families = {addresses.family for pool in named or pools for addresses in pool.ranges}
         carried = [
             (pool, addresses)
-            for pool in self._serving(wish, want, node_labels)
+            for pool in pools
             for addresses in pool.ranges
-            if want.family in {None, addresses.family}
+            if want.family in {None, addresses.family} and addresses.family in families
             if not pool.per_node or _selects(pool.node_selector, dict(node_labels))  # or it has no block
         ]
         is_particular = wish.sticky or wish.name or want.within or want.index is not None

@@ -80,11 +80,14 @@ def _steps(work: Callable[[], object]) -> int:
         nonlocal count
         count += event in {"call", "c_call"}
 
+    # A collection would add the calls of hypothesis's callback, and of other tests' finalizers.
+    gc.disable()
     sys.setprofile(note)
     try:
         work()
     finally:
         sys.setprofile(None)
+        gc.enable()
     return count
 
 

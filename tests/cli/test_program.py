@@ -56,6 +56,18 @@ def test_help_imports_no_slow_modules() -> None:
     assert [] == [name for name in COMMANDS if f"\n  {name} " not in ran.stdout]
 
 
+def test_everyday_commands_import_no_messages_of_daemons() -> None:
+    """Those would double the time of each call in a script."""
+    names = ("allocate", "check", "history", "lookup", "pool", "status")
+    modules = ", ".join(f"weaveipam.cli.{COMMANDS[name][0]}" for name in names)
+    code = f"import sys, {modules}; print(*sys.modules)"
+    ran = subprocess.run([sys.executable, "-c", code], cwd=HOME, capture_output=True, text=True, check=True)
+
+    assert not {"weaveipam.core.protocol.messages", "weaveipam.core.protocol.requests"} & {
+        *ran.stdout.split()
+    }
+
+
 def test_the_list_has_the_description_of_each_command() -> None:
     """It is the first line of the command's help."""
     wrong = {

@@ -17,7 +17,7 @@ from weaveipam.cli.allocations import allocation_table
 from weaveipam.cli.common import Failure, Refused, Unreachable, ask, common
 from weaveipam.cli.output import Table, emit, print_progress
 from weaveipam.cli.status import show_status
-from weaveipam.core.forming.waiting_reasons import same_reason
+from weaveipam.core.protocol.wording import same_reason
 
 PATH = "/v1/leave"
 POLL_S = 0.25

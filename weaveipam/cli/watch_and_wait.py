@@ -15,7 +15,7 @@ import click
 from weaveipam.cli.common import Failure
 from weaveipam.cli.flags import Decorator, F, combined, timeout_option
 from weaveipam.cli.output import print_progress
-from weaveipam.core.forming.waiting_reasons import same_reason
+from weaveipam.core.protocol.wording import same_reason
 
 WATCH_S = 2.0
 """Seconds between two answers with `--watch`."""

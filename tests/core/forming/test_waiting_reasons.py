@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from weaveipam.core.forming.waiting_reasons import REPEAT_S, WaitingReasons, same_reason
+from weaveipam.core.forming.waiting_reasons import REPEAT_S, WaitingReasons
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.wording import same_reason
 from weaveipam.core.state.readiness import Readiness
 
 

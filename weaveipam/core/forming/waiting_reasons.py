@@ -3,21 +3,15 @@
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Callable
 
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Refusal
+from weaveipam.core.protocol.wording import same_reason
 from weaveipam.core.state.readiness import Readiness
 
 REPEAT_S = 60.0
 """Seconds between two lines with the same reason, so that the end of a log has one."""
-_SECONDS = re.compile(r"\d+(\.\d+)? s\b")
-
-
-def same_reason(reason: str, other: str) -> bool:
-    """Whether two sentences differ at most in the seconds that are left."""
-    return _SECONDS.sub("", reason) == _SECONDS.sub("", other)
 
 
 class WaitingReasons:

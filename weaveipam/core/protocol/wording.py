@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Sequence
 from difflib import get_close_matches
 from itertools import islice
@@ -16,6 +17,7 @@ _LENGTHS_APART_MAX = 2
 """A typing error adds or drops few letters."""
 _ALIKE = 0.8
 """Similarity, from 0 to 1, from which on a key counts as a misspelling of another."""
+_SECONDS = re.compile(r"\d+(\.\d+)? s\b")
 REMOVAL_RISK = "If you remove a node whose pods still run, their addresses are given twice"
 
 
@@ -91,3 +93,8 @@ def listed(names: Sequence[str]) -> str:
 def short_count(count: int) -> str:
     """A count for people: `65533`, but `1.8e19` for IPv6."""
     return f"{count:.1e}".replace("e+", "e") if count >= ROUNDED_FROM else str(count)
+
+
+def same_reason(reason: str, other: str) -> bool:
+    """Whether two sentences differ at most in the seconds that are left."""
+    return _SECONDS.sub("", reason) == _SECONDS.sub("", other)

@@ -11,9 +11,9 @@ import contextlib
 import math
 import time
 
-from weaveipam.core.forming.waiting_reasons import same_reason
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.wording import same_reason
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import NODES, ApiError, Client
 from weaveipam.kube.events import REPEAT_S, Event, write_event

@@ -37,6 +37,7 @@ from weaveipam.core.node.anti_entropy import AntiEntropy
 from weaveipam.core.node.catch_up import CatchUp
 from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.cluster_keys import ClusterKeys
+from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.expiry import Expirations
 from weaveipam.core.state.grants import Grants
@@ -432,6 +433,24 @@ DEFECTS = (
         seed=1,
         nodes=3,
         faults=("away",),
+    ),
+    defect(
+        "names-not-stored-after-0.2",
+        "In a cluster that 0.2.0 has formed, owners never store their names, not even after a restart.",
+        Mutation(
+            LocalState._pools_of,
+            "birth.pools",
+            "setattr(self, 'is_of_0_2', not birth.by_majority) or birth.pools",
+        ),
+        Mutation(
+            NameClaims.follow,
+            "(self._state, state)",
+            "(self._state, replace(state, config=replace(state.config, by_majority=False))"
+            " if getattr(self._local, 'is_of_0_2', False) else state)",
+        ),
+        caught_by="names",
+        seed=18,
+        faults=("upgrade", "remove"),
     ),
 )
 

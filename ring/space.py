@@ -9,6 +9,8 @@ from __future__ import annotations
 import math
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import takewhile
+from typing import NamedTuple
 
 from ring.address import Range, subtract
 
@@ -16,6 +18,14 @@ POSITIONS_MAX = 256
 """Lists of ranges whose position is stored. The one that was used longest ago is dropped first."""
 RECENT_MAX = 256
 """Free addresses of which it is known that they were used."""
+
+
+class _Cooldown(NamedTuple):
+    """A cooling range. The oldest one sorts first, and the parts of a range keep its place."""
+
+    until: float
+    number: int
+    addresses: Range
 
 
 class Space:
@@ -57,8 +67,11 @@ class Space:
         self._packed = packed
         self._starts: list[int] = []
         self._stops: list[int] = []
-        self._cooling: dict[int, tuple[float, Range]] = {}
-        """By first address: when the cooldown ends, and the range; in the order of their release."""
+        self._cooling: dict[int, _Cooldown] = {}
+        """By first address."""
+        self._by_age: list[_Cooldown] = []
+        """The values of `_cooling`, sorted."""
+        self._releases = 0
         self._cooling_starts: list[int] | None = None
         """The keys of `_cooling`, sorted; None until they are needed."""
         self._changed: dict[int, None] = {}
@@ -77,7 +90,7 @@ class Space:
     @property
     def cooldown_ends_at(self) -> float:
         """Seconds on the monotonic clock: when the next cooldown ends; infinity if there is none."""
-        return next(iter(self._cooling.values()))[0] if self._cooling else math.inf
+        return self._by_age[0].until if self._by_age else math.inf
 
     def detach(self) -> None:
         """Call `on_cooling` and `on_free` no more."""
@@ -94,7 +107,7 @@ class Space:
 
     def cooling_ranges(self) -> tuple[Range, ...]:
         """The cooling ranges as they were released, the oldest first."""
-        return tuple(addresses for _, addresses in self._cooling.values())
+        return tuple(cooldown.addresses for cooldown in self._by_age)
 
     def take_cooling_changes(self) -> list[tuple[int, Range | None]]:
         """
@@ -104,7 +117,7 @@ class Space:
         """
         if not self._changed:
             return []
-        changed = [(at, self._cooling[at][1] if at in self._cooling else None) for at in self._changed]
+        changed = [(at, self._cooling[at].addresses if at in self._cooling else None) for at in self._changed]
         self._changed.clear()
         return changed
 
@@ -114,9 +127,9 @@ class Space:
 
     def cooling_within(self, span: Range) -> list[Range]:
         """The cooling addresses in a range, sorted."""
-        return [both for _, addresses in self._cooling_in(span) if (both := addresses.meet(span))]
+        return [both for cooldown in self._cooling_in(span) if (both := cooldown.addresses.meet(span))]
 
-    def _cooling_in(self, span: Range) -> list[tuple[float, Range]]:
+    def _cooling_in(self, span: Range) -> list[_Cooldown]:
         """The whole cooling ranges that overlap a range, by address. Logarithmic in their number."""
         if not self._cooling:
             return []
@@ -127,10 +140,24 @@ class Space:
             self._cooling[start]
             for start in self._cooling_starts[low : bisect_left(self._cooling_starts, span.stop)]
         )
-        return [(until, addresses) for until, addresses in found if addresses.stop > span.start]
+        return [cooldown for cooldown in found if cooldown.addresses.stop > span.start]
 
-    def _end_cooldown(self, addresses: Range) -> None:
-        """Remove a whole cooling range."""
+    def _begin_cooldown(self, cooldown: _Cooldown) -> None:
+        addresses = cooldown.addresses
+        assert addresses.start not in self._cooling, "released twice"
+        self._cooling[addresses.start] = cooldown
+        insort(self._by_age, cooldown)
+        self._mark_changed(addresses.start)
+        self.cooling_count += addresses.size
+        if self._cooling_starts is not None:
+            insort(self._cooling_starts, addresses.start)
+
+    def _end_cooldown(self, cooldown: _Cooldown) -> None:
+        del self._by_age[bisect_left(self._by_age, cooldown)]
+        self._unlist(cooldown.addresses)
+
+    def _unlist(self, addresses: Range) -> None:
+        """Remove a whole cooling range that is no longer in `_by_age`."""
         del self._cooling[addresses.start]
         self._mark_changed(addresses.start)
         self.cooling_count -= addresses.size
@@ -234,7 +261,7 @@ class Space:
 
         Also returns when their cooldown would end.
         """
-        for at, addresses in self._cooling.values():
+        for at, _, addresses in self._by_age:
             pieces = [both for allowed in within or (addresses,) if (both := addresses.meet(allowed))]
             if (block := _first_block(size, pieces)) is not None:
                 self._take_cooling(block)
@@ -244,40 +271,32 @@ class Space:
     def resume_cooldown(self, span: Range, until: float) -> None:
         """Put back what `allocate_cooling` took. It is joined with the rest of its cooling range."""
         start, stop = span.start, span.stop
-        for at, addresses in list(self._cooling.values()):
-            if at == until and (addresses.stop == span.start or addresses.start == span.stop):
-                start, stop = min(start, addresses.start), max(stop, addresses.stop)
-                del self._cooling[addresses.start]
-                self._mark_changed(addresses.start)
-        self._cooling[start] = (until, Range(start, stop))
-        self._mark_changed(start)
-        self._cooling = dict(sorted(self._cooling.items(), key=lambda entry: entry[1][0]))
-        self._cooling_starts = None
-        self.cooling_count += span.size
+        for cooldown in self._cooling_in(Range(max(0, start - 1), stop + 1)):
+            if cooldown.until == until:
+                start, stop = min(start, cooldown.addresses.start), max(stop, cooldown.addresses.stop)
+                self._end_cooldown(cooldown)
+        self._cool(Range(start, stop), until)
 
     def release(self, span: Range, now: float) -> None:
         """Start the cooldown of allocated addresses."""
         if self._cooldown_s <= 0:
             self.add(span)
-            return
-        assert span.start not in self._cooling, "released twice"
-        self._cooling[span.start] = (now + self._cooldown_s, span)
-        if self._cooling_starts is not None:
-            insort(self._cooling_starts, span.start)
-        self._mark_changed(span.start)
-        self.cooling_count += span.size
+        else:
+            self._cool(span, now + self._cooldown_s)
+
+    def _cool(self, span: Range, until: float) -> None:
+        self._releases += 1
+        self._begin_cooldown(_Cooldown(until, self._releases, span))
 
     def end_cooldowns(self, now: float) -> tuple[Range, ...]:
         """Free the ranges whose cooldown is over, and return them, the oldest first."""
-        ended: list[Range] = []
-        for at, addresses in self._cooling.values():
-            if at > now:
-                break
-            ended.append(addresses)
+        over = takewhile(lambda cooldown: cooldown.until <= now, self._by_age)
+        ended = tuple(cooldown.addresses for cooldown in over)
+        del self._by_age[: len(ended)]
         for span in ended:
-            self._end_cooldown(span)
+            self._unlist(span)
             self.add(span)
-        return tuple(ended)
+        return ended
 
     def donate(self, size: int, within: Sequence[Range] = (), *, cooling: bool = False) -> Range | None:
         """
@@ -366,29 +385,15 @@ class Space:
         if not self._cooling:
             return ()
         alone = self._cooling.get(span.start)
-        if alone is not None and alone[1] == span:
-            self._end_cooldown(span)
+        if alone is not None and alone.addresses == span:
+            self._end_cooldown(alone)
             return (span,)
-        met = [addresses for _, addresses in self._cooling_in(span)]
-        if all(span.covers(addresses) for addresses in met):
-            for addresses in met:
-                self._end_cooldown(addresses)
-            return tuple(met)
-        kept: dict[int, tuple[float, Range]] = {}
-        taken: list[Range] = []
-        for at, addresses in self._cooling.values():
-            both = addresses.meet(span)
-            if both is None:
-                kept[addresses.start] = (at, addresses)
-                continue
-            taken.append(both)
-            self._mark_changed(addresses.start)
-            for left in subtract([addresses], [both]):
-                kept[left.start] = (at, left)
-                self._mark_changed(left.start)
-        self._cooling, self._cooling_starts = kept, None
-        self.cooling_count -= sum(addresses.size for addresses in taken)
-        return tuple(sorted(taken))
+        met = self._cooling_in(span)
+        for cooldown in met:
+            self._end_cooldown(cooldown)
+            for left in subtract([cooldown.addresses], [span]):
+                self._begin_cooldown(cooldown._replace(addresses=left))
+        return tuple(both for cooldown in met if (both := cooldown.addresses.meet(span)))
 
 
 def _first_block(size: int, pieces: Iterable[Range]) -> Range | None:

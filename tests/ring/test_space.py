@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
+from functools import partial
 
 import pytest
 from hypothesis import strategies as st
@@ -219,11 +221,11 @@ def test_a_packed_space_keeps_whole_blocks_free() -> None:
 def test_a_cooling_address_is_the_last_resort() -> None:
     """The address that has cooled longest comes first, and only on request."""
     space = Space(60)
-    for at in (5, 3, 9):
-        space.release(Range(at, at + 1), float(at))
+    for now, at in enumerate((5, 3, 9)):
+        space.release(Range(at, at + 1), now)
 
     assert space.allocate() is None
-    assert [(65.0, 5), (63.0, 3), (69.0, 9)] == [
+    assert [(60, 5), (61, 3), (62, 9)] == [
         (until, block.start) for until, block in filter(None, (space.allocate_cooling(1) for _ in range(4)))
     ]
     assert math.inf == space.cooldown_ends_at
@@ -297,3 +299,22 @@ def test_a_donor_keeps_the_half_with_its_cursor() -> None:
 
     assert Range(0, 8) == space.donate(1)
     assert space.allocate() == 9
+
+
+def test_the_cost_of_cutting_a_cooling_range_does_not_grow(
+    steps: Callable[[Callable[[], object]], int],
+) -> None:
+    """Each name of a removed member cuts one. The parts keep their place among older and newer ranges."""
+    costs = []
+    for count in (10, 2_000):
+        space, older, newer = Space(COOLDOWN_S), Range(9_000, 9_001), Range(0, 1)
+        for addresses in (older, Range(1, 8_000), newer):
+            space.release(addresses, 0.0)
+        for address in range(2, 2 * count, 2):
+            space.remove(Range(address, address + 1))
+        costs.append(steps(partial(space.remove, Range(7_000, 7_001))))
+        first, *parts, last = space.end_cooldowns(COOLDOWN_S)
+
+        assert (older, sorted(parts), newer) == (first, parts, last)
+
+    assert costs[1] < 2 * costs[0]

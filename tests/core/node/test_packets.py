@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from random import Random
 
 import pytest
 
-from ring.address import Family
+from ring.address import Family, Range
+from ring.changes import divide
 from ring.ring import Peer
 from weaveipam.core.gossip.gossip import Gossip
 from weaveipam.core.gossip.packet_security import PacketSecurity
 from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.node.packets import BULK_BYTES, Packets
 from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.decisions import Ballot, Command
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, Channel, Send
 from weaveipam.core.protocol.keyring import UNSEALED
 from weaveipam.core.protocol.messages import Header, Message
 from weaveipam.core.protocol.messages.membership import FreeHint, Ping, Rumour
 from weaveipam.core.protocol.messages.transfer import GrantAck
-from weaveipam.core.protocol.values import Endpoint, MemberState
+from weaveipam.core.protocol.messages.voting import Accept
+from weaveipam.core.protocol.values import Endpoint, MemberState, RingId, RingRuns
 
 ME, HERE, THERE = Peer("me", 1), Endpoint("me", 1), Endpoint("you", 1)
 PLAIN, CHANGED, NEW = Ping(1, ME, 7), Ping(2, ME, 7, stream=True), GrantAck(1)
@@ -101,3 +106,22 @@ def test_new_messages_are_dropped_only_for_older_peers(
     sends = made.sends(THERE, [PLAIN, NEW, CHANGED, PLAIN], stream=stream)
 
     assert [(send.packet[0], list(wire.decode_packet(send.packet)[1])) for send in sends] == expected
+
+
+def test_a_proposal_is_encoded_once_for_all_members(
+    packets: Packets, steps: Callable[[Callable[[], object]], int]
+) -> None:
+    """A new pool has a run for each member, so the proposer's pause would grow with their square."""
+    members = tuple(sorted(Peer(f"n{number}", 1) for number in range(1_000)))
+    shares = RingRuns(RingId("default", Family.V4), tuple(divide(Range(0, 1 << 20), members)))
+    command = Command((), (shares,), members[:7])
+    requests = [Accept(2, Ballot(0, 1, ME), command, roster) for roster in ((), members, (), members)]
+    sends: list[Send] = []
+
+    costs = [
+        steps(partial(sends.extend, packets.sends(Endpoint(f"n{number}", 1), [request])))
+        for number, request in enumerate(requests)
+    ]
+
+    assert requests == said(sends)
+    assert 10 * max(costs[2:]) < min(costs[:2])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 
@@ -15,7 +16,7 @@ from weaveipam.core.protocol.codec import Dialect, Wire
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, Channel, Report, Send
 from weaveipam.core.protocol.keyring import Key
 from weaveipam.core.protocol.messages import UNFORMED, Header, Message
-from weaveipam.core.protocol.messages.voting import ConfigShare
+from weaveipam.core.protocol.messages.voting import Accept, ConfigShare, Prepare
 from weaveipam.core.protocol.values import Endpoint
 
 BULK_BYTES = 8 * DATAGRAM_BYTES_MAX
@@ -24,6 +25,8 @@ AT_ONCE = 200
 """Pools of a configuration, or messages that follow it, that are encoded at a time."""
 UNFINISHED_MAX = 64
 """Packets with larger configurations that wait. Further ones are dropped, and their members ask again."""
+BALLOT_MESSAGES_MAX = 4
+"""Messages of ballots whose bytes are kept: for electors and for other members, in both versions."""
 
 
 class Packets:
@@ -50,6 +53,7 @@ class Packets:
         self._cluster_id = UNFORMED
         self._unfinished: dict[tuple[Endpoint, int], Iterator[Sequence[Send] | None]] = {}
         """By target and number of messages."""
+        self._of_ballots: deque[tuple[Dialect, Message, bytes]] = deque(maxlen=BALLOT_MESSAGES_MAX)
         self.introduce(UNFORMED)
 
     def introduce(self, cluster_id: bytes) -> None:
@@ -103,13 +107,25 @@ class Packets:
                 self._unfinished.setdefault((target, len(messages)), self._slowly(target, messages))
             return
         dialect, own = self._versions.dialect(target), self._wire.own
-        entries = [dialect.encode_message(message) for message in messages]
+        entries = [self._encode(dialect, message) for message in messages]
         if all(entries) or self._versions.is_known(target):
             yield from self._pack(target, dialect, list(filter(None, entries)), stream=stream)
             return
         for is_new, group in groupby(zip(messages, entries, strict=True), lambda pair: not pair[1]):
             run = [entry or own.encode_message(message) for message, entry in group]
             yield from self._pack(target, own if is_new else dialect, list(filter(None, run)), stream=stream)
+
+    def _encode(self, dialect: Dialect, message: Message) -> bytes:
+        """As `Dialect.encode_message`. A ballot sends the same to all members, and it can name them all."""
+        if type(message) is not Prepare and type(message) is not Accept:
+            return dialect.encode_message(message)
+        # No dict: a hash would read the whole message, while `==` skips the parts that both share.
+        for earlier_dialect, earlier, entry in self._of_ballots:
+            if earlier_dialect is dialect and earlier == message:
+                return entry
+        entry = dialect.encode_message(message)
+        self._of_ballots.appendleft((dialect, message, entry))
+        return entry
 
     @property
     def has_unfinished(self) -> bool:

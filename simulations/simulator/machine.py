@@ -173,6 +173,7 @@ class Machine:
         self._overdue: Callable[[], None] | None = None
         """What the process would have done while it was paused."""
         self._local = -math.inf
+        """The time of the node's last input. At a later time, even `show` could have effects."""
         self._armed = math.inf
         self._due = math.inf
         """When the node wants to be woken; only its inputs change that."""
@@ -354,9 +355,10 @@ class Machine:
     def _pump(self) -> None:
         """Take batches until no input waits or the daemon is busy."""
         while self.node is not None and not self._busy and not self.paused:
-            now = self._local = max(self._local, self.clock.read())
+            now = max(self._local, self.clock.read())
             if not (self._due <= now or self._packets or self._requests):
                 break
+            self._local = now
             self._take(self._feed(now))
         self._arm()
 

@@ -600,3 +600,20 @@ def test_the_identity_is_synced(lab: Lab) -> None:
     lab.machine.lose_power()
 
     assert lab.start().life == first
+
+
+def test_a_look_at_a_node_lets_no_time_pass(lab: Lab) -> None:
+    """The node sees the time of its last input, also after a commit that ended later."""
+    toy, times = lab.start(), []
+
+    def request(request_id: int, asked: object, now: float) -> tuple[Effect, ...]:
+        times.append(now)
+        writes = [remembered("a", Durability.HOST)] if asked is REQUEST else []
+        return (*writes, Reply(request_id, ANSWER))
+
+    toy.request = request
+    lab.ask(1)
+    lab.run(30.0)
+    lab.machine.show(GetStatus())
+
+    assert times[0] == times[1]

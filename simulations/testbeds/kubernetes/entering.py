@@ -22,6 +22,7 @@ CLONE_NEWPID = 0x20000000
 CLONE_NEWNET = 0x40000000
 
 _EVERYTHING = CLONE_NEWNS | CLONE_NEWUTS | CLONE_NEWPID | CLONE_NEWNET
+_SYS_PIDFD_OPEN = 434
 
 
 def unshare(flags: int) -> None:
@@ -32,6 +33,11 @@ def unshare(flags: int) -> None:
         OSError: the kernel refuses.
     """
     _call("unshare", flags)
+
+
+def open_process(pid: int) -> int:
+    """As `os.pidfd_open`, which Pythons for old C libraries lack, such as that of conda-forge."""
+    return _call("syscall", _SYS_PIDFD_OPEN, pid, 0)
 
 
 def in_node(pid: int, job: Callable[[], T]) -> T:
@@ -45,7 +51,7 @@ def in_node(pid: int, job: Callable[[], T]) -> T:
     """
 
     def enter() -> None:
-        descriptor = os.pidfd_open(pid)
+        descriptor = open_process(pid)
         try:
             unshare(CLONE_FS)  # the root directory changes for this thread alone
             _call("setns", descriptor, _EVERYTHING)
@@ -86,7 +92,9 @@ def _on_a_thread(enter: Callable[[], None], job: Callable[[], T]) -> T:
         return lane.submit(job).result()
 
 
-def _call(function: str, *arguments: int) -> None:
-    if getattr(ctypes.CDLL(None, use_errno=True), function)(*arguments) != 0:
+def _call(function: str, *arguments: int) -> int:
+    result: int = getattr(ctypes.CDLL(None, use_errno=True), function)(*arguments)
+    if result < 0:
         number = ctypes.get_errno()
         raise OSError(number, f"{function}: {os.strerror(number)}")
+    return result

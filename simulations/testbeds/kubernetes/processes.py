@@ -10,11 +10,13 @@ from __future__ import annotations
 import os
 import select
 import signal
+import subprocess
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from simulations.testbeds.kubernetes.entering import open_process
 from simulations.testbeds.kubernetes.programs import ASSETS
 
 ENVIRONMENT = {
@@ -83,24 +85,24 @@ def spawn(command: list[str], log: Path) -> int:
     The program belongs to the namespaces of the calling thread.
     """
     log.parent.mkdir(parents=True, exist_ok=True)
-    output = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644)
-    try:
-        actions = [
-            (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
-            (os.POSIX_SPAWN_DUP2, output, 1),
-            (os.POSIX_SPAWN_DUP2, output, 2),
-        ]
-        passed_on = {name: os.environ[name] for name in PASSED_ON if name in os.environ}
-        environment = {**ENVIRONMENT, **passed_on}
-        return os.posix_spawnp(command[0], command, environment, file_actions=actions, setsid=True)
-    finally:
-        os.close(output)
+    environment = ENVIRONMENT | {name: os.environ[name] for name in PASSED_ON if name in os.environ}
+    with log.open("ab") as output:
+        process = subprocess.Popen(
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            env=environment,
+            start_new_session=True,
+        )
+    process.returncode = 0  # so `subprocess` leaves it to `wait_ended`, and does not warn that it runs
+    return process.pid
 
 
 def wait_ended(pid: int, timeout_s: float) -> bool:
     """Whether a process has ended within the time."""
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = open_process(pid)
     except ProcessLookupError:
         return True
     try:

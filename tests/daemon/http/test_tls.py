@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import socket
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from support.tls_daemon import Port, certify, tls_daemon
+from support.tls_daemon import Port, certify, sign, tls_daemon
 from weaveipam.client.blocking import Transport
 from weaveipam.client.endpoint import Endpoint
 from weaveipam.client.errors import TlsError
@@ -66,8 +65,6 @@ def test_an_authority_needs_no_optional_extensions(tmp_path: Path) -> None:
         client = Transport(Endpoint.at(port.host, token, ca_file=str(authority)))
         with pytest.raises(TlsError):
             client.ask("GET", "/healthz")
-        signing = "openssl req -x509 -key server.key -subj /CN=n -CA ca.crt -CAkey ca.key -out server.crt"
-        names = ["-addext", "subjectAltName=IP:127.0.0.1"]
-        subprocess.run([*signing.split(), *names], cwd=tmp_path, check=True, capture_output=True)
+        sign(tmp_path)
 
         assert client.ask("GET", "/healthz")

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import socket
+import ssl
 from contextlib import aclosing
 from pathlib import Path
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 from simulations.testbeds.netbox import database
 from simulations.testbeds.netbox.server import OLD_TOKEN, TOKEN, Fault, NetBoxServer
 from support.broken_server import broken_server
+from support.tls_daemon import certify, sign
 from weaveipam.integrations.address_manager import AbsentError, ManagerError
 from weaveipam.integrations.netbox.client import (
     ADDRESSES,
@@ -122,3 +126,29 @@ async def test_a_broken_connection_is_an_absence() -> None:
         for _ in server.breaks():
             with pytest.raises(AbsentError, match="does not answer"):
                 await netbox.ask("GET", "status/")
+
+
+async def test_the_advice_for_an_unknown_authority_helps(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Both ways to name it accept one with the defaults of OpenSSL, in every release of Python."""
+    (authority, _), own = certify(tmp_path / "ca"), certify(tmp_path / "server")
+    sign(tmp_path)
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    tls.load_cert_chain(*own)
+
+    async def answer(_request: web.BaseRequest) -> web.Response:
+        return web.json_response({"results": []})
+
+    async def read(ca_file: Path | None) -> object:
+        async with aclosing(NetBox(str(server.make_url("")), lambda: TOKEN, ca_file)) as netbox:
+            return await netbox.records(ADDRESSES, {}, bool)
+
+    server = RawTestServer(answer)
+    await server.start_server(ssl=tls)
+    async with server:
+        with pytest.raises(DeniedError, match=r"not trusted.*ca_file or \$SSL_CERT_FILE"):
+            await read(None)
+        assert [] == await read(authority)
+        monkeypatch.setenv("SSL_CERT_FILE", str(authority))
+        assert [] == await read(None)

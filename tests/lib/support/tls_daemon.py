@@ -23,6 +23,13 @@ def certify(path: Path) -> tuple[Path, Path]:
     return certificate, key
 
 
+def sign(folder: Path) -> None:
+    """Lets the authority `ca` sign the certificate `server`, with the defaults of OpenSSL."""
+    signing = "openssl req -x509 -key server.key -subj /CN=n -CA ca.crt -CAkey ca.key -out server.crt"
+    names = ["-addext", "subjectAltName=IP:127.0.0.1"]
+    subprocess.run([*signing.split(), *names], cwd=folder, check=True, capture_output=True)
+
+
 class Port(NamedTuple):
     """A daemon, its port, and its certificate."""
 

@@ -124,8 +124,9 @@ class NetBox:
         self._token = token
         self._timeout_s = timeout_s
         self._session: aiohttp.ClientSession | None = None
+        authorities = str(ca_file) if ca_file else None
         try:
-            self._tls = trusting(str(ca_file)) if ca_file else None
+            self._tls = trusting(authorities) if authorities or self.url.scheme == "https" else None
         except OSError as error:
             raise ManagerError(f"cannot read certificates from {ca_file}: {error.strerror}") from None
 

@@ -216,3 +216,24 @@ def test_the_ring_does_not_grow_with_history(cluster: MakeCluster, make_pool: Ma
 
     assert whole(made)
     assert len(made.ring("a", V4).runs) <= 2 * 3 + 2 * len(held[:3])
+
+
+def test_a_pod_that_waits_for_a_dead_node_stops_no_defragmenting(
+    cluster: MakeCluster, make_pool: MakePool
+) -> None:
+    """It can wait for its sticky name for days, while the ring would grow with each other request."""
+    made = cluster()
+    made.form("abc", make_pool("blue", "10.0.0.0/24"), make_pool("names", "100::/64"))
+    made.run(2)
+    pod = Allocate("db-0", sticky=True, wait_s=2 * QUIET_S)
+    made.allocate("c", pod.key, pod)
+    theirs = made.ring("a", V4).runs[1]
+    made.crash("c")
+    waiting = {made.ask(name, pod) for name in "ab"}
+    for at in range(theirs.start + 4, theirs.stop, 8):
+        claim(made, "a", at)
+        made.answer("a", Release(key=f"k{at}"))
+    made.run(QUIET_S)
+
+    assert waiting.isdisjoint(made.answers)
+    assert len(made.ring("a", V4).runs) <= 6

@@ -121,7 +121,7 @@ def test_equal_requests_wait_for_one_search(world: World) -> None:
 
     assert answers(steps) == []
     assert len(world.waiting) == 2
-    assert world.searches.busy
+    assert world.searches.running
     (refused,) = answers(world.allocate(5))
     assert isinstance(refused, Refusal)
     assert refused.reason is Reason.OVERLOADED
@@ -218,7 +218,7 @@ def test_searches_in_removed_pools_end(world: World) -> None:
     world.local.set_pools((), (), 0.0)
 
     world.searches.follow_pools()
-    assert not world.searches.busy
+    assert not world.searches.running
     assert world.searches.wake_at == world.searches.refill_at == math.inf
 
 

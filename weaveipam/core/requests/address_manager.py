@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from functools import partial
+from itertools import chain
 from random import Random
 
 from ring.address import Range
@@ -50,7 +51,7 @@ from weaveipam.core.requests.node_block_limits import NodeBlockLimits
 from weaveipam.core.requests.releases import Releases
 from weaveipam.core.state.changes import Changes
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import Neighbours
+from weaveipam.core.state.neighbours import Neighbours, is_present
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.state.sticky_names import is_name_address, name_place
 from weaveipam.core.timers import Timed, Timer
@@ -401,7 +402,15 @@ class AddressManager:
 
     @property
     def _is_busy(self) -> bool:
-        return bool(self.waiting) or self._searches.busy or self.leaver.leaving
+        queries = chain((client.query for client in self.waiting), self._searches.running)
+        return self.leaver.leaving or not all(map(self._awaits_absent_member, queries))
+
+    def _awaits_absent_member(self, query: SpaceQuery | None) -> bool:
+        """Whether a query is for the name of a member that is away. Pods can wait for that for days."""
+        if query is None:
+            return False
+        holder = self.allocator.shortage.holder_of_name(query.pool_slice.ring, query.within)
+        return holder is not None and holder != self.local.me and not is_present(holder, self._neighbours)
 
     def _defragment(self, now: float) -> list[Step]:
         is_late = self._peer_requests.round_trip_s > 0

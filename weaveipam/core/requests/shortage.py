@@ -77,7 +77,7 @@ class Shortage:
     def why_late(self, waiting: WaitingClient, search: Search | None) -> Refusal:
         """The refusal for a request at its deadline. `search` is the one for which it has waited."""
         query, ready = waiting.query, self._local.readiness.serving and self._local.readiness.admitted
-        holder = None if query is None else self._holder_of_name(query.pool_slice.ring, query.within)
+        holder = None if query is None else self.holder_of_name(query.pool_slice.ring, query.within)
         place = name_place(waiting.request)
         if place is not None and (electors := self._names.why_waiting(place)):
             why = why_unstored(waiting, electors)
@@ -98,7 +98,7 @@ class Shortage:
 
     def is_elsewhere(self, query: AddressQuery) -> bool:
         """Whether a query is for a name whose addresses are at another node, or on the way here."""
-        return self._holder_of_name(query.ring, query.within) not in {None, self._local.me}
+        return self.holder_of_name(query.ring, query.within) not in {None, self._local.me}
 
     def _has_unknown_owner(self, query: AddressQuery) -> bool:
         """
@@ -112,6 +112,6 @@ class Shortage:
             for addresses in query.matching(self._local.pools)
         )
 
-    def _holder_of_name(self, ring: RingId, within: Sequence[Range]) -> Peer | None:
+    def holder_of_name(self, ring: RingId, within: Sequence[Range]) -> Peer | None:
         """The member with the addresses of a name. None: the query is for no name, or the name has none."""
         return self._local.holder_at(ring, within[0].start) if is_name_address(within) else None

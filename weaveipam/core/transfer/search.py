@@ -59,9 +59,9 @@ class Searches:
         self._to_retry: dict[SpaceQuery, None] = {}
 
     @property
-    def busy(self) -> bool:
-        """Whether a search runs. Refills that wait for their next attempt do not count."""
-        return bool(self._sequential) or bool(self._searches)
+    def running(self) -> list[SpaceQuery]:
+        """The queries whose searches run. Refills that wait for their next attempt do not count."""
+        return [*self._sequential, *self._searches]
 
     @property
     def wake_at(self) -> float:

@@ -114,6 +114,8 @@ def check_another_node_cut_off(cluster: AnnouncingCluster) -> None:
     assert not has_logged(cluster, THIRD, "(?s)segment-silent.*address-announced")
 
 
+# With the preset `test`, gossip can lose all members before the probes tell a node that it is cut off.
+@pytest.mark.parametrize("cluster", ["lan"], indirect=True)
 @pytest.mark.slow
 def test_no_connection_fails(cluster: AnnouncingCluster) -> None:
     """The addresses move only in a drain, and then with their connections."""

@@ -12,7 +12,7 @@ ANSWER_S = 30.0
 """
 Seconds within which a daemon that runs without interruption answers every request.
 
-The wait that requests ask for, and as much again for slow disks, slow machines and pauses.
+The wait that requests ask for, and as much again for slow disks and slow machines.
 """
 EXCUSES = CLIENTS_OWN | {"exhausted"}
 """Why a request may still be refused after the cluster has settled."""
@@ -27,6 +27,8 @@ class Liveness:
         self._questions = Questions()
         self._settled_at = math.inf
         self._late: set[int] = set()
+        self._paused_at: dict[str, float] = {}
+        """By machine: when its daemon was last seen paused."""
         self._has_absent_owners = False
         """Whether an identity is gone. A name that it has stays with it until it is removed."""
 
@@ -50,9 +52,12 @@ class Liveness:
                 pass
 
     def _look(self, observed: Observed) -> Iterator[str]:
+        self._paused_at.update(dict.fromkeys(observed.paused, observed.when))
         for question in self._questions:
             if question.when + ANSWER_S >= observed.when:
                 break  # all later requests are in time as well
+            if self._paused_at.get(question.machine, -math.inf) + ANSWER_S >= observed.when:
+                continue
             view = observed.views.get(question.machine)
             if question.request not in self._late and view is not None and view.life == question.life:
                 self._late.add(question.request)

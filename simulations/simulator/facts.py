@@ -279,6 +279,8 @@ class Observed:
     """Machines that will not come back."""
     reach: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """By machine: those with which it could exchange packets both ways since the previous observation."""
+    paused: frozenset[str] = frozenset()
+    """Machines whose daemon is stopped for a while."""
 
 
 @dataclass(frozen=True, slots=True)

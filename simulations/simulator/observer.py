@@ -65,7 +65,8 @@ class Observer:
         reach = self._reach_now()
         held = {name: reach[name] & self._reach.get(name, frozenset()) for name in reach}
         self._reach = reach
-        self.world.hear(Observed(self.world.now, views, settled, gone, held))
+        paused = frozenset(name for name, machine in self.world.machines.items() if machine.paused)
+        self.world.hear(Observed(self.world.now, views, settled, gone, held, paused))
         if settled:
             self.samples.settle(views.values())
         return views

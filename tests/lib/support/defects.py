@@ -452,6 +452,15 @@ DEFECTS = (
         seed=18,
         faults=("upgrade", "remove"),
     ),
+    defect(
+        "repeat-unanswered",
+        "A repeated request gets no answer. Pauses of daemons must not hide that.",
+        Mutation(Allocator._attempt, "self._repeats.answer(waiting, existing, now)", "[]"),
+        caught_by="liveness",
+        seed=1,
+        minutes=0.6,
+        faults=("pause",),
+    ),
 )
 
 

@@ -89,3 +89,14 @@ def test_a_name_can_stay_with_a_lost_identity(*, sticky: bool, forgot: bool) -> 
     liveness = Liveness()
 
     assert any(text for fact in facts for text in liveness.hear(fact)) is not (sticky and forgot)
+
+
+def test_the_time_begins_again_after_a_pause(tell: Tell, view: Callable[..., View]) -> None:
+    """This holds only for the daemon that was paused."""
+    checker, views = Liveness(), {name: view(name) for name in ("n1", "n2")}
+    assert [] == tell(checker, WAITS + "ask 2 n2 b")
+    assert [] == list(checker.hear(Observed(20.0, {}, paused=frozenset({"n1"}))))
+
+    found = [[*checker.hear(Observed(since + ANSWER_S, views))] for since in (19.0, 21.0)]
+
+    assert [["n2"], ["n1"]] == [[text.split()[0] for text in texts] for texts in found]

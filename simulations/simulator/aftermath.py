@@ -22,6 +22,7 @@ from simulations.simulator.simulated import SimulatedStage
 from weaveipam.core.protocol.requests import Answer
 from weaveipam.core.protocol.requests.allocation import Want
 from weaveipam.core.protocol.requests.pools import PoolChanged
+from weaveipam.core.state.settings import AllocationSettings
 
 LAST_RANGES = ("10.60.0.0/26", "10.60.1.0/26")
 """The ranges of the pool that is created and widened at the end."""
@@ -122,6 +123,9 @@ def shrink_and_grow(stage: SimulatedStage, rng: Random) -> None:
     stage.run(NOTICE_CHECKS * world.allocation.member_check_s)
     stage.lose(*(machine.name for machine in going))
     _propose(stage, "small", 64, 0.0)
+    # With the long wait for restored disks, the new daemon would wait until gossip has noticed the loss.
+    usual_s = AllocationSettings.preset(world.layout.preset).sync_wait_s
+    world.allocation = replace(world.allocation, sync_wait_s=usual_s)
     (new,) = stage.join(1)
     is_admitted = stage.wait(lambda: bool(world.machines[new].reports["admitted"]), decision_s(0.0))
     stage.claim("a new daemon is admitted after an announced scale-down", is_admitted)

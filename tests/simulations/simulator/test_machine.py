@@ -55,6 +55,7 @@ class Toy:
         self.names = [record.peer.name for record in records if isinstance(record, KnownPeer)]
         """The names that were on the disk."""
         self.heard: list[str] = []
+        self.asked_at: list[float] = []
         self.revision = 0
         self.wake_at = math.inf
         self.on_packet: Callable[[str], tuple[Effect, ...]] = lambda _text: ()
@@ -69,7 +70,8 @@ class Toy:
 
     def request(self, request_id: int, request: object, now: float) -> tuple[Effect, ...]:
         """Records a request, and returns the effects that the test has set."""
-        del request, now
+        del request
+        self.asked_at.append(now)
         self.heard.append(f"request {request_id}")
         return self.on_request(request_id)
 
@@ -604,16 +606,11 @@ def test_the_identity_is_synced(lab: Lab) -> None:
 
 def test_a_look_at_a_node_lets_no_time_pass(lab: Lab) -> None:
     """The node sees the time of its last input, also after a commit that ended later."""
-    toy, times = lab.start(), []
-
-    def request(request_id: int, asked: object, now: float) -> tuple[Effect, ...]:
-        times.append(now)
-        writes = [remembered("a", Durability.HOST)] if asked is REQUEST else []
-        return (*writes, Reply(request_id, ANSWER))
-
-    toy.request = request
+    toy = lab.start()
+    writes = {1: [remembered("a", Durability.HOST)]}
+    toy.on_request = lambda number: (*writes.get(number, ()), Reply(number, ANSWER))
     lab.ask(1)
     lab.run(30.0)
     lab.machine.show(GetStatus())
 
-    assert times[0] == times[1]
+    assert toy.asked_at[0] == toy.asked_at[1]

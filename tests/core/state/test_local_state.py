@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from ring.address import Family, Range
@@ -177,6 +177,7 @@ def test_surplus_records_are_deleted() -> None:
 
 
 @given(actions)
+@example([(0, 0, 1), (2, 1, 1), *[(3, 0, 1)] * 10])  # a cooldown ends
 def test_a_new_identity_keeps_only_allocations(todo: list[tuple[int, int, int]]) -> None:
     """A new identity owns nothing, has nothing cooling or lent, and keeps all allocations as foreign ones."""
     world = World()
@@ -185,6 +186,7 @@ def test_a_new_identity_keeps_only_allocations(todo: list[tuple[int, int, int]])
     world.persist([Persist((), world.local.identity_keys(), Durability.HOST)])
     again = LocalState(Peer("me", 2), SETTINGS)
     assert again.restore(BIRTH, BIRTH.pools, tuple(world.disk.values()), world.now) == []
+    world.persist([again._reuse_order.note(again.pools, ())])  # its first write deletes the old order
     pool_space = again.pools.spaces[BLUE]
 
     assert {"Owned", "Leased"}.issuperset(key.kind for key in world.disk)

@@ -333,13 +333,13 @@ def test_a_killed_client_cancels_its_request(agent: Agent, loop: str) -> None:
 
 
 def test_a_damaged_store_is_a_new_identity(agent: Agent) -> None:
-    """The store is set aside with an error in the log, and the daemon owns nothing."""
+    """A store without any readable record is set aside with an error in the log."""
     agent.start()
     before = agent.api("GET", "/v1/status")["incarnation"]
     agent.api("POST", "/v1/allocations", {"key": "k"})
     agent.kill()
-    store = agent.data / "weaveipam.db"
-    store.write_bytes(b"\0" * store.stat().st_size)
+    for file in agent.data.glob("weaveipam.db*"):
+        file.write_bytes(b"\0" * file.stat().st_size)
 
     agent.start()
 

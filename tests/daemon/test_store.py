@@ -42,6 +42,8 @@ RECORDS: tuple[Record, ...] = (
     Cooling(RING, Range(11, 12)),
 )
 """Records of different kinds, sorted by key."""
+RECOVERED = {RECORDS[0], RECORDS[2]}
+"""Those of them that pass from a damaged store to the new one."""
 
 
 def put(*records: Record, durability: Durability = Durability.HOST) -> Persist:
@@ -388,18 +390,18 @@ class TestDamage:
 
     @pytest.mark.parametrize("damage", DAMAGES.values(), ids=DAMAGES.keys())
     def test_is_set_aside(self, full: Path, damage: Callable[[Path], object]) -> None:
-        """A damaged store gets another name, and a new empty one replaces it."""
+        """A damaged store gets another name. The new one has neither its identity nor its ring."""
         damage(full)
         content = full.read_bytes()
         opened = Store.open(full)
-        opened.store.write([put(RECORDS[0])])
         opened.store.close()
 
-        assert () == opened.records
+        assert {record for record in opened.records if not isinstance(record, Identity)} <= RECOVERED
+        assert Identity(ME) not in opened.records
         assert full.with_name(f"{NAME}.corrupt-1") == opened.set_aside
         assert opened.damage
         assert content == opened.set_aside.read_bytes()
-        assert reopened(full) == RECORDS[:1]
+        assert reopened(full) == opened.records
 
     def test_nothing_is_overwritten(self, full: Path) -> None:
         """Each damaged store gets a different name."""
@@ -414,7 +416,7 @@ class TestDamage:
         assert [b"first", b"second", b"third"] == [file.read_bytes() for file in aside if file is not None]
 
     def test_side_files_go_along(self, path: Path) -> None:
-        """The WAL of a damaged store is set aside too, and is not applied to the new store."""
+        """The WAL of a damaged store is set aside too. Its allocations are recovered."""
         store = Store.open(path).store
         store.write([put(*RECORDS)])
         wal = path.with_name(f"{NAME}-wal").read_bytes()
@@ -424,7 +426,7 @@ class TestDamage:
         opened = Store.open(path)
         opened.store.close()
 
-        assert () == opened.records
+        assert {record for record in opened.records if not isinstance(record, Identity)} == RECOVERED
         assert wal == path.with_name(f"{NAME}.corrupt-1-wal").read_bytes()
 
     def test_side_file_without_database(self, path: Path) -> None:
@@ -501,9 +503,11 @@ class TestDamage:
             opened.store.close()
             believed += opened.set_aside is None
 
-            assert opened.records == (() if opened.set_aside else RECORDS), f"bit {bit} of byte {bit // 8}"
             if opened.set_aside:
+                assert Identity(ME) not in opened.records, f"bit {bit} of byte {bit // 8}"
                 opened.set_aside.unlink()
+            else:
+                assert opened.records == RECORDS, f"bit {bit} of byte {bit // 8}"
 
         assert believed, "most of the file is unused, so some flips must be harmless"
 

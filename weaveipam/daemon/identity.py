@@ -14,7 +14,7 @@ from ring.ring import Peer
 from weaveipam.config.config import Config, same_host
 from weaveipam.core.forming.new_identity import INCARNATION_RANDOM_BITS
 from weaveipam.core.protocol.effects import Durability, Level, Persist, Report
-from weaveipam.core.protocol.records import Identity, Record
+from weaveipam.core.protocol.records import Born, Identity, Record
 from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.store import Opened
 from weaveipam.errors import ConfigError, DiskFullError
@@ -71,6 +71,8 @@ def identity_of(config: Config, opened: Opened, machine: str | None, reporter: R
         return peer
     if machine not in {None, identity.machine}:
         _note_machine(opened, Identity(identity.peer, machine))
+    if opened.set_aside is not None:
+        _report_new_identity(config, opened, identity.peer, reporter)
     return identity.peer
 
 
@@ -95,10 +97,8 @@ def _note_machine(opened: Opened, identity: Identity) -> None:
 
 def _report_damage(opened: Opened, reporter: Reporter) -> None:
     if opened.set_aside is not None:
-        detail = (
-            f"the store was damaged: {opened.damage}. It is kept under another name, and the daemon starts "
-            "with an empty one"
-        )
+        found = f": {opened.damage.cause}. {opened.damage.outcome}" if opened.damage else ""
+        detail = f"the store was damaged{found}. It is kept under another name. Run weaveipam check"
         reporter(Report.error("store-set-aside", kept=str(opened.set_aside), detail=detail))
     if opened.cut:
         detail = (
@@ -110,9 +110,11 @@ def _report_damage(opened: Opened, reporter: Reporter) -> None:
 
 def _report_new_identity(config: Config, opened: Opened, peer: Peer, reporter: Reporter) -> None:
     level = Level.INFO if opened.set_aside is None else Level.ERROR
-    detail = "there was no store, so the daemon has a new identity and owns nothing yet"
+    why = "there was no store" if opened.set_aside is None else "the store was damaged"
+    detail = f"{why}, so the daemon has a new identity and owns nothing yet"
     reporter(Report(level, "new-incarnation", (("identity", str(peer)), ("detail", detail))))
-    if (config.name in config.init.seeds or config.init.consensus) and not config.pools:
+    has_cluster = any(isinstance(record, Born) for record in opened.records)
+    if (config.name in config.init.seeds or config.init.consensus) and not (config.pools or has_cluster):
         detail = (
             "no pool is configured, so a new cluster has no addresses. Create one with weaveipam pool create"
         )

@@ -11,7 +11,7 @@ import signal
 import sys
 import time
 import traceback
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -26,8 +26,10 @@ from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
 from weaveipam.core.protocol.notifications import InspectionWanted, Notification, OtherKeyMet, Ready
 from weaveipam.core.protocol.records import Born, Left, Record
 from weaveipam.core.protocol.requests import Refusal
+from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon.advertise import AdvertisedEndpoint, follow
+from weaveipam.daemon.damage import damage_problems
 from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.garbage import short_collections
 from weaveipam.daemon.history import Historian
@@ -168,7 +170,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
             "watchdog": notifier.feed_watchdog(),
             **kubernetes.tasks(),
             "addresses": follow(advertised, transport, driver.ask, reporter),
-            "inspector": inspector.run(ask, kubernetes.findings),
+            "inspector": inspector.run(ask, partial(_findings, config, kubernetes.findings)),
         }
         await _until_stopped(driving, stop_signal, beside)
         notifier.stopping()
@@ -203,6 +205,11 @@ def _identified(
     lock.hold_name(name)
     opened = renewed(config, opened, reporter)
     return config, read, opened, identity_of(config, opened, machine, reporter)
+
+
+def _findings(config: Config, of_kubernetes: Callable[[], Iterable[Problem]]) -> list[Problem]:
+    """The problems of this node that only the daemon can see, and not its state machine."""
+    return [*of_kubernetes(), *damage_problems(config.data_dir / STORE_NAME)]
 
 
 def _check_pools(config: Config, records: Sequence[Record], reporter: Reporter) -> None:

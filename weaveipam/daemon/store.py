@@ -2,8 +2,9 @@
 The daemon's records, in one SQLite file in WAL mode.
 
 A store is read once, as a whole, when it is opened.  A damaged store is not repaired: it is renamed, so that
-an operator can examine it, and an empty one replaces it.  If another release has written the store in a
-format that this one cannot read, the store stays unchanged, and the daemon does not start.
+an operator can examine it, and a new store with its intact allocations replaces it (see `recovery`).  If
+another release has written the store in a format that this one cannot read, the store stays unchanged, and
+the daemon does not start.
 
 Records of `OPTIONAL_KINDS` are in a second table, where a release skips the kinds that it does not know.
 It cannot delete them when it takes a new identity. So each row names its identity, and is valid only
@@ -18,14 +19,17 @@ import errno
 import os
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from weaveipam.core.protocol.codec import OPTIONAL_KINDS, decode_record, encode_record
 from weaveipam.core.protocol.effects import Durability, Persist
-from weaveipam.core.protocol.records import ConfigRecord, Identity, Record, RecordKey
+from weaveipam.core.protocol.records import ConfigRecord, Identity, Leased, Record, RecordKey
 from weaveipam.daemon.config_parts import CONFIG_KEY, PART_KINDS, ConfigWrite, StoredConfig, joined
+from weaveipam.daemon.damage import ASIDE, SUMMARY_SUFFIX, Damage, read_summary, write_summary
+from weaveipam.daemon.recovery import recover
+from weaveipam.daemon.salvage import salvage
 from weaveipam.errors import DiskFullError, OtherReleaseError, StorageError
 from weaveipam.system import files
 
@@ -65,6 +69,9 @@ _FRAME_HEADER_BYTES = 24
 _SIDE_FILES = ("", "-wal", "-shm", "-journal")
 """Suffixes of the files that belong to a database."""
 
+_RECOVERED = ".recovered-"
+"""Stands between the name of a store and the number of the damaged one that this file will replace."""
+
 _DAMAGE = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR})
 """Result codes that mean a damaged file if they come while reading. ERROR means a missing table or column."""
 
@@ -88,8 +95,8 @@ class Opened:
     """Sorted by key."""
     set_aside: Path | None
     """The new path of a damaged store, with SQLite's other files beside it; None if there was none."""
-    damage: str = ""
-    """Describes its damage in one sentence; empty if there was none."""
+    damage: Damage | None = None
+    """What was wrong with that store, and how much was recovered; None if that is not known."""
     cut: bool = False
     """Whether the last commits could not be read, as after a power cut or on a bad disk."""
 
@@ -132,6 +139,7 @@ class Store:
         Opens the store at `path`. Creates it, and its directory, if there is none.
 
         A damaged store is renamed to the first free name of `path` with `.corrupt-1`, `.corrupt-2`, ...
+        The new store has the records that `recover` chooses, and never the old identity.
 
         Args:
             path: The database file.
@@ -144,7 +152,6 @@ class Store:
 
         Reading 100,000 records takes a second or two.
         """
-        set_aside, damage = None, ""
         try:
             _make_directory(path.parent)
             if path.exists():
@@ -155,17 +162,16 @@ class Store:
                     store = cls(path, connection, optional, _identity_in(records), config)
                     return Opened(store, records, None, cut=_is_cut(path, connection))
                 except _DamagedError as error:
-                    damage = str(error)
-            set_aside = _set_aside(path)
-            if set_aside and not damage:
-                damage = "the database is missing, and only its journal is there"
-            _create(path)
-            connection, records = _load(path, optional)
+                    _set_aside(path, str(error))
+            set_aside = _replace(path)
+            connection, stored = _load(path, optional)
         except OtherReleaseError as error:
             raise OtherReleaseError(f"cannot open the store {path} ({error}): {_ADVICE_RELEASE}") from error
         except (OSError, sqlite3.Error, _DamagedError) as error:
             raise _storage_error("open", path, error) from error
-        return Opened(cls(path, connection, optional, "", StoredConfig()), records, set_aside, damage)
+        records, config = joined(stored)
+        store = cls(path, connection, optional, _identity_in(records), config)
+        return Opened(store, records, set_aside, read_summary(set_aside) if set_aside else None)
 
     def write(self, persists: Sequence[Persist]) -> None:
         """
@@ -351,8 +357,9 @@ def _read(connection: sqlite3.Connection, optional: frozenset[str]) -> tuple[Rec
             raise OtherReleaseError(f"version {found} of its table; this release reads {_SCHEMA_VERSION}")
         if found != expected:
             raise _DamagedError(f"{pragma} is {found!r} and should be {expected!r}")
-    rows = connection.execute("SELECT kind, key, value FROM records ORDER BY kind, key")
-    records = [_decoded(*row) for row in rows]
+    # An open cursor would keep a damaged database open after its connection was closed.
+    with closing(connection.execute("SELECT kind, key, value FROM records ORDER BY kind, key")) as rows:
+        records = [_decoded(*row) for row in rows]
     if more := list(_read_optional(connection, optional, _identity_in(records))):
         records = sorted((*records, *more), key=lambda record: record.record_key)
     # Shows at the start, and not at the first write, whether the file can be written.
@@ -366,9 +373,8 @@ def _read_optional(connection: sqlite3.Connection, known: frozenset[str], identi
     if not connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'optional_records'").fetchone():
         return
     kinds = {kind.encode() for kind in known}
-    for kind, key, value, owner in connection.execute(
-        "SELECT kind, key, value, identity FROM optional_records"
-    ):
+    rows = connection.execute("SELECT kind, key, value, identity FROM optional_records").fetchall()
+    for kind, key, value, owner in rows:
         try:
             record = _decoded(kind, key, value)
         except OtherReleaseError:
@@ -421,8 +427,8 @@ def _is_cut(path: Path, connection: sqlite3.Connection) -> bool:
     return False
 
 
-def _create(path: Path) -> None:
-    """Creates an empty store at `path`. At every moment there is either no file or a complete one."""
+def _create(path: Path, records: Iterable[Record] = ()) -> None:
+    """Creates a store at `path`. At every moment there is either no file or a complete one."""
     fresh = path.with_name(path.name + ".new")
     for suffix in _SIDE_FILES:
         fresh.with_name(fresh.name + suffix).unlink(missing_ok=True)
@@ -432,6 +438,11 @@ def _create(path: Path) -> None:
         connection.execute(f"PRAGMA application_id = {_APPLICATION_ID}")
         connection.execute(f"PRAGMA user_version = {_SCHEMA_VERSION}")
         connection.execute(_TABLE)
+        connection.execute("BEGIN")
+        rows = ((*record.record_key, encode_record(record)) for record in records)
+        connection.executemany("INSERT INTO records VALUES (?, ?, ?)", rows)
+        connection.execute("COMMIT")
+        connection.execute("PRAGMA wal_checkpoint")  # `close` would ignore a full disk, and leave the WAL
     finally:
         connection.close()
     files.sync(fresh)
@@ -456,25 +467,56 @@ def files_of(path: Path) -> list[Path]:
     return [file for suffix in _SIDE_FILES if (file := path.with_name(path.name + suffix)).exists()]
 
 
-def _set_aside(path: Path) -> Path | None:
+def _set_aside(path: Path, cause: str) -> None:
     """
-    Renames the files of the database at `path` to a name that was never used.
+    Writes the replacement of a damaged database beside it, and then renames the database.
 
-    Returns it, or None without files.
+    The rename is the commit point. After a crash before it, the next start repeats the recovery. After a
+    crash behind it, `_replace` finds the replacement.
     """
-    present = files_of(path)
-    if not present:
-        return None
-    taken = [file.name for file in path.parent.iterdir()]
-    number = 1
-    while any(name.startswith(f"{path.name}.corrupt-{number}") for name in taken):
-        number += 1
-    aside = path.with_name(f"{path.name}.corrupt-{number}")
-    # The database goes first: if the daemon is killed now, no database remains without its WAL.
-    for file in present:
+    recovery, number = recover(salvage(path)), _free_number(path)
+    aside = path.with_name(f"{path.name}{ASIDE}{number}")
+    for outdated in path.parent.glob(f"{path.name}{_RECOVERED}*"):
+        outdated.unlink()
+    _create(path.with_name(f"{path.name}{_RECOVERED}{number}"), recovery.records)
+    allocations = sum(isinstance(record, Leased) for record in recovery.records)
+    write_summary(aside, Damage(cause, recovery.intact, allocations, recovery.lost))
+    # The database goes first, so that it never remains without its WAL.
+    path.rename(aside)
+    files.sync(path.parent)
+
+
+def _replace(path: Path) -> Path | None:
+    """
+    Puts the recovered store, or else an empty one, in the place of a missing database.
+
+    Returns the new name of the old database and its side files; None if there were none.
+    """
+    prefix = path.name + _RECOVERED
+    numbers = (file.name.removeprefix(prefix) for file in path.parent.glob(f"{prefix}*"))
+    recovered = next(filter(str.isdigit, numbers), None)
+    aside = path.with_name(f"{path.name}{ASIDE}{recovered or _free_number(path)}")
+    side_files = files_of(path)
+    for file in side_files:
         file.rename(file.with_name(aside.name + file.name.removeprefix(path.name)))
+    files.sync(path.parent)  # the old WAL must never meet the new database
+    if recovered is None:
+        if side_files:
+            write_summary(aside, Damage("the database is missing, and only its journal is there", 0, 0, None))
+        _create(path)
+        return aside if side_files else None
+    path.with_name(prefix + recovered).rename(path)
     files.sync(path.parent)
     return aside
+
+
+def _free_number(path: Path) -> int:
+    """The first number that no damaged store beside `path` has."""
+    taken = [file.name for file in path.parent.iterdir() if file.suffix != SUMMARY_SUFFIX]
+    number = 1
+    while any(name.startswith(f"{path.name}{ASIDE}{number}") for name in taken):
+        number += 1
+    return number
 
 
 def _make_directory(directory: Path) -> None:

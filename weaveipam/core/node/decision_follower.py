@@ -22,11 +22,16 @@ class DecisionFollower:
         self._local = manager.local
         self._config: ClusterConfig | None = None
         """The decisions that are applied. None after a start: the last one may not have been applied."""
+        self.recovered: Sequence[Leased] = ()
+        """Allocations from a damaged store that has lost its `Born`. They are loaded by `join`."""
 
     def join(self, birth: Birth, now: float) -> list[Step]:
         """Store the birth of a cluster, take part in its decisions, and own a share of its addresses."""
         born = Persist((Born(birth),), (), Durability.HOST)
-        return [combine(born, *self._begin(birth, (), now)), *self._local.join_cluster(birth)]
+        write = combine(born, *self._begin(birth, (), now))
+        if self.recovered:
+            return [write, *self._manager.restore(birth, birth.pools, self.recovered, now)]
+        return [write, *self._local.join_cluster(birth)]
 
     def restore(self, birth: Birth, records: Sequence[Record], now: float) -> list[Step]:
         """Load the decisions and allocations from the records of the store."""

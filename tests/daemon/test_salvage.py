@@ -1,0 +1,127 @@
+"""Allocations are recovered from real SQLite files with flipped bits and destroyed pages."""
+
+from __future__ import annotations
+
+import random
+import shutil
+from pathlib import Path
+
+import pytest
+
+from ring.address import Family, Range
+from ring.ring import Peer
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.records import Identity, Leased
+from weaveipam.core.protocol.values import Allocation, Assigned
+from weaveipam.daemon.salvage import salvage
+from weaveipam.daemon.store import Store
+
+PAGE_BYTES = 4096
+ME = Identity(Peer("node-1", 7))
+
+
+def leased(number: int) -> Leased:
+    """An allocation. Every 50th is longer than a page."""
+    address = Assigned("pool", Family.V4, Range(number, number + 1), 24, None)
+    labels = tuple((f"label-{index:02}", "x" * 200) for index in range(0 if number % 50 else 30))
+    return Leased(Allocation(f"key-{number:04}", "default", (address,), durable=True, labels=labels))
+
+
+KEPT = frozenset(map(leased, range(300)))
+
+
+def fill(path: Path) -> Store:
+    """An open store with `KEPT`. Its free pages still contain released allocations."""
+    store, released = Store.open(path).store, tuple(map(leased, range(300, 600)))
+    store._connection.execute("PRAGMA secure_delete = OFF")  # the default depends on the build of SQLite
+    store.write([Persist((ME, *map(leased, range(600))), (), Durability.HOST)])
+    store.write([Persist((), tuple(record.record_key for record in released), Durability.HOST)])
+    return store
+
+
+@pytest.fixture(scope="module")
+def whole(tmp_path_factory: pytest.TempPathFactory) -> bytes:
+    """The content of that store after it was closed."""
+    path = tmp_path_factory.mktemp("whole") / "db"
+    fill(path).close()
+    return path.read_bytes()
+
+
+def missing_after_opening(path: Path, content: bytes) -> int:
+    """The number of lost allocations. Checks that the loss is reported, and that no released one returns."""
+    path.write_bytes(content)
+    opened = Store.open(path)
+    opened.store.close()
+    found = {record for record in opened.records if isinstance(record, Leased)}
+    assert found <= KEPT
+    assert (opened.set_aside is None) == (ME in opened.records)
+    assert len(KEPT - found) <= ((opened.damage.lost or 0) if opened.damage else 0)
+    return len(KEPT - found)
+
+
+def test_an_intact_store_is_read_completely(tmp_path: Path) -> None:
+    """The rows are the same whether they are still in the WAL or already in the database."""
+    store = fill(tmp_path / "db")
+    logged = salvage(tmp_path / "db")
+    store.close()
+
+    assert logged == salvage(tmp_path / "db")
+    assert (len(KEPT) + 1, 0) == (len(logged.rows), logged.unread_pages)
+
+
+def test_an_incomplete_commit_is_ignored(tmp_path: Path) -> None:
+    """The WAL counts only up to the last commit before a wrong checksum."""
+    store = fill(tmp_path / "live" / "db")
+    store.write([Persist(tuple(map(leased, range(700, 800))), (), Durability.HOST)])
+    shutil.copytree(tmp_path / "live", tmp_path / "copy")
+    store.close()
+    wal = bytearray((tmp_path / "copy" / "db-wal").read_bytes())
+    wal[-1] ^= 1
+    (tmp_path / "copy" / "db-wal").write_bytes(wal)
+
+    assert len(KEPT) + 1 == len(salvage(tmp_path / "copy" / "db").rows)
+
+
+@pytest.mark.parametrize(
+    ("offset", "content"),
+    [(0, bytes(PAGE_BYTES)), (PAGE_BYTES, b"\x03"), (PAGE_BYTES + 8, b"\x7f")],
+    ids=["header and schema", "type of the root", "link in the root"],
+)
+def test_damage_outside_of_rows_loses_nothing(
+    tmp_path: Path, whole: bytes, offset: int, content: bytes
+) -> None:
+    """SQLite cannot read these files, although all their rows are intact."""
+    damaged = whole[:offset] + content + whole[offset + len(content) :]
+
+    assert 0 == missing_after_opening(tmp_path / "db", damaged)
+    assert (tmp_path / "db.corrupt-1").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("noise", [False, True], ids=["zeros", "noise"])
+def test_a_destroyed_page_loses_only_its_own_rows(tmp_path: Path, whole: bytes, *, noise: bool) -> None:
+    """This also holds for the root, which links to all other pages."""
+    page = random.Random(1).randbytes(PAGE_BYTES) if noise else bytes(PAGE_BYTES)
+    for start in range(0, len(whole), PAGE_BYTES):
+        damaged = whole[:start] + page + whole[start + PAGE_BYTES :]
+        rows = max(1, whole[start : start + PAGE_BYTES].count(b"Leaseddefault/"))
+        assert missing_after_opening(tmp_path / f"db-{start}", damaged) <= rows
+
+
+def test_a_truncated_store_keeps_its_first_pages(tmp_path: Path, whole: bytes) -> None:
+    """The missing pages count as lost."""
+    assert 0 < missing_after_opening(tmp_path / "db", whole[: 6 * PAGE_BYTES + 100]) < len(KEPT)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(10))
+def test_a_flipped_bit_loses_little(tmp_path: Path, whole: bytes, seed: int) -> None:
+    """It costs at most one allocation, unless it changes the number of rows of a page."""
+    rng = random.Random(seed)
+    for attempt in range(60):
+        place = rng.randrange(rng.choice((24, PAGE_BYTES)))  # the headers of pages matter most
+        offset = rng.randrange(1, len(whole) // PAGE_BYTES) * PAGE_BYTES + place
+        damaged = bytearray(whole)
+        damaged[offset] ^= 1 << rng.randrange(8)
+        missing = missing_after_opening(tmp_path / f"db-{attempt}", bytes(damaged))
+        assert missing <= 1 or place in {3, 4}, offset

@@ -1,0 +1,140 @@
+"""Bits flip in the store of a real daemon. Its keys keep their addresses, and `check` reports the damage."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from simulations.testbeds.hosts import forks
+from simulations.testbeds.hosts.cluster import plan_cluster
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.relay import Relay
+from weaveipam.daemon.main import STORE_NAME
+
+pytestmark = pytest.mark.slow
+
+KEYS = {"first": "pods", "second": "later", "third": "pods", "fourth": "later"}
+"""The pool of each key. The pool `later` is created after the cluster has formed."""
+LATER = {"name": "later", "ranges": ["10.40.0.0/24"]}
+
+Start = Callable[[str], list[Daemon]]
+
+
+@pytest.fixture
+def start(relay: Relay, tmp_path: Path, start_daemon: Callable[[DaemonPlan], Daemon]) -> Start:
+    """Starts a cluster with both pools, and with a daemon for each letter."""
+
+    def start_cluster(names: str) -> list[Daemon]:
+        daemons = [*map(start_daemon, plan_cluster(names, relay, tmp_path, ("pods=10.32.0.0/24",)))]
+        for daemon in daemons:
+            daemon.wait_ready()
+        daemons[0].ask("POST", "/v1/pools", LATER)
+        return daemons
+
+    return start_cluster
+
+
+def allocate(daemon: Daemon, keys: dict[str, str]) -> dict[str, str]:
+    """The addresses that keys get from their pools."""
+    bodies = {key: {"key": key, "pools": [pool], "durable": True} for key, pool in keys.items()}
+    return {
+        key: daemon.ask("POST", "/v1/allocations", body)["addresses"][0]["address"]
+        for key, body in bodies.items()
+    }
+
+
+def flip_bit(daemon: Daemon, kind: str) -> Path:
+    """Restarts a daemon with one bit flipped in the first record of a kind. Returns the path of its store."""
+    assert 0 == daemon.terminate()
+    path = daemon.plan.directory / "data" / STORE_NAME
+    with closing(sqlite3.connect(path)) as connection:
+        connection.execute("VACUUM")  # leaves no outdated copy of the record in the file
+        (value,) = connection.execute("SELECT value FROM records WHERE kind = ?", (kind,)).fetchone()
+    content = bytearray(path.read_bytes())
+    content[content.index(value[:16]) + 12] ^= 4
+    path.write_bytes(content)
+    daemon.start()
+    return path
+
+
+def findings(daemon: Daemon, *flags: str) -> list[str]:
+    """The details of the findings about damaged stores in the output of `weaveipam check`."""
+    problems = json.loads(forks.run("--socket", daemon.socket, "check", "-o", "json", *flags).stdout)
+    return [problem["detail"] for problem in problems if problem["kind"] == "store-damaged"]
+
+
+def remove_earlier_identity(daemon: Daemon, incarnation: str, *flags: str) -> None:
+    """Runs `weaveipam peer remove`, and waits until the daemon is ready."""
+    ran = forks.run("--socket", daemon.socket, "peer", "remove", f"a#{incarnation}", *flags)
+    assert 0 == ran.returncode, ran.stderr
+    daemon.wait_ready()
+
+
+@pytest.mark.parametrize("kind", ["Acquaintance", "Born", "Chartered", "Identity", "Owned"])
+def test_keys_keep_their_addresses(start: Start, kind: str) -> None:
+    """Whichever other record is hit, no other key gets them, even after the old identity is removed."""
+    a, b, _ = start("abc")
+    before, incarnation = allocate(a, KEYS), a.ask("GET", "/v1/status")["incarnation"]
+
+    flip_bit(a, kind)
+    a.wait_ready()
+
+    assert a.ask("GET", "/v1/status")["incarnation"] > incarnation
+    assert before == allocate(a, KEYS)
+    remove_earlier_identity(a, incarnation)
+    a.wait(lambda: not any(a.ask("GET", "/v1/conflicts").values()), "the owner of its keys' addresses")
+    assert before == allocate(a, KEYS)
+    others = allocate(b, {f"{pool}-{number}": pool for pool in ("pods", "later") for number in range(150)})
+    assert set(before.values()).isdisjoint(others.values())
+    assert 1 == len(findings(a))
+
+
+def test_check_reports_the_damage_until_the_file_is_removed(start: Start) -> None:
+    """Only the allocation that was hit is lost. The finding survives a restart, and all members show it."""
+    a, b, _ = start("abc")
+    before = allocate(a, KEYS)
+    path = flip_bit(a, "Leased")
+    a.wait_ready()
+    assert 0 == a.terminate()
+    a.start()
+    a.wait_ready()
+
+    del before["first"]
+    held = {entry["key"]: entry["addresses"][0]["address"] for entry in a.ask("GET", "/v1/allocations")}
+    assert before == held
+    (detail,) = findings(a)
+    assert "(allocations: 3). Records that may be lost: up to 1." in detail
+    assert f"{path}.corrupt-1" in detail
+    b.wait(lambda: [detail] == findings(b, "--all"), "told of the damage")
+
+    path.with_name(f"{STORE_NAME}.corrupt-1").unlink()
+    assert [] == findings(a) == findings(b, "--all")
+
+
+@pytest.mark.parametrize(
+    "kinds", [("Owned", "Owned"), ("Owned", "Identity"), ("Chartered",), ("Born",)], ids="-".join
+)
+def test_a_cluster_of_one_recovers(start: Start, kinds: tuple[str, ...]) -> None:
+    """It has nobody to ask, so it keeps its pools unless their own record is hit. Damage can recur."""
+    (a,) = start("a")
+    before = allocate(a, KEYS)
+    for kind in kinds:
+        incarnation = a.ask("GET", "/v1/status")["incarnation"]
+        flip_bit(a, kind)
+        if kind != "Born":  # without that record, the daemon forms a new cluster
+            a.wait(lambda: "--survivors" in a.ask("GET", "/v1/status")["why_not_ready"], "advising a removal")
+            remove_earlier_identity(a, incarnation, "--survivors", "a")
+        a.wait_ready()
+        if kind in {"Born", "Chartered"}:
+            a.ask("POST", "/v1/pools", LATER)
+
+        assert before == allocate(a, KEYS)
+        assert set(before.values()).isdisjoint(
+            allocate(a, {f"{kind}-1": "pods", f"{kind}-2": "later"}).values()
+        )
+    assert len(kinds) == len(findings(a))

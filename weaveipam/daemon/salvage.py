@@ -1,0 +1,249 @@
+"""
+Reads the surviving rows of a damaged store directly from its pages.
+
+SQLite stops at the first damaged page, and opens no file with a damaged header. This reader skips what it
+cannot parse and never writes. It does not verify rows, because each record has its own digest.
+Source of all offsets and formulas: https://www.sqlite.org/fileformat2.html
+"""
+
+from __future__ import annotations
+
+import struct
+from dataclasses import dataclass
+from itertools import pairwise
+from pathlib import Path
+from typing import NamedTuple, TypeAlias
+
+Row: TypeAlias = tuple[bytes, ...]
+"""The columns of a row. Empty if the row cannot be parsed."""
+
+_ROOT = 2
+"""The root page of the table `records`, which is always created first."""
+_COLUMNS, _OPTIONAL_COLUMNS = 3, 4
+"""The number of columns in `records` and in `optional_records`."""
+_INTERIOR, _LEAF = 2, 10
+"""The page types of a table WITHOUT ROWID. Both contain rows."""
+_PAGE_SIZES = frozenset(1 << bits for bits in range(9, 16))
+_DEFAULT_PAGE_BYTES = 4096
+_PAGES_MAX = 1 << 20
+"""Limits the page count that is taken from a header, which may be damaged."""
+_WAL_HEADER_BYTES, _FRAME_HEADER_BYTES = 32, 24
+_FIRST_STRING_TYPE = 12
+"""Lower serial types are numbers or NULL, which no column of a store contains."""
+
+
+@dataclass(frozen=True, slots=True)
+class Salvage:
+    """What is left of the table `records`."""
+
+    rows: tuple[Row, ...]
+    """A key can occur twice if the tree is damaged. The first occurrence is the more reliable one."""
+    unread_pages: int
+    """The number of pages that may have contained more rows."""
+
+
+class _Node(NamedTuple):
+    """A page of a B-tree."""
+
+    rows: list[Row]
+    children: list[int]
+    """Empty for a leaf. Child `n` has the keys before row `n`, and the last child those after all rows."""
+    is_whole: bool
+    """Whether its cells and its free space fill the page exactly, so that no cell is missing."""
+
+
+def salvage(path: Path) -> Salvage:
+    """
+    Reads the rows of the store at `path`, including the commits in its WAL.
+
+    Raises:
+        OSError: the file cannot be read.
+    """
+    pages = _Pages(path)
+    rows, unread = _walk(pages)
+    keys = [row[:2] for row in rows if row]
+    if not unread and all(before < after for before, after in pairwise(keys)):
+        return Salvage(tuple(rows), 0)
+    # Pages below a damaged one are no longer linked. Free pages look the same but contain deleted rows, so
+    # unlinked pages can be used only if the freelist is intact.
+    free = pages.freelist()
+    unlinked = set(range(_ROOT, pages.count + 1)) - pages.visited - (free or set())
+    if free is not None:
+        for number in sorted(unlinked):
+            if (node := _node(pages, number)) is not None:
+                rows += [row for row in node.rows if len(row) != _OPTIONAL_COLUMNS]
+            if node is not None and node.is_whole:
+                unlinked.remove(number)
+    unlinked -= pages.overflow
+    return Salvage(tuple(rows), len(unread | unlinked))
+
+
+class _Pages:
+    """The pages of a database, as of the last complete commit in its WAL."""
+
+    def __init__(self, path: Path) -> None:
+        self._content = path.read_bytes()
+        size = _number(self._content, 16, 2)
+        self.size = size if size in _PAGE_SIZES else _DEFAULT_PAGE_BYTES
+        wal = path.with_name(f"{path.name}-wal")
+        self._logged = _committed_pages(wal.read_bytes(), self.size) if wal.exists() else {}
+        self._header = self.get(1) if self.get(1).startswith(b"SQLite format 3\0") else b""
+        stated = min(_number(self._header, 28), _PAGES_MAX)
+        self.count = max(len(self._content) // self.size, stated, *self._logged)
+        self.visited: set[int] = set()
+        """The pages that the tree links to."""
+        self.overflow: set[int] = set()
+        """The pages that were read as the continuation of a long row."""
+
+    def get(self, number: int) -> bytes:
+        """The content of a page; empty if it does not exist. The first page is 1."""
+        page = self._logged.get(number) or self._content[(number - 1) * self.size : number * self.size]
+        return page if number > 0 and len(page) == self.size else b""
+
+    def freelist(self) -> set[int] | None:
+        """The free pages; None if their list is damaged."""
+        trunk, expected = _number(self._header, 32), _number(self._header, 36)
+        free: set[int] = set()
+        while trunk and trunk not in free and (page := self.get(trunk)):
+            leaves = min(_number(page, 4), self.size // 4 - 2)
+            free.update((trunk, *struct.unpack_from(f">{leaves}I", page, 8)))
+            trunk = _number(page, 0)
+        return free if self._header and not trunk and len(free) == expected else None
+
+
+def _committed_pages(wal: bytes, page_bytes: int) -> dict[int, bytes]:
+    """The newest content of each page in the commits before the first wrong checksum, as SQLite reads it."""
+    order = ">" if _number(wal, 0) & 1 else "<"
+    checksum = _number(wal, 24), _number(wal, 28)
+    committed: dict[int, bytes] = {}
+    pending: dict[int, bytes] = {}
+    frame_bytes = _FRAME_HEADER_BYTES + page_bytes
+    for start in range(_WAL_HEADER_BYTES, len(wal) - frame_bytes + 1, frame_bytes):
+        page = wal[start + _FRAME_HEADER_BYTES : start + frame_bytes]
+        first, second = checksum
+        for even, odd in struct.iter_unpack(f"{order}II", wal[start : start + 8] + page):
+            first = (first + even + second) & 0xFFFFFFFF
+            second = (second + odd + first) & 0xFFFFFFFF
+        checksum = first, second
+        if checksum != struct.unpack_from(">II", wal, start + 16):
+            break
+        pending[_number(wal, start)] = page
+        if _number(wal, start + 4):  # only the last frame of a commit has the size of the database
+            committed |= pending
+            pending = {}
+    return committed
+
+
+def _walk(pages: _Pages) -> tuple[list[Row], set[int]]:
+    """The rows that the root leads to, in the order of the tree, and the pages that are not fully read."""
+    rows: list[Row] = []
+    unread: set[int] = set()
+    stack: list[int | Row] = [_ROOT]
+    while stack:
+        item = stack.pop()
+        if not isinstance(item, int):
+            rows.append(item)
+            continue
+        node = None if item in pages.visited else _node(pages, item)
+        pages.visited.add(item)
+        if node is None or not node.is_whole:
+            unread.add(item)
+        if node is None:
+            continue
+        if not node.children:
+            rows += node.rows
+            continue
+        stack.append(node.children[-1])
+        for child, row in reversed(list(zip(node.children, node.rows, strict=False))):
+            stack += (row, child)
+    return rows, unread
+
+
+def _node(pages: _Pages, number: int) -> _Node | None:
+    """Parses a page of a B-tree; None if it is not one. A wrong page type alone does not lose the page."""
+    page = pages.get(number)
+    if not page:
+        return None
+    stated = _parse(pages, page, is_interior=page[0] == _INTERIOR)
+    if stated.is_whole:
+        return stated
+    other = _parse(pages, page, is_interior=page[0] != _INTERIOR)
+    if other.is_whole:
+        return other
+    if page[0] not in {_INTERIOR, _LEAF}:
+        return None
+    if page[0] == _INTERIOR:
+        return stated
+    # The cell count may be wrong, so what cannot be parsed need not be a row.
+    return stated._replace(rows=[row for row in stated.rows if row])
+
+
+def _parse(pages: _Pages, page: bytes, *, is_interior: bool) -> _Node:
+    header_bytes = 12 if is_interior else 8
+    count = min(_number(page, 3, 2), (len(page) - header_bytes) // 2)
+    rows: list[Row] = []
+    children: list[int] = []
+    used = 0
+    for offset in struct.unpack_from(f">{count}H", page, header_bytes):
+        if not offset:  # the unused space behind the cell pointers
+            break
+        if is_interior:
+            children.append(_number(page, offset))
+        payload, end = _payload(pages, page, offset + 4 * is_interior)
+        rows.append(_columns(payload))
+        used += end - offset
+    if is_interior:
+        children.append(_number(page, 8))
+    return _Node(rows, children, _number(page, 5, 2) + used + _free_bytes(page) == len(page))
+
+
+def _free_bytes(page: bytes) -> int:
+    """The size of the fragments and freeblocks between the cells of a page."""
+    total, before, block = page[7], 0, _number(page, 1, 2)
+    while block > before:
+        total += _number(page, block + 2, 2)
+        before, block = block, _number(page, block, 2)
+    return total
+
+
+def _payload(pages: _Pages, page: bytes, offset: int) -> tuple[bytes, int]:
+    """The payload of the cell at an offset, including its overflow pages, and where the cell ends."""
+    size, start = _varint(page, offset)
+    local_max, local_min = ((len(page) - 12) * share // 255 - 23 for share in (64, 32))
+    if size <= local_max:
+        return page[start : start + size], start + size
+    local = local_min + (size - local_min) % (len(page) - 4)
+    end = start + (local if local <= local_max else local_min)
+    parts: dict[int, bytes] = {}
+    number = _number(page, end)
+    while number not in parts and (overflow := pages.get(number)):
+        parts[number], number = overflow[4:], _number(overflow, 0)
+    pages.overflow.update(parts)
+    return b"".join((page[start:end], *parts.values()))[:size], end + 4
+
+
+def _columns(payload: bytes) -> Row:
+    header_bytes, offset = _varint(payload, 0)
+    start = header_bytes
+    columns: list[bytes] = []
+    while offset < min(header_bytes, len(payload)):
+        serial_type, offset = _varint(payload, offset)
+        size = max(0, serial_type - _FIRST_STRING_TYPE) // 2
+        columns.append(payload[start : start + size])
+        start += size
+    return tuple(columns) if len(columns) in {_COLUMNS, _OPTIONAL_COLUMNS} else ()
+
+
+def _varint(content: bytes, offset: int) -> tuple[int, int]:
+    """A variable-length integer of up to 35 bits, and the offset behind it."""
+    value = 0
+    for byte in content[offset : offset + 5]:
+        value, offset = value << 7 | byte & 0x7F, offset + 1
+        if not byte & 0x80:
+            break
+    return value, offset
+
+
+def _number(content: bytes, offset: int, size_bytes: int = 4) -> int:
+    """A big-endian integer; 0 beyond the end of the content."""
+    return int.from_bytes(content[offset : offset + size_bytes], "big")

@@ -43,7 +43,7 @@ def renewed(config: Config, opened: Opened, reporter: Reporter) -> Opened:
         node = Node.restore(identity.peer, settings, Random(), opened.records, now=0.0)
         # The daemon may have taken other identities since the snapshot.
         later = Peer(identity.peer.name, time.time_ns() // 1_000_000 << INCARNATION_RANDOM_BITS)
-        effects = node.end_identity(TakeNewIdentity(_WHY, later))
+        effects = node.end_identity(TakeNewIdentity(_WHY, later, keeps_names=True))
         opened.store.write([effect for effect in effects if isinstance(effect, Persist)])
         for report in (effect for effect in effects if isinstance(effect, Report)):
             reporter(report)

@@ -62,7 +62,8 @@ class IdentityChange:
             return (Restart(self._security.ring) if self._stays_out else why,)
         known = (self._me,) if why.later is None else (self._me, why.later)
         identity = new_identity.next_identity(known, self._rng)
-        records = self._records()
+        kept = frozenset(self._manager.local.names.keys() if why.keeps_names else ())
+        records = [key for key in self._records() if key not in kept]
         returned, reports = self._manager.giver.end_grants()
         return (
             *self._manager.allocator.replies.refuse_all(new_identity.NEW_IDENTITY_DETAIL),

@@ -143,6 +143,12 @@ class TakeNewIdentity:
     """One sentence for the operator."""
     later: Peer | None = None
     """Another known identity of this daemon. The new one must be later than it, too."""
+    keeps_names: bool = False
+    """
+    Whether the names that this daemon stored as an elector stay on disk until it learns of a new decision.
+
+    If all electors were restored from snapshots, the removal of their earlier identities has no other source.
+    """
 
 
 @dataclass(frozen=True, slots=True)

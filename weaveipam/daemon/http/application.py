@@ -299,9 +299,9 @@ class _Handlers:
         return await reply(await self.ask(GetAllocations(query["pool"])))
 
     async def allocate(self, request: web.Request, query: Fields) -> web.Response:
-        wait_s = query["wait"]
+        wait_s, dry_run = query["wait"], query["dry_run"]
         wanted = schema.allocate_request(parse_body(await request.read()))
-        return await reply(await self.ask(replace(wanted, wait_s=wait_s)))
+        return await reply(await self.ask(replace(wanted, wait_s=wait_s, dry_run=dry_run)))
 
     async def release(self, request: web.Request, query: Fields) -> web.Response:
         released = schema.release_request(

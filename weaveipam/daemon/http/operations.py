@@ -74,7 +74,13 @@ _ALLOCATIONS = {
         answers.Allocation,
         "Allocate addresses. A key that has an allocation already gets the same answer, and its `ttl` begins"
         " anew. So you can safely repeat the request.",
-        {"wait": parameters.WAIT_FOR_ADDRESSES},
+        {
+            "wait": parameters.WAIT_FOR_ADDRESSES,
+            "dry_run": flag(
+                "Whether to only return the addresses that a new key would get. The daemon obtains them from"
+                " other daemons if necessary, but allocates nothing."
+            ),
+        },
         schema.ALLOCATION,
         refusals=(404, 409),
     ),

@@ -204,3 +204,47 @@ def test_a_table_with_tabs_keeps_its_keys_whole() -> None:
     found = read_list(f"ip\tname\n{rows}10.0.0.5 db\t#old".encode(), "list")
 
     assert ["Printer #A", "Printer #2", "a # b", "web", "db"] == [entry.holder for entry in found.entries]
+
+
+@pytest.mark.parametrize(
+    ("title", "skipped"),
+    [
+        ("DMZ,,,\n10.0.0.16/28,,,\n,,,\n", "1, 2"),
+        ("IP addresses,,,\nSubnet,10.0.0.16/28,,\n", "1, 2"),
+        ("IP address list\n\n10.0.0.0/24 (DMZ)\nvlan: 100\n", "1, 3, 4"),
+        ('"Exported on 2026-01-05, by admin"\nNetwork 10.0.0.16 mask 255.255.255.240\n', "1, 2"),
+    ],
+)
+def test_title_rows_above_the_header_are_skipped(title: str, skipped: str) -> None:
+    """The subnet in a title is not an allocation, and the result lists the skipped lines."""
+    table = "ip address,ip state,description,hostname\n10.0.0.20,,Web,web1\n10.0.0.21,,Mail,mail1\n"
+    found = read_list((title + table).encode(), "list")
+
+    assert [("10.0.0.20", "web1"), ("10.0.0.21", "mail1")] == [
+        (format_address(*entry.address), entry.holder) for entry in found.entries
+    ]
+    assert ((), skipped) == (found.faults, found.facts["skipped_title_lines"])
+
+
+def test_each_section_of_an_export_can_have_a_title() -> None:
+    """A block with a key is still imported, even directly above the next section."""
+    first = "DMZ,\n10.0.0.16/28,\nip,name\n10.0.0.20,a\n10.0.0.24/30,b\n"
+    found = read_list(f"{first},\nLAN,\n10.0.0.32/28,\nip,name\n10.0.0.33,c\n".encode(), "list")
+
+    assert ((), list("abbbbc")) == (found.faults, [entry.holder for entry in found.entries])
+
+
+def test_an_address_among_title_rows_is_reported() -> None:
+    """It may be in use, so it is not skipped silently."""
+    found = read_list(b"DMZ,\nGateway,10.0.0.17\nip,name\n10.0.0.20,a\n", "list")
+
+    assert ["a"] == [entry.holder for entry in found.entries]
+    assert [("list:2", True)] == [(fault.where, "above the header" in fault.detail) for fault in found.faults]
+
+
+def test_a_list_above_a_header_is_not_a_title() -> None:
+    """Its addresses are imported, and the misplaced header is a fault."""
+    found = read_list(b"10.0.0.1,a\n10.0.0.2,b\nip,name\n10.0.0.3,c\n", "list")
+
+    assert list("abc") == [entry.holder for entry in found.entries]
+    assert ["list:3"] == [fault.where for fault in found.faults]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import csv
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import NamedTuple
 
@@ -35,6 +35,10 @@ _COMMENT_OF_WORDS = re.compile(r'"[^"]*"|(?<!\S)#(?!\d)|#(?=\s)')
 _COMMENT_OF_CELLS = re.compile(r'"[^"]*"|(?<![^\s,;"])#(?!\S)')
 """Both find quotes too, to skip them. Spreadsheets write `Printer #A` without quotes."""
 _TAB_COMMENT = re.compile(r"\t *#(?!\d).*")
+_TITLES_MAX = 20
+"""Most title lines above a header."""
+_TOKENS = re.compile(r'[^\s,;"()]+')
+_SINGLE_CELL = re.compile(r'[\s,;]*+(?:"[^"]*"|[^\t,;]+)[\s,;]*')
 _NAME_COLUMNS = "name the columns in the first line, such as ipv4,ipv6,name"
 
 
@@ -57,16 +61,19 @@ def read_list(text: bytes, name: str) -> Findings:
     A line is `ADDRESS`, `ADDRESS KEY` or `KEY ADDRESS`, separated by blanks, tabs, a comma or a semicolon. If
     all host bits are zero, a prefix length means a block, and all its addresses are taken over. Otherwise it
     is ignored.  Several lines can have the same key. Below a line of headings, a line can have several
-    addresses, and other columns. The fact `ignored_columns` names these.
+    addresses, and other columns. The fact `ignored_columns` names these. Title lines above the headings are
+    skipped, and listed in the fact `skipped_title_lines`.
 
     Args:
         text: In an encoding that `decode_text` supports.
         name: Of the file, for messages.
     """
     try:
-        lines = enumerate(decode_text(text, lenient=True).split("\n"), 1)
+        numbered = list(enumerate(decode_text(text, lenient=True).split("\n"), 1))
     except ValueError as error:
         return Findings((), (Fault(name, str(error)),))
+    titles = _find_titles([(number, line) for number, line in numbered if _has_content(line)])
+    lines = iter(numbered)
     entries: list[SourceEntry] = []
     faults: list[Fault] = []
     heading: _Heading | None = None
@@ -75,7 +82,9 @@ def read_list(text: bytes, name: str) -> Findings:
         if line.lstrip().startswith("#") or _SEPARATOR_LINE.fullmatch(line):
             continue
         try:
-            if not entries and (found := _heading(where, line)):
+            if number in titles:
+                _check_title(line)
+            elif not entries and (found := _heading(where, line)):
                 heading = found
             elif heading and heading.is_needed:
                 entries += _row(where, heading, line, (following for _, following in lines))
@@ -86,8 +95,75 @@ def read_list(text: bytes, name: str) -> Findings:
     if heading and not entries and not faults:  # this may not be a list, but for example JSON on one line
         why = "no line below this one has an address; write ADDRESS KEY on each line"
         faults.append(Fault(heading.where, why))
-    ignored = ", ".join(map(short, heading.columns.ignored)) if heading else ""
-    return Findings(tuple(entries), tuple(faults), {"ignored_columns": ignored} if ignored else {})
+    facts = {
+        "ignored_columns": ", ".join(map(short, heading.columns.ignored)) if heading else "",
+        "skipped_title_lines": ", ".join(map(str, sorted(titles))),
+    }
+    return Findings(tuple(entries), tuple(faults), {fact: said for fact, said in facts.items() if said})
+
+
+def _has_content(line: str) -> bool:
+    is_comment = line.lstrip().startswith("#") or _SEPARATOR_LINE.fullmatch(line)
+    return not is_comment and _TOKENS.search(line) is not None
+
+
+def _find_titles(lines: Sequence[tuple[int, str]]) -> set[int]:
+    """The numbers of the title lines above the header, and of repeated headers with their titles."""
+    header = _find_header([line for _, line in lines[: _TITLES_MAX + 1]])
+    if header is None:
+        return set()
+    titles = {number for number, _ in lines[:header]}
+    section_title: list[int] = []
+    for number, line in lines[header + 1 :]:
+        if line == lines[header][1]:  # an export of several subnets has one section for each
+            titles.update(section_title, [number])
+            section_title = []
+        elif _SINGLE_CELL.fullmatch(line) and not _mentions_host(line):
+            section_title.append(number)
+        else:
+            section_title = []
+    return titles
+
+
+def _find_header(lines: Sequence[str]) -> int | None:
+    """The index of the header. A title can look like one too, such as `IP addresses`, but is narrower."""
+    best, best_width, hosts = None, (False, 0), 0
+    for index, line in enumerate(lines):
+        if found := _heading("", line):
+            if 2 * hosts > index:  # the lines above are a list without a header
+                break
+            width = bool(found.separator), sum(map(bool, found.columns.names))
+            if width > best_width:
+                best, best_width = index, width
+        elif _mentions_host(line):
+            if best is not None:
+                break
+            hosts += 1
+    return best
+
+
+def _mentions_host(line: str) -> bool:
+    """Whether a line contains an address that is not a subnet."""
+    return any(_is_address(token) and not _is_subnet(token) for token in _TOKENS.findall(line))
+
+
+def _is_subnet(text: str) -> bool:
+    family, address = read_address(text)
+    size = 1 << (family.bits - int(text.partition("/")[2] or family.bits))
+    return size > 1 and address % size == 0
+
+
+def _check_title(line: str) -> None:
+    """Raises ValueError if a title line could also be an address in use, which must not be lost silently."""
+    try:
+        is_entry = _mentions_host(line) and bool(_pair("", _fields(line) or [""]))
+    except ValueError:
+        return
+    if is_entry:
+        raise ValueError(
+            f"{short(line.strip())} is above the header, so it was not imported; "
+            "move it below the header if the address is in use, or else delete the line"
+        )
 
 
 def _heading(where: str, line: str) -> _Heading | None:

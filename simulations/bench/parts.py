@@ -13,6 +13,7 @@ from typing import TypeAlias
 from simulations.bench import (
     allocating,
     api_load,
+    backups,
     blocks,
     claims,
     cni,
@@ -59,6 +60,7 @@ PARTS: Mapping[str, Part] = {
     "pools": Part("Many pools in the daemon", pool_costs.measure),
     "pausing": Part("The longest pause", pauses.measure),
     "history": Part("The history", history.measure),
+    "backup": Part("Backup and restore", backups.measure),
     "calling": Part("gRPC beside HTTP", grpc.measure),
     "inside": Part("Inside the daemon", inside.measure),
     "ring": Part("The ring", ring.measure),

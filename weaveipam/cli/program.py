@@ -21,6 +21,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
         "announcements",
         "Show which node announces each address of a Service, or why none does.",
     ),
+    "backup": ("backup.commands", "Back up the cluster's pools and durable allocations, or restore them."),
     "check": ("check.command", "Check this daemon, and what it knows of the others."),
     "claim": ("allocate", "Allocate exactly this address."),
     "cni": ("cni", "Install or remove the CNI program."),

@@ -7,7 +7,7 @@ import pytest
 from simulations.bench.parts import PARTS
 from simulations.bench.taking import take
 
-QUICK = ("allocating", "flood", "pausing", "ring", "sealing")
+QUICK = ("allocating", "backup", "flood", "pausing", "ring", "sealing")
 
 
 @pytest.mark.nightly

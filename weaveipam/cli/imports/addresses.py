@@ -12,6 +12,7 @@ from cni.keys import attachment_key
 from ring.address import Family, Range, format_address, parse_address, parse_range
 from weaveipam.cli.common import Failure, Refused, ask
 from weaveipam.cli.output import StepCounter, Table, emit
+from weaveipam.cli.records.listing import ready_status
 from weaveipam.client.blocking import path_of, query_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.entries import Address, Attachment, Findings, ImportClaim, claims_of
@@ -102,9 +103,7 @@ class Claimer:
         self._options = options
         self._planned = Ranges(planned)
         self._network = {} if options.network is None else {"network": options.network}
-        status = ask("GET", "/v1/status")
-        if not status["ready"]:
-            raise Failure(f"the daemon is not ready: {status['why_not_ready'] or status['state']}")
+        ready_status()
         self._alive = {
             (peer["name"], peer["incarnation"])
             for peer in ask("GET", "/v1/members")

@@ -14,6 +14,7 @@ from weaveipam.cli.common import Failure, ask, common, failing_on
 from weaveipam.cli.flags import combined
 from weaveipam.cli.imports.addresses import ImportOptions, claim_all, show
 from weaveipam.cli.imports.cluster_import import import_cluster
+from weaveipam.cli.imports.own_allocations import import_allocations, is_json
 from weaveipam.cli.imports.service_pools import create_pools
 from weaveipam.integrations.migration import calico, hostlocal, metallb, whereabouts
 from weaveipam.integrations.migration.address_list import read_list
@@ -113,10 +114,15 @@ def from_addresses(*, file: Any, **options: Any) -> None:
 
     Each line has an address, and its key if you want to choose one. The default key is `imported/` and the
     address. A block without host bits, such as 10.32.0.48/28, is taken over as one block. CSV files of
-    spreadsheets work too: a first line such as ip,name,comment names the columns. FILE may be - for standard
-    input.
+    spreadsheets work too: a first line such as ip,name,comment names the columns, and title rows above it are
+    skipped. The output of `weaveipam allocations -o json` is imported with its labels and sticky names. FILE
+    may be - for standard input.
     """
-    _claim(read_list(_whole(file), file.name), ImportOptions(cni_network="", ifname="", **options))
+    content, chosen = _whole(file), ImportOptions(cni_network="", ifname="", **options)
+    if is_json(content):
+        import_allocations(content, file.name, chosen)
+    else:
+        _claim(read_list(content, file.name), chosen)
 
 
 _object_files = click.argument("files", metavar="[FILE]...", type=click.File("rb"), nargs=-1)

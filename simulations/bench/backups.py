@@ -1,0 +1,73 @@
+"""How long a restore and a backup take."""
+
+from __future__ import annotations
+
+import time
+from contextlib import ExitStack
+from pathlib import Path
+
+from ring.address import Range, parse_range
+from simulations.bench.bench import Bench, FailedError
+from simulations.bench.daemons import RANGE, start_all, together
+from simulations.bench.results import Row, Table
+from simulations.testbeds.hosts import forks
+from simulations.testbeds.hosts.processes import Daemon
+from weaveipam.cli.backup.file import Backup, decode_backup, encode_backup
+from weaveipam.integrations.migration.allocation_records import AllocationRecord, RecordedRange
+
+ALLOCATIONS = 50_000
+CLUSTER_SIZES = (1, 3)
+BAR_S = 60.0
+TIMEOUT_S = 900.0
+
+
+def measure(bench: Bench) -> list[Table]:
+    """Restore a backup into a new cluster, and back that cluster up again."""
+    count = bench.rounds(ALLOCATIONS)
+    records = _records(count)
+    file = bench.directory / "backup.json"
+    file.write_bytes(encode_backup(Backup("2026-01-01T00:00:00Z", "0" * 16, "", [], [], records)))
+    restore_s, repeat_s, backup_s = [], [], []
+    for size in CLUSTER_SIZES:
+        bench.tell(f"restoring {count} allocations into a cluster of {size}")
+        directory = bench.directory / str(size)
+        with ExitStack() as stack:
+            daemons = [stack.enter_context(daemon) for daemon in together(directory, size, RANGE)]
+            start_all(daemons)
+            restore_s.append(_run_s(daemons[0], "restore", file))
+            repeat_s.append(_run_s(daemons[0], "restore", file))
+            backup_s.append(_run_s(daemons[-1], "create", directory / "backup.json"))
+        saved = decode_backup((directory / "backup.json").read_bytes()).allocations
+        if len(saved) != count:
+            raise FailedError(f"the backup has {len(saved)} of {count} allocations")
+    rows = [
+        Row(text="backup", unit="s", values=backup_s, bar=BAR_S),
+        Row(text="restore", unit="s", values=restore_s, bar=BAR_S),
+        Row(text="repeated restore", unit="s", values=repeat_s, bar=BAR_S),
+    ]
+    text = (
+        f"{count:,} durable allocations, in three equal groups across the pool. One daemon restores all of "
+        "them, so it first needs most addresses from the other daemons."
+    )
+    return [Table(title="Backup and restore", text=text, columns=CLUSTER_SIZES, rows=rows, across="daemons")]
+
+
+def _records(count: int) -> list[AllocationRecord]:
+    """The allocations of three nodes, each of which has allocated from its own third of the pool."""
+    family, whole = parse_range(RANGE)
+    records = []
+    for number in range(count):
+        index, node = divmod(number, 3)
+        address = whole.start + node * (whole.size // 3) + 10 + index
+        addresses = (RecordedRange(family, Range(address, address + 1), "pods"),)
+        labels = (("owner", "bench"),)
+        records.append(AllocationRecord(f"vm/{number}", "default", addresses, durable=True, labels=labels))
+    return records
+
+
+def _run_s(daemon: Daemon, command: str, file: Path) -> float:
+    began = time.perf_counter()
+    done = forks.run("--socket", daemon.socket, "backup", command, file, timeout_s=TIMEOUT_S)
+    if done.returncode:
+        raise FailedError(f"backup {command} failed: {done.stderr[-500:]}{done.stdout[:1000]}")
+    return time.perf_counter() - began

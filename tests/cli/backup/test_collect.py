@@ -1,0 +1,33 @@
+"""Merging two listings of a cluster that changes while it is backed up."""
+
+from __future__ import annotations
+
+from weaveipam.cli.backup.collect import merge_passes
+from weaveipam.integrations.migration.allocation_records import AllocationRecord, read_record
+
+
+def record(key: str, host: int, node: str, name: str = "") -> AllocationRecord:
+    """An allocation of one address."""
+    return read_record({"key": key, "addresses": [{"range": f"10.0.0.{host}"}], "node": node, "name": name})
+
+
+def test_an_allocation_in_transit_during_one_pass_is_kept() -> None:
+    """It does not matter which pass missed it."""
+    early, late = record("a", 1, "n1"), record("b", 2, "n2")
+
+    assert [early, late] == merge_passes([early], [late])
+
+
+def test_the_second_pass_wins() -> None:
+    """No address, key or name appears twice after it has moved, changed or been reassigned."""
+    first = [record("a", 1, "n1"), record("b", 2, "n1"), record("c", 3, "n1"), record("d", 4, "n1", "db")]
+    second = [record("a", 1, "n2"), record("b", 5, "n1"), record("e", 3, "n1"), record("f", 6, "n2", "db")]
+
+    assert second == merge_passes(first, second)
+
+
+def test_a_name_that_two_nodes_list_appears_once() -> None:
+    """A virtual machine has its name on both nodes while it migrates."""
+    both = [record("name/vm", 1, node, "vm") for node in ("n1", "n2")]
+
+    assert both[1:] == merge_passes(both, both)

@@ -1,0 +1,156 @@
+"""`weaveipam backup` and `weaveipam backup restore` with a real daemon that is a cluster of its own."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from simulations.testbeds.hosts import forks
+from weaveipam import Client
+from weaveipam.cli.backup.pools import RESTORING_LABEL
+
+pytestmark = pytest.mark.slow
+
+
+def run(place: Path, *words: str | Path, typed: str = "") -> subprocess.CompletedProcess[str]:
+    """Runs a command with JSON output."""
+    return forks.run("--socket", place, "-o", "json", *words, typed=typed)
+
+
+def ask(place: Path, *words: str | Path) -> Any:
+    """The output of a command that must succeed."""
+    done = run(place, *words)
+    assert 0 == done.returncode, done.stderr
+    return json.loads(done.stdout)
+
+
+def restore(place: Path, document: Any, *words: str) -> tuple[int, Any]:
+    """The exit status and the output of a restore from standard input."""
+    done = run(place, "backup", "restore", "-", *words, typed=json.dumps(document))
+    return done.returncode, json.loads(done.stdout)
+
+
+def durable(key: str, address: str, pool: str = "p", **fields: Any) -> dict[str, Any]:
+    """An allocation in a backup."""
+    return {"key": key, "addresses": [{"range": address, "pool": pool}], "durable": True, **fields}
+
+
+def keys(place: Path) -> list[str]:
+    """The daemon's keys."""
+    return [each["key"] for each in ask(place, "allocations")]
+
+
+def test_a_backup_goes_to_standard_output_or_to_a_private_file(place: Path, tmp_path: Path) -> None:
+    """Every spelling writes the same contents: durable allocations, but no tunnel addresses or pods."""
+    ask(place, "claim", "--key", "vm", "10.32.0.50", "--durable")
+    ask(place, "allocate", "--key", "routes/n1/ipv4", "--durable")
+    file = tmp_path / "backup.json"
+    documents = [ask(place, "backup", *words) for words in ((), ("-",), ("create", "-"))]
+
+    assert {"file": str(file), "networks": 1, "pools": 1, "allocations": 1} == ask(place, "backup", file)
+    for document in (*documents, json.loads(file.read_text())):
+        assert [durable("vm", "10.32.0.50", network="default", node="n1")] == document["allocations"]
+    assert (0o600, [file]) == (file.stat().st_mode & 0o777, list(tmp_path.iterdir()))
+
+
+def test_the_backup_of_another_cluster_is_not_overwritten(place: Path, tmp_path: Path) -> None:
+    """An operator who forgets the word `restore` keeps the file. Backups of the same cluster are replaced."""
+    file = tmp_path / "backup.json"
+    ask(place, "backup", file)
+    ask(place, "backup", file)
+    other = json.dumps({**json.loads(file.read_text()), "cluster_id": "0" * 16})
+    file.write_text(other)
+
+    done = run(place, "backup", file)
+
+    assert (1, other) == (done.returncode, file.read_text())
+    assert "backup of another cluster" in done.stderr
+
+
+def test_a_truncated_backup_changes_nothing(place: Path) -> None:
+    """Not even the entries before the cut are restored."""
+    allocations = [durable("a", "10.32.0.50"), durable("b", "10.32.0.51")]
+    text = json.dumps({**ask(place, "backup"), "networks": ["red"], "allocations": allocations})
+
+    done = run(place, "backup", "restore", "-", typed=text[: text.index('{"key": "b"')])
+
+    assert 1 == done.returncode
+    assert "truncated" in done.stderr
+    assert (["first"], 1) == (keys(place), len(ask(place, "network", "list")))
+
+
+def test_conflicts_are_listed_and_the_rest_is_restored(place: Path) -> None:
+    """Existing allocations always win, and a dry run predicts the same conflicts."""
+    ask(place, "claim", "--key", "other", "10.32.0.50")
+    backup = ask(place, "backup")
+    backup["allocations"] = [
+        durable("taken", "10.32.0.50"),
+        durable("around", "10.32.0.48/29"),
+        durable("first", "10.32.0.60"),
+        durable("outside", "10.99.0.1"),
+        durable("broadcast", "10.32.0.255"),
+        durable("good", "10.32.0.61"),
+        durable("twice", "10.32.0.61"),
+    ]
+    predicted, (status, result) = restore(place, backup, "--dry-run"), restore(place, backup)
+
+    assert (1, {**result, "dry_run": True}) == predicted
+    assert 1 == status
+    assert {
+        "taken": "in-use",
+        "around": "in-use",
+        "first": "conflict",
+        "outside": "not-found",
+        "broadcast": "invalid",
+        "twice": "in-use",
+    } == {row["name"]: row["reason"] for row in result["conflicts"]}
+    assert ["first", "good", "other"] == keys(place)
+
+
+def test_a_different_pool_is_only_replaced_on_request(place: Path) -> None:
+    """The conflict names the settings that differ."""
+    backup = ask(place, "backup")
+    backup["pools"][0]["labels"] = {"zone": "a"}
+
+    status, result = restore(place, backup)
+    assert 1 == status
+    assert "different settings (labels)" in result["conflicts"][0]["detail"]
+    assert "labels" not in ask(place, "pool", "show", "p")["definition"]
+
+    assert 0 == restore(place, backup, "--replace-pools")[0]
+    assert backup["pools"][0] == ask(place, "pool", "show", "p")["definition"]
+
+
+def test_an_interrupted_restore_is_finished(place: Path) -> None:
+    """A pool with lifted limits gets them back, and a name that a temporary key still holds becomes idle."""
+    backup = ask(place, "backup")
+    pool = {"name": "q", "ranges": ["10.40.0.0/24"], "disabled": True}
+    backup |= {"pools": [pool], "allocations": [durable("name/db", "10.40.0.5", "q", name="db")]}
+    ask(
+        place, "pool", "create", "q", "--range", "10.40.0.0/24", "--manual", f"--label={RESTORING_LABEL}=true"
+    )
+    temporary = "restoring/7bdc25d1694ef984782a16f6f1710c1c"
+    with Client(place) as client:
+        client.claim(temporary, "10.40.0.5", sticky=True, name="db")
+
+    assert 0 == restore(place, backup)[0]
+
+    assert ["first", "name/db"] == keys(place)
+    assert pool == ask(place, "pool", "show", "q")["definition"]
+
+
+def test_a_disabled_pool_can_be_restored_node_by_node(place: Path) -> None:
+    """The second run finds the pool disabled, and leaves it disabled."""
+    backup = ask(place, "backup")
+    pool = {"name": "q", "ranges": ["10.40.0.0/24"], "disabled": True}
+    allocations = [durable("a", "10.40.0.5", "q", node="n1"), durable("b", "10.40.0.6", "q", node="n2")]
+    backup |= {"pools": [pool], "allocations": allocations}
+
+    assert [0, 0] == [restore(place, backup, "--node", node)[0] for node in ("n1", "n2")]
+
+    assert ["a", "b", "first"] == keys(place)
+    assert pool == ask(place, "pool", "show", "q")["definition"]

@@ -1,0 +1,1 @@
+"""The commands that back up a cluster and restore it."""

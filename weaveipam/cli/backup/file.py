@@ -1,0 +1,101 @@
+"""The format of a backup file: one JSON object, with each pool and each allocation on its own line."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from weaveipam.integrations.migration.allocation_records import (
+    AllocationRecord,
+    decode_json,
+    read_field,
+    read_records,
+)
+from weaveipam.integrations.migration.entries import FormatError
+
+FORMAT = "weaveipam-backup"
+VERSION = 1
+"""Increase it only for a change that an earlier release must not ignore."""
+
+
+@dataclass(frozen=True, slots=True)
+class Backup:
+    """The contents of a backup file."""
+
+    created: str
+    """When the backup was taken, as in RFC 3339."""
+    cluster_id: str
+    release: str
+    """The version of weaveipam that wrote the file."""
+    networks: Sequence[str]
+    pools: Sequence[Mapping[str, Any]]
+    """The definition of each pool, as in the configuration file."""
+    allocations: Sequence[AllocationRecord]
+
+
+def encode_backup(backup: Backup) -> bytes:
+    """The content of the file. It is ASCII, so it survives any terminal encoding."""
+    fields = {
+        "format": json.dumps(FORMAT),
+        "version": json.dumps(VERSION),
+        "created": json.dumps(backup.created),
+        "cluster_id": json.dumps(backup.cluster_id),
+        "release": json.dumps(backup.release),
+        "networks": json.dumps(backup.networks),
+        "pools": _one_per_line(backup.pools),
+        "allocations": _one_per_line(record.document() for record in backup.allocations),
+    }
+    body = ",\n".join(f'  "{name}": {text}' for name, text in fields.items())
+    return f"{{\n{body}\n}}\n".encode("ascii")
+
+
+def decode_backup(content: bytes) -> Backup:
+    """
+    Reads and validates a whole file. A truncated file is never valid JSON, so it needs no checksum.
+
+    Raises:
+        FormatError: the file is truncated, malformed, or of an unsupported version.
+    """
+    if not content.strip():
+        raise FormatError("the file is empty")
+    document = decode_json(content)
+    if not isinstance(document, dict) or document.get("format") != FORMAT:
+        raise FormatError(
+            "this is not a file written by weaveipam backup. For a list, use weaveipam import addresses"
+        )
+    version = read_field(document, "version", int)
+    if version != VERSION:
+        raise FormatError(
+            f"the backup has format version {version}, but this release reads only version {VERSION}. "
+            "Upgrade weaveipam"
+        )
+    networks = read_field(document, "networks", list)
+    if not all(isinstance(name, str) for name in networks):
+        raise FormatError("networks: expected a list of strings")
+    return Backup(
+        created=read_field(document, "created", str),
+        cluster_id=read_field(document, "cluster_id", str),
+        release=read_field(document, "release", str),
+        networks=networks,
+        pools=[_check_pool(table) for table in read_field(document, "pools", list)],
+        allocations=read_records(read_field(document, "allocations", list)),
+    )
+
+
+def _check_pool(table: object) -> Mapping[str, Any]:
+    from weaveipam.config.pools import parse_pool  # noqa: PLC0415 - slow to import
+
+    if not isinstance(table, dict):
+        raise FormatError("pools: expected a list of objects")
+    try:
+        parse_pool(table)
+    except ValueError as error:
+        raise FormatError(f"pool {table.get('name')}: {error}") from None
+    return table
+
+
+def _one_per_line(documents: Iterable[object]) -> str:
+    lines = ",\n".join(f"    {json.dumps(document)}" for document in documents)
+    return f"[\n{lines}\n  ]" if lines else "[]"

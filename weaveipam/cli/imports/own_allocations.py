@@ -1,0 +1,82 @@
+"""Imports the output of `weaveipam allocations -o json`, with labels, sticky names and other attributes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import replace
+
+from weaveipam.cli.common import Failure, ask
+from weaveipam.cli.imports.addresses import ImportOptions, Outcome, show
+from weaveipam.cli.records import results
+from weaveipam.cli.records.claimer import RecordClaimer
+from weaveipam.cli.records.listing import list_reachable, ready_status
+from weaveipam.core.protocol.text import decode_text
+from weaveipam.integrations.migration.allocation_records import (
+    AllocationRecord,
+    decode_json,
+    read_records,
+)
+from weaveipam.integrations.migration.entries import FormatError
+
+_JSON = re.compile(r'\s*(\[\s*[{\]]|\{\s*")')
+_OUTCOMES: Mapping[results.Outcome, Outcome] = {
+    results.Outcome.RESTORED: Outcome.TAKEN,
+    results.Outcome.PRESENT: Outcome.HELD,
+    results.Outcome.FAILED: Outcome.FAILED,
+}
+
+
+def is_json(content: bytes) -> bool:
+    """Whether a file starts like a JSON object or a list of objects."""
+    try:
+        return _JSON.match(decode_text(content, lenient=True)) is not None
+    except ValueError:
+        return False
+
+
+def import_allocations(content: bytes, name: str, options: ImportOptions) -> None:
+    """
+    Claims the allocations in a JSON file, and prints the result for each address.
+
+    Raises:
+        Failure: the file is invalid, the daemon is not ready, or an address could not be claimed.
+    """
+    from weaveipam.config.pools import parse_pool  # noqa: PLC0415 - slow to import
+
+    try:
+        found = _read(content)
+    except FormatError as error:
+        raise Failure(f"{name}: {error}") from None
+    records = [
+        replace(record, network=options.network or record.network, durable=record.durable or options.durable)
+        for record in found
+    ]
+    node = ready_status()["name"]
+    pools = [parse_pool(pool["definition"]) for pool in ask("GET", "/v1/pools")]
+    claimer = RecordClaimer(node, pools, dry_run=options.dry_run, only_pool=options.pool)
+    rows = [
+        {
+            "address": str(address),
+            "key": record.key,
+            "outcome": str(_OUTCOMES[result.outcome]),
+            "reason": result.reason or None,
+            "detail": result.detail or None,
+            "where": f"{name}: allocation {number}",
+        }
+        for number, (record, result) in enumerate(claimer.claim_all(records, list_reachable()), 1)
+        for address in record.addresses
+    ]
+    show({}, rows, dry_run=options.dry_run)
+
+
+def _read(content: bytes) -> list[AllocationRecord]:
+    document = decode_json(content)
+    if isinstance(document, dict):
+        if "format" in document and "pools" in document:
+            raise FormatError("this is a backup. Use weaveipam backup restore")
+        document = document.get("allocations", [document])  # as from the HTTP API, or from `allocate`
+    if not isinstance(document, list):
+        raise FormatError("expected the output of weaveipam allocations -o json")
+    # Containers attach to a shared name again when they are set up, so only the name is claimed.
+    return [record.as_idle() if record.is_shared else record for record in read_records(document)]

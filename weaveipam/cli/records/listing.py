@@ -1,0 +1,75 @@
+"""Lists the allocations of the whole cluster as records, and indexes them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from weaveipam.cli.cluster_requests import names_of
+from weaveipam.cli.common import Failure, ask, ask_entries, note
+from weaveipam.client.blocking import target_of
+from weaveipam.integrations.migration.allocation_records import AllocationRecord, read_record
+from weaveipam.integrations.migration.range_index import RangeIndex
+
+LIST_WAIT_S = 10.0
+"""Seconds that a member has to send a page of its allocations."""
+
+
+def ready_status() -> Any:
+    """The daemon's status. Raises Failure unless the daemon is ready."""
+    status = ask("GET", "/v1/status")
+    if not status["ready"]:
+        raise Failure(f"the daemon is not ready: {status['why_not_ready'] or status['state']}")
+    return status
+
+
+def list_records() -> tuple[list[AllocationRecord], list[Any]]:
+    """The allocations of all members, and the members that did not respond."""
+    records, unanswered = [], []
+    for kind, entry in ask_entries(target_of("cluster", "allocations", wait_s=LIST_WAIT_S)):
+        if kind == "allocations":
+            records.append(read_record(entry))
+        elif kind == "unanswered":
+            unanswered.append(entry)
+    return records, unanswered
+
+
+def list_reachable() -> list[AllocationRecord]:
+    """The allocations of the members that respond. Names the other members on standard error."""
+    records, unanswered = list_records()
+    if unanswered:
+        note(f"no response from {names_of(unanswered)}. Addresses that they own cannot be claimed")
+    return records
+
+
+class Holders:
+    """Finds allocations by address and by key."""
+
+    def __init__(self, records: Iterable[AllocationRecord]) -> None:
+        self._by_range: dict[str, RangeIndex[AllocationRecord]] = {}
+        self._by_key: dict[tuple[str, str, str], AllocationRecord] = {}
+        self._by_name: dict[tuple[str, str], AllocationRecord] = {}
+        for record in sorted(records, key=lambda record: record.addresses):
+            self.add(record)
+
+    def add(self, record: AllocationRecord) -> None:
+        """Adds an allocation."""
+        if record.network not in self._by_range:
+            self._by_range[record.network] = RangeIndex()
+        for each in record.addresses:
+            self._by_range[record.network].add(each.family, each.range, record)
+        self._by_key[record.network, record.node, record.key] = record
+        if record.unique_name:
+            self._by_name[record.network, record.unique_name] = record
+
+    def of_addresses(self, record: AllocationRecord) -> list[AllocationRecord]:
+        """The allocations that have any address of a record."""
+        index = self._by_range.get(record.network)
+        if index is None:
+            return []
+        return [held for each in record.addresses for held in index.overlapping(each.family, each.range)]
+
+    def of_key(self, record: AllocationRecord, node: str) -> AllocationRecord | None:
+        """The allocation that has the record's name anywhere, or else its key at a node."""
+        named = self._by_name.get((record.network, record.unique_name))
+        return named or self._by_key.get((record.network, node, record.key))

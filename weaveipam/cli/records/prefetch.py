@@ -1,0 +1,38 @@
+"""
+Chooses the blocks that a daemon obtains from other daemons before it claims many addresses.
+
+Claiming an address that another daemon owns costs one transfer, with a disk sync at both ends. A block needs
+only one transfer too, and keeps the ring and the routes short.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
+
+from ring.address import Range, meeting
+
+BLOCK_BITS = range(12, 2, -1)
+"""Blocks have 4,096 to 8 addresses."""
+DENSITY_MIN = 0.375
+"""The share of a block that must be wanted, so that other daemons lose few free addresses."""
+
+
+def dense_blocks(wanted: Iterable[int], free: Sequence[Range]) -> Iterator[Range]:
+    """
+    Disjoint aligned blocks that contain many wanted addresses, largest first.
+
+    Args:
+        wanted: The addresses to claim.
+        free: The ranges in which blocks may lie; sorted and disjoint.
+    """
+    remaining = sorted(wanted)
+    for bits in BLOCK_BITS:
+        size, uncovered = 1 << bits, []
+        for number, group in groupby(remaining, key=size.__rfloordiv__):
+            addresses, block = list(group), Range(number * size, (number + 1) * size)
+            if len(addresses) >= DENSITY_MIN * size and tuple(meeting(free, block)) == (block,):
+                yield block
+            else:
+                uncovered += addresses
+        remaining = uncovered

@@ -30,7 +30,7 @@ from weaveipam.core.protocol.requests.allocation import (
     Released,
     Want,
 )
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, KEPT_FROM_LABEL, Pool
 
 BLOCK_BITS_MAX = 6
 """Exponent of two: size of the largest blocks that clients request; the smallest have two addresses."""
@@ -194,6 +194,19 @@ class Clients:
                     self.world.ask(
                         machine, Release(allocation.key, network=allocation.network), lambda _answer: None
                     )
+
+    def release_inherited(self) -> None:
+        """Let an operator release the durable allocations of removed daemons that no client has followed."""
+        self.follow()
+        for machine in self.world.running():
+            shown = machine.show(GetAllocations())
+            for allocation in shown.allocations if isinstance(shown, Allocations) else ():
+                client = self.here.get(allocation.key)
+                is_used = allocation.cluster_wide or (client is not None and client.machine is machine)
+                if KEPT_FROM_LABEL in dict(allocation.labels) and not is_used and machine.running:
+                    self.counters["inherited-released"] += 1
+                    release = Release(allocation.key, network=allocation.network)
+                    self.world.ask(machine, release, lambda _answer: None)
 
     def wish(self, machine: Machine, wish: Wish) -> Client:
         """Add a client, as `add` does, with exactly this request."""

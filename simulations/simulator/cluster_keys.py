@@ -87,9 +87,15 @@ class NameClients:
     # Cluster-wide keys
 
     def ask_for(self, key: str, machine: Machine) -> None:
-        """Ask one daemon for a durable key."""
+        """Ask one daemon for a key that is not durable, and so ends when its daemon is removed."""
         self._clients.other_keys.append(key)
-        self._allocate(machine, Allocate(key, wants=self._wants(0), durable=True, cluster_wide=True))
+        self._allocate(machine, Allocate(key, wants=self._wants(0), cluster_wide=True))
+
+    def ask_for_durable(self, key: str, machine: Machine, pool: str) -> Callable[[], bool]:
+        """Ask one daemon for a durable key. The result tells whether the key has its address."""
+        self._clients.other_keys.append(key)
+        self._allocate(machine, Allocate(key, wants=(Want(pools=(pool,)),), durable=True, cluster_wide=True))
+        return lambda: key in self._had
 
     def _new_key(self) -> str:
         key = f"c{next(self._numbers)}"

@@ -405,6 +405,7 @@ class SimulatedStage:
         self.settle()
         self.run(OVER * self.clients.ttl_s_max)  # nobody renews all of these
         self.recall_names()
+        self.clients.release_inherited()
         # An owner that has missed the release of a lent address keeps it until the loan ends.
         self.wait(self._lends_nothing, self.world.allocation.unrenewed_loan_s, SLICE_S)
         # On slow links, packets of machines that are gone may still be in flight.

@@ -61,7 +61,7 @@ class Stage(Protocol):
         ...
 
     def use_key(self, key: str, at: str) -> None:
-        """Ask a daemon for a durable cluster-wide key, and give it a moment. The key stays until the end."""
+        """Ask a daemon for a cluster-wide key, and give it a moment. The key stays until the end."""
         ...
 
     def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:

@@ -29,7 +29,9 @@ _kind = click.option(
     metavar="KIND",
     help="The use of the address, in nested pools: aggregate, network, pool or loopback.",
 )
-_durable = click.option("--durable", is_flag=True, help="Also survive a power cut.")
+_durable = click.option(
+    "--durable", is_flag=True, help="Also survive a power cut, and the loss of this host."
+)
 _ttl = click.option(
     "--ttl",
     type=duration,

@@ -129,7 +129,7 @@ def allocate(  # noqa: PLR0913 - one keyword for each field of the request
         name: The name for which an address is pre-allocated or kept.
         sticky: After a release, keep the address for the name or key, at any daemon.
         cluster_key: The key is the same one at every daemon. Otherwise each daemon has its own keys.
-        durable: The allocation also survives a power cut.
+        durable: The allocation also survives a power cut, and the loss of its daemon.
         labels: Stored with the allocation.
         ttl: Seconds after which it is released, unless you ask again. Default: never.
         wait: Seconds that the daemon may wait for other daemons. Default: 8.

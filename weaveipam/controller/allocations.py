@@ -31,10 +31,9 @@ from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.pools.spec import AddressSet, Table, address_set, texts_of, without
 from weaveipam.core.protocol.refusals import Cause, Reason
-from weaveipam.core.protocol.values import DEFAULT_NETWORK
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_LABEL
 
-MANAGED_BY = "weaveipam.io/managed-by"
-"""The label by which a controller recognises its pool and its allocations."""
+MANAGED_BY = MANAGED_BY_LABEL
 RESYNC_S = 300.0
 """Seconds between two comparisons of all objects with all allocations."""
 ANSWER_S = 8.0

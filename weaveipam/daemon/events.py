@@ -51,6 +51,7 @@ SENTENCES: Mapping[str, str] = MappingProxyType(
         "space-granted": "{range} was transferred to {peer}, which needed addresses.",
         "space-bequeathed": "{range} was transferred to {peer}.",
         "name-moved": "{range} was transferred to {peer}, with its sticky name.",
+        "allocation-lost": "The durable allocation of {key} has lost {range}.",
         "name-lost": "The name {name} has lost {range}, and gets other addresses.",
         "block-taken": "This node has block {range} of pool {pool}.",
         "ownership-lost": "{range} belongs to another daemon now. {in_use} of these addresses are used here.",

@@ -44,7 +44,7 @@ def test_only_names_without_a_record_are_unused() -> None:
 
 
 def test_a_name_is_kept_if_removed_members_own_all_of_it() -> None:
-    """Otherwise the record is out of date. Each name goes to one member."""
+    """Otherwise the record is out of date. One heir gets the whole runs that contain the names."""
     rings = {
         V4: Ring.of([run(Range(0, 3), X), run(Range(3, 9), A)]),
         V6: Ring.of([run(names(0, 9), X)]),
@@ -52,9 +52,8 @@ def test_a_name_is_kept_if_removed_members_own_all_of_it() -> None:
     kept = orphaned([sticky(1), sticky(2), sticky(3), replace(sticky(0), kept=None)], rings, {X})
 
     assert kept == (sticky(1).kept, sticky(2).kept)
-    assert keepers(kept, [A, B]) == {
-        A: (RingRanges(V4, (Range(1, 2),)), RingRanges(V6, (names(1, 2),))),
-        B: (RingRanges(V4, (Range(2, 3),)), RingRanges(V6, (names(2, 3),))),
+    assert keepers(kept, [A, B], rings, {X}) == {
+        A: (RingRanges(V4, (Range(0, 3),)), RingRanges(V6, (names(0, 9),))),
     }
 
 

@@ -105,7 +105,7 @@ def test_a_late_answer_does_not_answer_a_later_client(named: Cluster, later_s: f
 
 def test_a_removed_daemon_does_not_answer_with_an_address_of_another_key(named: Cluster) -> None:
     """It comes back with its disk, and gets the name of the key again, but not its address."""
-    first = named.allocate("c", "vip", Allocate("vip", cluster_wide=True, durable=True))
+    first = named.allocate("c", "vip", Allocate("vip", cluster_wide=True))
     named.crash("c")
     named.run(10)
     named.answer("a", RemovePeers(("c",)))

@@ -49,7 +49,7 @@ def test_durable_allocations_survive_the_host(local: LocalState) -> None:
     found: list[Durability] = []
     for durable in (False, True):
         allocation, persist = lease(local, "k", durable=durable)
-        (step,) = LeaseManager(local).release([allocation], 0.0)
+        *_, step = LeaseManager(local).release([allocation], 0.0)
         assert isinstance(step, Persist)
         found += [persist.durability, step.durability]
 

@@ -18,9 +18,11 @@ from typing import Self, TypeAlias
 
 from ring.address import union
 from ring.ring import EMPTY, TOTALS, Peer, Ring
+from weaveipam.core.decisions.inheritance import inherit, inherited
 from weaveipam.core.decisions.names import EndedNames
 from weaveipam.core.protocol.codec import digest_key, run_digests
 from weaveipam.core.protocol.decisions import (
+    SURVIVORS_SKIP,
     Ballot,
     ClusterConfig,
     RingRanges,
@@ -48,7 +50,6 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.rings import RingChange, combine
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.core.state.sticky_names import keep_names, names_to_keep
 from weaveipam.core.transfer.grant_contents import forget_departed
 
 HEARD_MAX = 20_000
@@ -287,8 +288,9 @@ class AcceptorState:
         )
 
     def stores_names(self) -> bool:
-        """Whether this member stores and deletes the records of names now."""
-        return self.config.by_majority and self.me in self.config.electors and not self.freezes_names
+        """Whether this member stores records now: as an elector, or as the standby of the only elector."""
+        is_holder = self.me in self.config.electors or len(self.config.electors) == 1
+        return self.config.by_majority and is_holder and not self.freezes_names
 
     # Admission
 
@@ -478,6 +480,7 @@ class Acceptor:
         self, state: AcceptorState, statements: Iterable[RingRuns], removed: Sequence[Peer], now: float
     ) -> list[Step]:
         before, name_space = self.state, self._local.pools.name_space()
+        owners_before = dict(self.rings) if state.config.kept else {}
         writes: list[Persist | None] = [*self._local.grants.acknowledge_restated(self._local.rings)]
         writes.append(self._change_state(state, now))
         after: list[Step] = []
@@ -487,7 +490,7 @@ class Acceptor:
             writes.append(change.persist)
             # No gossip: members that know the decision have the statements, and others would ignore them.
             after += [step for step in self._local.announce(change, now) if not isinstance(step, Publish)]
-        kept = names_to_keep(self._local, state.config.still_kept, changes, frozenset(removed))
+        kept = inherited(self._local, state.config.still_kept, changes, frozenset(removed))
         if self._local.names:
             writes += self._forget_names(before.config, name_space)
         owned = self._local.rings.owned() if removed else ()
@@ -495,7 +498,7 @@ class Acceptor:
         for peer in sorted(donors.intersection(removed)):
             after += forget_departed(self._local, peer, now)
         writes += [step for step in after if isinstance(step, Persist)]  # nothing repeats them after a crash
-        persist, lost = keep_names(self._local, kept, now)
+        persist, lost = inherit(self._local, kept, owners_before, removed, now)
         writes.append(persist)
         others = [*(step for step in after if not isinstance(step, Persist)), *lost]
         is_news = before.admitted or before.vote is not None
@@ -504,9 +507,11 @@ class Acceptor:
     def _forget_names(self, before: ClusterConfig, space_before: Iterable[RingRanges]) -> list[Persist]:
         """Delete the records that a decision has made obsolete."""
         names, size = self._local.names, self._settings.names_per_page
-        if not self.state.stores_names():
+        config = self.state.config
+        is_standby = self.state.stores_names() and config.electors == before.electors
+        if not (config.by_majority and self.me in config.electors) and not is_standby:
             return names.clear(size)
-        ended = EndedNames(self.state.config, self._local.pools.name_space())
+        ended = EndedNames(config, self._local.pools.name_space(), self._local.pools.range_at)
         is_due = names.size <= size or ended.exceeds(EndedNames(before, space_before))
         return names.drop(ended) if is_due else []
 
@@ -569,7 +574,13 @@ def _news(before: ClusterConfig, after: ClusterConfig, removed: Sequence[Peer]) 
     changed = (
         None if removed or names["closed"] else (*names["created"], *names["changed"], *names["deleted"])
     )
+    detail = (
+        f"{gone} included half of the electors or more. Their durable allocations and sticky names are lost, "
+        "unless a survivor had a replica. Restore a backup before you allocate more addresses"
+    )
+    lost_majority = removed and after.number - before.number >= SURVIVORS_SKIP
     return [
         Report.info("decided", number=after.number, removed=gone, **changes),
+        *([Report.warning("records-may-be-lost", removed=gone, detail=detail)] if lost_majority else ()),
         Notify(PoolsChanged(changed)),
     ]

@@ -26,7 +26,7 @@ from weaveipam.core.decisions.obstacles import ask_for_survivors, wrong_survivor
 from weaveipam.core.decisions.takeover import Takeover, owned_by, with_lost_owners
 from weaveipam.core.protocol.decisions import Ballot, Command, NameRecord, RingRanges, Vote
 from weaveipam.core.protocol.messages.voting import Accept, AddressUse, Candidacy, Prepare, Promise
-from weaveipam.core.protocol.values import NAMES, Pool, RingId, RingRuns
+from weaveipam.core.protocol.values import Pool, RingId, RingRuns
 from weaveipam.core.rules import RULES, Rules
 from weaveipam.core.state.extent import merge_spans, subtract_spans, without_owner
 from weaveipam.core.state.name_store import NameList, names_in_use
@@ -47,6 +47,8 @@ class DecisionRequest:
     """Electors that have been unreachable for a while.  Others replace them, unless they promise."""
     name_space: tuple[RingRanges, ...] = ()
     """All addresses that stand for names."""
+    may_have_records: bool = False
+    """Whether the electors may have records although there is no `name_space`: of durable allocations."""
     names_of: frozenset[Peer] = frozenset()
     """Members whose unused name addresses the proposer takes, unless they promise."""
     lists_names: bool = False
@@ -373,12 +375,12 @@ class Proposal:
 
         New names wait from then on, so the proposer asks this last.
         """
-        if self.asks_names or not self.request.name_space:
+        if self.asks_names or not (self.request.name_space or self.request.may_have_records):
             return None
         vote, config = self._vote(rules), self.state.config
         electors = self._next_electors() if vote is None else vote.command.electors
         gone, runs = self.gone, chain(*self.known.values())
-        may_keep = any(run.owner in gone or (run.author in gone and run.start in NAMES) for run in runs)
+        may_keep = any(run.owner in gone or run.author in gone for run in runs)
         takes = self.request.names_of - self.promised or (self._frees(rules) and may_keep)
         passes = rules.passes_names_on(new_electors=electors != config.electors)
         lists = passes or self.request.lists_names or (vote is None and takes)
@@ -437,7 +439,7 @@ class Proposal:
             removed=self.gone,
             remaining=self.asked_to_accept,
             foreign_uses=self.foreign_uses,
-            keepers=keepers(kept, sorted(self.asked_to_accept), owners),
+            keepers=keepers(kept, sorted(self.asked_to_accept), owners, self.gone),
         )
         statements = [*self._freed(takeover, owners), *self._new_space(takeover)]
         if rules.restates_owners(all_promised=self.all_promised(rules)):

@@ -239,7 +239,7 @@ class Proposer:
         request = self.request or self.changes.request(state.config)
         request = replace(request, away=self.housekeeping.away)
         name_space, lists_names = self._acceptor.pools.name_space(), self._acceptor.needs_name_list
-        request = replace(request, name_space=name_space, lists_names=lists_names)
+        request = replace(request, name_space=name_space, lists_names=lists_names, may_have_records=True)
         request = replace(request, retired=request.retired | self._candidacies.named(now))
         rings, is_settled = self._acceptor.rings, self._acceptor.is_settled
         proposal = proposal_class(state).begin(

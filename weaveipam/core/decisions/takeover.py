@@ -2,7 +2,7 @@
 Gives the addresses of removed members to the members that remain, as part of a decision.
 
 - An address that a pod or container of a remaining member still uses goes to that member.
-- The addresses of a sticky name go to one member, which keeps them for the name.
+- The addresses of a sticky name or a durable allocation go to one member, which keeps them allocated.
 - All others are shared out by `ring.changes.take_over`.  Small ranges go to the owner next to them, and
   members that own little come first.
 
@@ -38,7 +38,7 @@ class Takeover:
     foreign_uses: Mapping[Peer, tuple[RingRanges, ...]]
     """Addresses that are allocated at these members, though others own them."""
     keepers: Mapping[Peer, tuple[RingRanges, ...]] = field(default_factory=dict)
-    """Addresses that these members keep for sticky names, unless they are in `foreign_uses`."""
+    """Addresses that these members keep allocated, unless they are in `foreign_uses`."""
 
     def removed_space(self, ring: RingId, known: Ring) -> Ring:
         """The new owners of all addresses that removed members own in a ring."""

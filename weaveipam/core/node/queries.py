@@ -317,12 +317,19 @@ class Queries:
             *self._splits.problems(now),
             *audit(self._local, page),
             *self._local.lost_names.problems(now),
+            *self._manager.names.replication.problems(now, is_alone=self._is_alone),
         ]
         problems += [
             Problem("foreign-cluster", conflict) for conflict in self._formation.other_clusters.conflicts(now)
         ]
         findings = self._local.inspections.network.findings
         return Check((*problems, *conflict_problems(self._conflicts()), *findings))
+
+    @property
+    def _is_alone(self) -> bool:
+        """Whether this daemon is the only member of its cluster."""
+        state = self._decisions.acceptor.state
+        return state.roster | state.electors <= {self._me}
 
     def _report(self, query: GetReport, now: float) -> MemberReport:
         state, why = self._state(now)

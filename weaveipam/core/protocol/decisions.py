@@ -73,15 +73,15 @@ class RingRanges:
 
 @dataclass(frozen=True, slots=True)
 class NameRecord:
-    """The record of a sticky name or cluster-wide key in use. A majority of the electors stores it."""
+    """The record of a name or a durable allocation in use. A majority of the electors stores it."""
 
     ring: RingId
     address: Range
-    """The address that stands for the name."""
+    """The address that stands for the name. Of an allocation without a name: one of its own addresses."""
     token: Token
     """The token of this address when its owner sent the record. A later use has a higher one."""
     kept: Allocation | None = None
-    """The addresses of a sticky name, as they are kept while no container uses them."""
+    """What survives the owner's removal: a durable allocation, or the addresses of a sticky name."""
     number: Annotated[int, Since(4)] = 0
     """The number of the next decision when an elector stored it. 0: none has, or one of release 0.2.0."""
 
@@ -126,7 +126,7 @@ class Command:
     skips: int = 0
     """Numbers to skip before that of this decision."""
     kept: tuple[Allocation, ...] = ()
-    """Sticky names of the removed members. The member that gets all addresses of one keeps them for it."""
+    """Sticky names and durable allocations of the removed members. Their new owners keep them."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,10 @@ def gateway_key(network: str, family: Family, address: int) -> str:
     return f"{GATEWAY}{network}/{format_address(family, address)}"
 
 
+NODE = "routes/"
+"""Prefix of keys for the addresses that a node uses itself."""
+
+
 def node_key(node: str, purpose: str) -> str:
     """
     The key of an address that a node uses itself.
@@ -23,7 +27,7 @@ def node_key(node: str, purpose: str) -> str:
         node: The name of the node's daemon.
         purpose: The purpose, such as `ipv4`.
     """
-    return f"routes/{node}/{purpose}"
+    return f"{NODE}{node}/{purpose}"
 
 
 def is_of_node(key: str, node: str) -> bool:

@@ -483,6 +483,10 @@ TTL_MAX_S = 10 * 366 * 24 * 3600
 """Longest time to live of an allocation: ten years. More is a mistake."""
 STATEFUL_POD_LABEL = "weaveipam.io/stateful-pod"
 """The only label that an idle name keeps: `NAMESPACE/POD`, if the name ends with the pod's StatefulSet."""
+KEPT_FROM_LABEL = "weaveipam.io/kept-from"
+"""The name of the removed member that had a durable allocation. A repeated request deletes the label."""
+MANAGED_BY_LABEL = "weaveipam.io/managed-by"
+"""The label by which a controller recognises its pool and its allocations."""
 NAD_NAMESPACE_LABEL = "weaveipam.io/nad-namespace"
 """The label of a pool that the NetworkAttachmentDefinitions of this namespace may widen."""
 

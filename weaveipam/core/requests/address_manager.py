@@ -104,8 +104,8 @@ class AddressManager:
             self.waiting,
         )
         confirmation = Confirmation(self.local, self.reclaimer, neighbours)
-        self._cluster_keys = ClusterKeys(self.local, self.waiting, self.giver, confirmation)
         self.names = NameClaims(neighbours, rng, self.local, self.waiting)
+        self._cluster_keys = ClusterKeys(self.local, self.waiting, self.giver, confirmation, self.names)
         self.name_releases = NameReleases(self.local, self.names)
         limits = NodeBlockLimits(self.local, self._claims)
         self.allocator = Allocator(self.local, self.waiting, self._searches, confirmation, limits, self.names)
@@ -187,6 +187,8 @@ class AddressManager:
                 self._refiller.take_turns(now)
         if affects_all or changes.gained or changes.lost or changes.freed:
             self.giver.defragment_timer.start(now)
+        if changes.gained:
+            self.names.follow_gains()
         if changes.allocated:
             self.giver.defragment_timer.postpone(now)
         if not self.serving:

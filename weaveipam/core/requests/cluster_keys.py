@@ -17,6 +17,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.requests.confirmation import Confirmation, OwnerAnswer
+from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.resolve import repeated, resolve, satisfies
 from weaveipam.core.requests.shared_leases import join
 from weaveipam.core.state.lease_manager import LeaseManager
@@ -36,7 +37,9 @@ class ClusterKeys:
         waiting: WaitingClients,
         giver: Giver,
         confirmation: Confirmation,
+        names: NameClaims,
     ) -> None:
+        self._names = names
         self._local = local
         self._waiting = waiting
         self._giver = giver
@@ -85,6 +88,8 @@ class ClusterKeys:
     def _tell(self, header: Header, request: SpaceRequest, allocation: Allocation, now: float) -> list[Step]:
         steps: list[Step] = []
         if request.durable:
+            if not self._names.may_make_durable(allocation, now):
+                return refuse(header, request, RefusalReason.NOT_READY)
             allocation, persist = self._lease_manager.renew(allocation, now, durable=True, ttl_s=None)
             steps += [] if persist is None else [persist]
         return [*steps, *refuse(header, request, RefusalReason.TAKEN, allocation)]

@@ -1,8 +1,9 @@
 """
-Tells the electors which names this daemon uses, and finds out whether a name of an absent member is in use.
+Replicates this daemon's names and durable allocations to the electors, and looks up names of absent members.
 
 - A new name gets addresses when a majority of the electors has stored it. Its client gets the answer when a
-  majority has stored these too.
+  majority has stored these too, unless it is a cluster-wide key that is not durable.
+- Durable allocations without a name are replicated in the background, so no client waits for them.
 - When a name ends, the electors store that. The daemon first raises the token of the name's address, so that
   a late end cannot hit the next use.
 - An elector that was away gets all names of this daemon again, as it may be the only one to survive.
@@ -29,18 +30,26 @@ from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.names import NameAction, NameEntry, NameMessage, NameReply, NameRequest
 from weaveipam.core.protocol.messages.voting import Decided
 from weaveipam.core.protocol.requests import Reason, Refusal
-from weaveipam.core.protocol.values import NAMES, Birth
+from weaveipam.core.protocol.values import Allocation, Birth
 from weaveipam.core.protocol.wording import listed
+from weaveipam.core.requests.replication import Replication
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.neighbours import Neighbours, as_identity, display_name, is_present
+from weaveipam.core.state.replicas import is_durable_record, is_name_place, record_place
 from weaveipam.core.state.sticky_names import name_place, name_record
 from weaveipam.core.transfer.waiting_clients import WaitingClients
 
 UNDER_WAY_MAX = 128
-"""Records that are sent at a time without a waiting client. After a start, all names are sent again."""
+"""
+Records that are sent at a time without a waiting client. After a start, all records are sent again.
+
+Names and allocations without a name each have this many, so that a large import delays no name.
+"""
+STANDBY_PATIENCE = 4
+"""Times `donor_timeout_s`: how long a record is repeated for a silent standby. Clients wait only once."""
 PAUSE_MAX = 16
 """Times `repeat_s`: the longest pause before records are sent again, while no client waits."""
 CHECKS_MAX = 16
@@ -59,8 +68,13 @@ class _UnderWay:
     """For `LOOK`: those that have a record."""
     has_room: bool = False
     """Whether one of them has no more records than a cluster may have names."""
-    is_sent: bool = False
+    sent_at: float = math.inf
     is_concluded: bool = False
+
+
+def _is_replica(entry: NameEntry) -> bool:
+    """Whether an entry stores an allocation that must survive this daemon."""
+    return entry.action is NameAction.STORE and entry.record.kept is not None
 
 
 class NameClaims:
@@ -88,13 +102,16 @@ class NameClaims:
         self._beyond_limit: set[Place] = set()
         """The wanted names with which the electors have too many records."""
         self._not_owned: dict[Place, None] = {}
-        """Names in use here whose own address another member owns. They are stored when it arrives."""
+        """Allocations here whose `record_place` another member owns. They are stored when it arrives."""
         self._ending: dict[Place, NameRecord] = {}
         """The names that clients have released, until a majority has stored the end."""
-        self._skipped: set[Peer] = set()
-        """Electors that lack names of this daemon, because they were away."""
-        self._skipped_at = math.inf
-        """When to check whether one of them is back."""
+        self._released: list[Place] = []
+        """Those of them that are not sent yet. They pass all other changes, because clients wait."""
+        self._nameless: set[Place] = set()
+        """The keys of `_under_way` that belong to allocations without a name."""
+        self._replicated: set[Place] = set()
+        """The allocations without a name that were sent. Their number is limited, like that of names."""
+        self.replication = Replication(local, neighbours)
         self._unchecked: list[Place] = []
         """The records of this elector that it has not shown to their owners in this round."""
         self._check_at = math.inf
@@ -144,6 +161,22 @@ class NameClaims:
         self._begin(NameAction.STORE, record)
         return False
 
+    def may_make_durable(self, allocation: Allocation, now: float) -> bool:
+        """Whether a cluster-wide key here may be reported as durable. If not, it is being replicated."""
+        config, place = self._state.config, allocation.name_place
+        if allocation.durable or not config.by_majority or not self._local.has_received(*place):
+            return True
+        record = name_record(self._local, place, allocation._replace(durable=True))
+        stored, number = self._stored.get(place, (None, 0))
+        is_stored = stored is not None and (stored.kept, number) == (record.kept, config.number)
+        # A promise lists the key as it is now, and that list can replace the record at the electors.
+        if is_stored and not self._state.freezes_names:
+            return True
+        self._wanted.setdefault(place, now + 2 * self._local.settings.donor_timeout_s)
+        if not is_stored:
+            self._begin(NameAction.STORE, record)
+        return False
+
     def release(self, place: Place, *, was_here: bool) -> None:
         """
         Tell the electors that a client has released a name.
@@ -158,7 +191,7 @@ class NameClaims:
             self._ending[place] = name_record(self._local, place)
             self._stored.pop(place, None)
             self._end(place)
-            self._local.leases.changed_names[place] = None
+            self._released.append(place)
 
     def is_ending(self, place: Place) -> bool:
         """Whether too few electors have stored the release of a name."""
@@ -205,16 +238,31 @@ class NameClaims:
         if before.config.number == state.config.number:
             return
         self._local.changes.confirmed = True
+        self.replication.follow(state.electors)
         if not before.config.by_majority:
             self._store_all()  # no promise lists a name that has moved between two promises
+        elif before.electors != state.electors:
+            self._local.leases.mark_durable()  # no promise lists them, and 0.3.0 does not pass them on
         records = [(sent.entry.action, sent.entry.record) for sent in self._under_way.values()]
         self._under_way, self._places = {}, {}  # only the answers of one set of electors count together
+        self._nameless.clear()
         for action, record in records:
             self._begin(action, record)
 
     def _store_all(self) -> None:
         self._stored.clear()
         self._local.leases.mark_names()
+        self._local.leases.mark_durable()
+
+    def follow_gains(self) -> None:
+        """Call it when addresses have arrived: allocations here may have waited for them."""
+        for place in [place for place in self._not_owned if self._local.has_received(*place)]:
+            self._mark(place)
+
+    def _mark(self, place: Place) -> None:
+        leases = self._local.leases
+        changed = leases.changed_names if is_name_place(place) else leases.changed_durable
+        changed[place] = None
 
     def take_absent_owners(self) -> frozenset[Peer] | None:
         """
@@ -243,14 +291,16 @@ class NameClaims:
 
     def _check(self, records: Iterable[NameRecord]) -> None:
         """Mark an elector's records for `_reconcile`, which ends those of this daemon's unused names."""
-        places = (record.place for record in records if NAMES.covers(record.address))
-        self._local.leases.changed_names.update(dict.fromkeys(places))
+        for record in records:
+            if record.place not in self._replicated and self._local.rings.owns(*record.place):
+                self._mark(record.place)
 
     def _answer(self, request: NameRequest) -> tuple[list[Step], NameReply | None]:
         if not self._local.readiness.voting or not self._state.stores_names():
             return [], None
         writes, reply = self._local.names.answer(request.entries, request.number + 1)
-        return [*writes], replace(reply, is_full=len(self._local.names) > self._local.settings.names_max)
+        is_full = self._local.names.name_count > self._local.settings.names_max
+        return [*writes], replace(reply, is_full=is_full, keeps_durable=True)
 
     def _count(self, elector: Peer, reply: NameReply, now: float) -> list[Step]:
         losses = self._local.lost_names
@@ -262,31 +312,48 @@ class NameClaims:
         ]
         in_use = frozenset(reply.in_use)
         for number in reply.done:
-            if (place := self._places.get(number)) is not None:
+            place = self._places.get(number)
+            if place is not None and (reply.keeps_durable or is_name_place(place)):
                 under_way = self._under_way[place]
                 under_way.answered.add(elector)
                 under_way.has_room |= not reply.is_full
                 if number in in_use:
                     under_way.in_use.add(elector)
-                self._follow_answers(under_way)
+                self._follow_answers(under_way, now)
         return reports
 
-    def _follow_answers(self, under_way: _UnderWay) -> None:
+    def _follow_answers(self, under_way: _UnderWay, now: float) -> None:
         """Act on an entry once a majority has answered, and repeat it until all that run have stored it."""
         electors, entry = self._state.electors, under_way.entry
         if not RULES.is_name_stored(electors, under_way.answered):
             return
+        silent = self._receivers(entry) - under_way.answered
+        waited = (now - under_way.sent_at) / self._local.settings.donor_timeout_s
+        is_awaited = any(map(self._is_present, silent))
+        if self.replication.standby in silent and is_awaited:
+            if waited < 1:
+                return
+            is_awaited = waited < STANDBY_PATIENCE  # a daemon of 0.3.0 never responds as a standby
         if not under_way.is_concluded:
             under_way.is_concluded = True
             self._conclude(under_way)
-        silent = electors - under_way.answered
-        if entry.action is NameAction.LOOK or not any(map(self._is_present, silent)):
+        if _is_replica(entry) and under_way.answered != {self._local.me}:
+            self.replication.note_done(entry.record.place)
+        if entry.action is NameAction.LOOK or not is_awaited:
             self._end(entry.record.place)
-            if entry.action is NameAction.STORE and entry.record.kept is not None:
-                self._skipped |= silent
+            if _is_replica(entry):
+                self.replication.note_skipped(silent)
+
+    def _receivers(self, entry: NameEntry) -> frozenset[Peer]:
+        """The members that get an entry. A standby only needs what it may have to keep, and the ends."""
+        if _is_replica(entry) or entry.action is NameAction.END:
+            return self.replication.holders
+        return self._state.electors
 
     def _conclude(self, under_way: _UnderWay) -> None:
         record, action = under_way.entry.record, under_way.entry.action
+        if not is_name_place(record.place):
+            return
         if action is not NameAction.LOOK:
             self._ending.pop(record.place, None)
             self._local.changes.confirmed |= record.place in self._wanted
@@ -315,41 +382,51 @@ class NameClaims:
     @property
     def wake_at(self) -> float:
         """Seconds on the monotonic clock: when `wake` has something to do."""
-        if self._local.leases.changed_names and len(self._under_way) < UNDER_WAY_MAX:
+        if self._released or any(changed and room > 0 for changed, room in self._queues()):
             return -math.inf
-        return min(self._send_at, self._repeat.at, self._check_at, self._skipped_at, *self._wanted.values())
+        timers = self._send_at, self._repeat.at, self._check_at, self.replication.wake_at
+        return min(*timers, *self._wanted.values())
+
+    def _queues(self) -> tuple[tuple[dict[Place, None], int], ...]:
+        """The changed names and the changed allocations without a name, each with how many may be sent."""
+        leases, nameless = self._local.leases, len(self._nameless)
+        return (
+            (leases.changed_names, UNDER_WAY_MAX - len(self._under_way) + nameless),
+            (leases.changed_durable, UNDER_WAY_MAX - nameless),
+        )
 
     def wake(self, now: float) -> list[Step]:
         """Tell the electors what has changed, repeat what they have not answered, and look up names."""
-        changed = self._local.leases.changed_names
         if any(at <= now for at in self._wanted.values()):
             self._check_wanted(now)
-        if self._skipped_at <= now or (self._skipped and self._skipped_at == math.inf):
-            self._check_skipped(now)
-        for place in [place for place in self._not_owned if self._local.has_received(*place)]:
-            changed[place] = None
-        steps: list[Step] = [*self._show_records(now)]
-        for place in list(islice(changed, max(0, UNDER_WAY_MAX - len(self._under_way)))):
-            del changed[place]
-            steps += self._reconcile(place, now)
+        if self.replication.needs_resync(now):
+            self._store_all()
+        steps = self._show_records(now)
+        due, self._released = self._released, []
+        for place in due:
+            self._local.leases.changed_names.pop(place, None)
+        for changed, room in self._queues():
+            for place in list(islice(changed, max(0, room))):
+                del changed[place]
+                due.append(place)
+        for place in dict.fromkeys(due) if self._state.config.by_majority else ():
+            self._not_owned.pop(place, None)
+            reconcile = self._reconcile if is_name_place(place) else self._reconcile_nameless
+            steps += reconcile(place, now)
         return [*steps, *self._send(now)] if min(self._send_at, self._repeat.at) <= now else steps
 
-    def _check_skipped(self, now: float) -> None:
-        back = set(filter(self._is_present, self._skipped & self._state.electors))
-        self._skipped = (self._skipped & self._state.electors) - back
-        self._skipped_at = now + self._local.settings.inquiry_s if self._skipped else math.inf
-        if back:
-            self._store_all()
-
-    def _show_records(self, now: float) -> list[Tell]:
+    def _show_records(self, now: float) -> list[Step]:
         """As an elector, send some records to their owners if it is time. They end the outdated ones."""
         names, is_due = self._local.names, self._check_at <= now
         if is_due or self._check_at == math.inf:
             self._check_at = now + CHECK_PAUSE * self._local.settings.member_check_s if names else math.inf
         if not is_due:
             return []
-        if names.needs_list:
+        steps: list[Step] = []
+        if names.needs_list and self._local.me in self._state.electors:
             self._ask_for_decision(())
+        elif names.needs_list:
+            steps += names.forget_ends(None)  # a standby gets no list, and the elector has these ends
         if not self._unchecked:
             records = names.snapshot().names
             some = records if len(records) <= ROUND_MAX else self._rng.sample(records, ROUND_MAX)
@@ -361,7 +438,7 @@ class NameClaims:
             by_owner.setdefault(self._holder(record.place), []).append(entry)
         del self._unchecked[-CHECKS_MAX:]
         self._check(entry.record for entry in by_owner.pop(self._local.me, ()))
-        return [
+        return steps + [
             Tell(member.endpoint, NameRequest(self._state.config.number, tuple(entries)))
             for owner, entries in by_owner.items()
             if owner is not None and (member := as_identity(owner, self._neighbours)) and member.present
@@ -383,12 +460,11 @@ class NameClaims:
 
     def _reconcile(self, place: Place, now: float) -> list[Step]:
         """Store or end the record of a name whose allocation has changed."""
-        self._not_owned.pop(place, None)
-        if not self._state.config.by_majority:
-            return []
         under_way = self._under_way.get(place)
         action = None if under_way is None else under_way.entry.action
         is_used = self._is_used(place)
+        if not (is_used and self._local.has_received(*place)):
+            self.replication.note_done(place)
         if not self._local.has_received(*place):
             self._stored.pop(place, None)
             if place in self._ending:  # the transfer has raised the token
@@ -399,12 +475,35 @@ class NameClaims:
                 self._not_owned[place] = None
             return []
         record, (stored, _) = name_record(self._local, place), self._stored.get(place, (None, 0))
+        latest = stored if under_way is None else under_way.entry.record
+        if is_used and record.kept is None and action is not NameAction.END and latest and latest.kept:
+            return []  # a cluster-wide key that is about to become durable
         if is_used and (stored is None or stored.kept != record.kept or action is not None):
             self._begin(NameAction.STORE, record)
         if is_used or (place in self._wanted and place not in self._ending):
             return []
         self._stored.pop(place, None)
         self._begin(NameAction.END, replace(record, kept=self._local.lost_names.untold(place)))
+        return self._local.restate(*place, now)
+
+    def _reconcile_nameless(self, place: Place, now: float) -> list[Step]:
+        """As `_reconcile`, for a durable allocation without a name."""
+        lease = self._local.leases.at(place[0], place[1].start)
+        is_used = lease is not None and is_durable_record(lease) and record_place(lease) == place
+        is_owned = self._local.has_received(*place)
+        if is_used and is_owned:
+            self.replication.note_sent(place, now)
+            if place in self._replicated or len(self._replicated) < self._local.settings.names_max:
+                self._replicated.add(place)
+                self._begin(NameAction.STORE, name_record(self._local, place))
+            return []
+        self._replicated.discard(place)
+        self.replication.note_done(place)
+        if is_used:
+            self._not_owned[place] = None
+        if not is_owned:
+            return []
+        self._begin(NameAction.END, replace(name_record(self._local, place), kept=None))
         return self._local.restate(*place, now)
 
     def _begin(self, action: NameAction, record: NameRecord) -> None:
@@ -416,18 +515,25 @@ class NameClaims:
         self._end(record.place)
         entry = NameEntry(self._rng.getrandbits(63), action, record)
         self._under_way[record.place], self._places[entry.request] = _UnderWay(entry), record.place
+        if not is_name_place(record.place):
+            self._nameless.add(record.place)
         self._send_at = -math.inf
 
     def _end(self, place: Place) -> None:
         if (under_way := self._under_way.pop(place, None)) is not None:
             del self._places[under_way.entry.request]
+            self._nameless.discard(place)
 
     def _send(self, now: float) -> list[Step]:
         """Send the new entries, and if it is time also those that lack answers."""
         repeats = self._repeat.at <= now
         for under_way in list(self._under_way.values()) if repeats else ():
-            self._follow_answers(under_way)  # an elector may have gone
-        due = [under_way for under_way in self._under_way.values() if repeats or not under_way.is_sent]
+            self._follow_answers(under_way, now)  # an elector may have gone
+        due = [under_way for under_way in self._under_way.values() if repeats or now < under_way.sent_at]
+        for under_way in due:
+            under_way.sent_at = min(under_way.sent_at, now)
+            if _is_replica(under_way.entry) and not under_way.is_concluded:
+                self.replication.note_sent(under_way.entry.record.place, now)
         self._send_at = math.inf
         if repeats and not self._wanted:
             self._repeat.again(now)
@@ -436,13 +542,12 @@ class NameClaims:
             self._repeat.start(now)
             self._repeat.at = min(self._repeat.at, latest)
         steps: list[Step] = []
-        for elector in self._state.config.electors:
-            entries = tuple(under_way.entry for under_way in due if elector not in under_way.answered)
-            steps += (
-                self._ask(elector, NameRequest(self._state.config.number, entries), now) if entries else []
-            )
-        for under_way in due:
-            under_way.is_sent = True
+        missing = [
+            (under_way.entry, self._receivers(under_way.entry) - under_way.answered) for under_way in due
+        ]
+        for holder in sorted(self.replication.holders):
+            if entries := tuple(entry for entry, silent in missing if holder in silent):
+                steps += self._ask(holder, NameRequest(self._state.config.number, entries), now)
         if not self._under_way:
             self._repeat.stop()
         return steps

@@ -3,6 +3,7 @@ Allocates for a sticky name or cluster-wide key that has no fitting addresses at
 
 The request first needs the name's own address. If another member owns it, the grant brings the name's other
 addresses too. New addresses of a sticky name are only reserved for it, until the electors have stored them.
+A cluster-wide key becomes durable only then.
 """
 
 from __future__ import annotations
@@ -104,7 +105,10 @@ class NewNames:
         """Store an allocation, which may replace the kept one of its name, and go on with its request."""
         steps: list[Step] = []
         boot, is_sticky = waiting.request.boot, not allocation.cluster_wide
-        if is_sticky:
+        must_replicate = is_sticky or allocation.durable
+        if not is_sticky:
+            allocation = allocation._replace(durable=False)  # until the electors have stored it
+        else:
             boot, allocation = "", as_reserved(allocation, is_new=replaced is None)
             if self._local.has_received(*allocation.name_place):
                 steps += self._local.restate(*allocation.name_place, now)  # the name's new record must win
@@ -114,6 +118,6 @@ class NewNames:
             else exchange(self._local, replaced, allocation, now)
         )
         steps += self._supply.use(taken, waiting.request, allocation, now)
-        if is_sticky:
+        if must_replicate:
             return [*steps, *self._attempt(waiting, now)]
         return [*steps, *self._replies.answer(waiting, allocation, now)]

@@ -110,6 +110,8 @@ class Repeats:
         if existing.shared:
             allocation, persist = existing, None
         elif existing.key == key:
+            if request.cluster_wide and request.durable and not self._names.may_make_durable(existing, now):
+                return self._replies.wait_for_electors(waiting)
             allocation, persist = self._lease_manager.renew(
                 existing, now, durable=request.durable, ttl_s=request.ttl_s, boot=request.boot
             )

@@ -18,6 +18,7 @@ from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
+from weaveipam.core.state.replicas import as_claimed, is_durable_record, record_place
 
 EXPIRED_MAX = 1024
 """The most allocations that end in one call. Others are served in between."""
@@ -134,7 +135,8 @@ class LeaseManager:
             The allocation, and the write that must come before the answer if anything has changed.
         """
         leases = self._local.leases
-        renewed = old._replace(durable=durable or old.durable, ttl_s=old.ttl_s if ttl_s is None else ttl_s)
+        ttl_s = old.ttl_s if ttl_s is None else ttl_s
+        renewed = as_claimed(old)._replace(durable=durable or old.durable, ttl_s=ttl_s)
         noted = leases.boots.get((old.network, old.key), "")
         boot = boot or noted
         if renewed == old and boot == noted:
@@ -205,6 +207,8 @@ class LeaseManager:
             ended.append(Leased(allocation).record_key)
             for address in allocation.addresses:
                 local.release(RingId(allocation.network, address.family), address, now)
+            if is_durable_record(allocation) and local.has_received(*record_place(allocation)):
+                steps += local.restate(*record_place(allocation), now)  # the record of the next use must win
         return [*steps, Persist((), tuple(ended), _durability(*over))] if ended else steps
 
 

@@ -18,6 +18,7 @@ from weaveipam.core.protocol.messages.voting import AddressUse
 from weaveipam.core.protocol.requests.history import Ending, Transition
 from weaveipam.core.protocol.values import Allocation, Loan, RingId
 from weaveipam.core.state.expiry import Expirations
+from weaveipam.core.state.replicas import is_durable_record, record_place
 
 _ring = lru_cache(RingId)
 """Cached, as a start calls it for each address of a million allocations."""
@@ -45,6 +46,8 @@ class Leases:
         """By pool: addresses that no client uses, as they wait for a sticky name or are gateways."""
         self.changed_names: dict[tuple[RingId, Range], None] = {}
         """The addresses of names whose allocation was added or removed. The reader deletes them."""
+        self.changed_durable: dict[tuple[RingId, Range], None] = {}
+        """The same for durable allocations without a name, by their `record_place`."""
         self.transitions: list[Transition] | None = None
         """For the history, without idle names. The reader sets it, and deletes the entries."""
 
@@ -183,6 +186,19 @@ class Leases:
         held = (allocation for by_key in self._by_key.values() for allocation in by_key.values())
         self.changed_names.update((allocation.name_place, None) for allocation in held if allocation.name)
 
+    def mark_durable(self) -> None:
+        """Add all durable allocations without a name to `changed_durable`. Takes n steps."""
+        for by_key in self._by_key.values():
+            for allocation in by_key.values():
+                if allocation.durable and not allocation.name:
+                    self._mark(allocation)
+
+    def _mark(self, allocation: Allocation) -> None:
+        if allocation.name:
+            self.changed_names[allocation.name_place] = None
+        elif is_durable_record(allocation):
+            self.changed_durable[record_place(allocation)] = None
+
     def share(self, allocation: Allocation, containers: tuple[str, ...]) -> None:
         """Set the containers that share an allocation, by their keys."""
         network, key = allocation.network, allocation.key
@@ -208,8 +224,7 @@ class Leases:
         self._by_key.setdefault(allocation.network, {})[allocation.key] = allocation
         self.expirations.add(allocation)
         self._note(allocation, None)
-        if allocation.name:
-            self.changed_names[allocation.name_place] = None
+        self._mark(allocation)
         for assigned in allocation.given if _is_idle(allocation) else ():
             self.waiting[assigned.pool] += assigned.range.size
         for address in allocation.addresses:
@@ -228,8 +243,7 @@ class Leases:
         self.boots.pop((allocation.network, allocation.key), None)
         self.share(allocation, ())
         self.expirations.remove(allocation)
-        if allocation.name:
-            self.changed_names[allocation.name_place] = None
+        self._mark(allocation)
         for assigned in allocation.given if _is_idle(allocation) else ():
             self.waiting[assigned.pool] -= assigned.range.size
         for ring, addresses in allocation.ranges:

@@ -1,7 +1,7 @@
 """
-Sticky names that could not keep their addresses, so that their next client and `weaveipam check` can say so.
+Names and durable allocations that could not keep their addresses, for their next client and for `check`.
 
-The electors pass a loss on to the daemon at which the name is requested next.
+The electors pass the loss of a name on to the daemon at which the name is requested next.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.values import Allocation, Assigned
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.name_store import Place
+from weaveipam.core.state.replicas import record_place
 
 LOSSES_MAX = 1024
 """Of more losses, the oldest ones are only in the log."""
@@ -37,15 +38,17 @@ class LostNames:
     def lose(self, had: Allocation, now: float) -> Report:
         """Note that the addresses of a name are in use by another key, or in no pool any more."""
         self._add(_Loss(had, now + SHOWN_S))
-        return Report.warning("name-lost", name=had.name, range=ranges_in_words(had.ranges[:-1]))
+        if not had.waits:
+            return Report.warning("allocation-lost", key=had.key, range=_in_words(had))
+        return Report.warning("name-lost", name=had.name, range=_in_words(had))
 
     def exchange(self, had: Allocation) -> None:
         """Note that a client has asked for other addresses than its name had. That is no problem."""
         self._add(_Loss(had, -math.inf))
 
     def _add(self, loss: _Loss) -> None:
-        self.forget(loss.had.name_place)
-        self._losses[loss.had.name_place] = loss
+        self.forget(record_place(loss.had))
+        self._losses[record_place(loss.had)] = loss
         if len(self._losses) > LOSSES_MAX:
             del self._losses[next(iter(self._losses))]
 
@@ -70,12 +73,25 @@ class LostNames:
         return lost
 
     def problems(self, now: float) -> list[Problem]:
-        """One problem for all losses of the last `SHOWN_S`, or none."""
+        """The losses of the last `SHOWN_S`: one problem for names, and one for durable allocations."""
         recent = [loss.had for loss in self._losses.values() if now < loss.shown_until]
-        names = [f"{had.name} (had {ranges_in_words(had.ranges[:-1])})" for had in recent]
+        names = [f"{had.name} (had {_in_words(had)})" for had in recent if had.waits]
+        keys = [f"{had.key} (had {_in_words(had)})" for had in recent if not had.waits]
         detail = (
             f"Update DNS records and firewall rules that have the old addresses of {listed(names)}. These "
             "sticky names get other addresses, since theirs were given to another key or removed from their "
             "pool. This is listed for an hour"
         )
-        return [Problem("name-lost", detail)] if names else []
+        problems = [Problem("name-lost", detail)] if names else []
+        if keys:
+            detail = (
+                f"these durable allocations of a removed daemon could not be kept: {listed(keys)}. Their "
+                "addresses belong to another key, or to no pool. If a machine still uses such an address, "
+                "allocate a new one for it. This is listed for an hour"
+            )
+            problems.append(Problem("allocation-lost", detail))
+        return problems
+
+
+def _in_words(had: Allocation) -> str:
+    return ranges_in_words(had.ranges[: len(had.given)])

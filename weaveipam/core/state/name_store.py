@@ -6,6 +6,8 @@ use, and a decision can take the other name addresses from an owner that is away
 
 An elector can miss the end of a name. So the others store that end, and it wins against the record. They
 forget it when a ballot gives them the list of all names, which wins against all earlier records.
+
+Durable allocations without a name have records too, which follow the same rules (`replicas`).
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from weaveipam.core.protocol.decisions import NameRecord
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.messages.names import NameAction, NameEntry, NameReply
 from weaveipam.core.protocol.records import EndedName, NamesListed, Record, RecordKey, StoredName
-from weaveipam.core.protocol.values import RingId
+from weaveipam.core.protocol.values import NAMES, RingId
 from weaveipam.core.rules import RULES, Rules
 from weaveipam.core.state.rings import combine
 
@@ -73,6 +75,8 @@ class NameStore:
         """The records and the ends that `clear` has left on disk."""
         _keep_newest(self._ended, ended)
         _keep_newest(self._records, filterfalse(self._has_ended, records))
+        self._nameless = {place for place in self._records if place[1].start not in NAMES}
+        """The records of durable allocations without a name."""
 
     def merge(self, lists: Sequence[NameList], size: int | None) -> Iterator[None]:
         """Fill an empty store as `names_in_use`. Yields after `size` records."""
@@ -103,6 +107,11 @@ class NameStore:
 
     def __len__(self) -> int:
         return len(self._records)
+
+    @property
+    def name_count(self) -> int:
+        """The number of sticky names and cluster-wide keys."""
+        return len(self._records) - len(self._nameless)
 
     @property
     def size(self) -> int:
@@ -195,7 +204,7 @@ class NameStore:
         writes = self._write((), [NamesListed(self._listed)] if self._listed else ())
         if self.size:
             self._garbage = self._records, self._ended
-        self._records, self._ended, self._listed = {}, {}, 0
+        self._records, self._ended, self._listed, self._nameless = {}, {}, 0, set()
         return [*writes, *self.sweep(count)]
 
     def sweep(self, count: int | None = None) -> list[Persist]:
@@ -245,6 +254,9 @@ class NameStore:
 
     def _write(self, put: Sequence[Record], delete: Iterable[Record]) -> list[Persist]:
         """Garbage goes first: after a restart it must not be taken for a part of the new state."""
+        delete = tuple(delete)
+        self._nameless.difference_update(_nameless_places(delete))
+        self._nameless.update(_nameless_places(put))
         keys = tuple(record.record_key for record in delete)
         return [*self.sweep(), Persist(tuple(put), keys, Durability.HOST)] if put or keys else []
 
@@ -283,6 +295,12 @@ class ListIntake:
         yield self._store.set_listed(self._number, self._older, self._unlisted)
         while writes := self._store.forget_ends(size):
             yield writes
+
+
+def _nameless_places(records: Iterable[Record]) -> Iterator[Place]:
+    for record in records:
+        if isinstance(record, StoredName) and record.name.address.start not in NAMES:
+            yield record.name.place
 
 
 def _keep_newest(newest: dict[Place, NameRecord], records: Iterable[NameRecord]) -> None:

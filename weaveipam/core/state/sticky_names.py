@@ -16,23 +16,22 @@ that learned the new owner by gossip would take the name for a new one, or give 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 
 from ring.address import Family, Range, meeting
-from ring.ring import EMPTY, Peer, Ring
+from ring.ring import EMPTY, Ring
 from weaveipam.core.protocol.decisions import NameRecord
-from weaveipam.core.protocol.effects import Durability, Persist, Report
+from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.keys import cluster_name, shared_key
 from weaveipam.core.protocol.messages.transfer import SpaceRequest
 from weaveipam.core.protocol.name_pools import automatic_name
-from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import NAMES, Allocation, RingId
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.pools import Pools
-from weaveipam.core.state.rings import RingChange
+from weaveipam.core.state.replicas import record_place, replica_of
 
 RESERVED_S = 60
 """How long a new name keeps addresses that no client has got."""
@@ -72,12 +71,11 @@ def name_place(request: Allocate) -> Place | None:
 
 
 def name_record(local: LocalState, place: Place, allocation: Allocation | None = None) -> NameRecord:
-    """The record of a name whose owner is known, with an allocation or with that which the name has here."""
+    """The record for an address whose owner is known: of an allocation, or of the one that is here."""
     ring, address = place
     run, allocation = local.rings[ring].at(address.start), allocation or local.leases.at(ring, address.start)
     assert run is not None, "the address of the name has an owner"
-    is_sticky = allocation is not None and not allocation.cluster_wide
-    return NameRecord(ring, address, run.token, allocation.as_kept() if allocation and is_sticky else None)
+    return NameRecord(ring, address, run.token, None if allocation is None else replica_of(allocation))
 
 
 def as_reserved(allocation: Allocation, *, is_new: bool) -> Allocation:
@@ -114,41 +112,6 @@ def own_names(local: LocalState) -> Iterator[NameRecord]:
                 yield record
 
 
-def names_to_keep(
-    local: LocalState, kept: Iterable[Allocation], changes: Sequence[RingChange], removed: Collection[Peer]
-) -> list[Allocation]:
-    """
-    Those of the names in `kept` that a decision has just brought here, or whose grant it has made void.
-
-    Names that were on their way from here together with their key come back with that (`Giver`).
-    """
-    sent = {(lease.network, lease.name) for lease in local.grants.leases() if not lease.waits}
-    found = []
-    for allocation in kept:
-        ring, address = allocation.name_place
-        is_new = any(change.ring == ring and meeting(change.gained, address) for change in changes)
-        is_void = local.rings.owns(ring, address) and local.holder_at(ring, address.start) in removed
-        if (is_new or is_void) and (allocation.network, allocation.name) not in sent:
-            found.append(allocation)
-    return found
-
-
-def keep_names(
-    local: LocalState, kept: Iterable[Allocation], now: float
-) -> tuple[Persist | None, list[Report]]:
-    """Keep the addresses of some names of removed members, and report those that cannot have them."""
-    stored: list[Leased] = []
-    reports: list[Report] = []
-    for allocation in kept:
-        if can_keep(local, allocation):
-            idle = local.dated(allocation, now)  # its pod may have run until now
-            local.receive_lease(idle)
-            stored.append(Leased(idle))
-        elif not has_name(local, allocation):
-            reports.append(lose_name(local, allocation, now))
-    return Persist(tuple(stored), (), Durability.HOST) if stored else None, reports
-
-
 def can_keep(local: LocalState, kept: Allocation) -> bool:
     """Whether all addresses of a name are here, and free, cooling or only lent."""
     return all(
@@ -163,15 +126,16 @@ def can_keep(local: LocalState, kept: Allocation) -> bool:
 
 
 def has_name(local: LocalState, kept: Allocation) -> bool:
-    """Whether a key here uses a name with the addresses that were kept for it."""
+    """Whether a key here has exactly the addresses that were kept, including that of the name."""
     ring, address = kept.name_place
     here = local.leases.at(ring, address.start)
     return here is not None and here.ranges == kept.ranges
 
 
 def lose_name(local: LocalState, kept: Allocation, now: float) -> Report:
-    """End a name whose addresses are in use by another key, or in no pool any more."""
-    local.leases.changed_names[kept.name_place] = None
+    """End the record of an allocation whose addresses another key uses, or no pool has any more."""
+    changed = local.leases.changed_names if kept.name else local.leases.changed_durable
+    changed[record_place(kept)] = None
     return local.lost_names.lose(kept, now)
 
 

@@ -13,6 +13,9 @@ an old snapshot. And while a virtual machine migrates, containers on two hosts u
 
 If the key's sticky name was released meanwhile, the key keeps its addresses without the name.
 
+If the owner has inherited the key's durable allocation and no client has claimed it there, the owner deletes
+its copy, because the clients still use the daemon that has returned.
+
 If a key at the owner has them too, two pods use one address. Both daemons list this (`conflicts`) until one
 of the keys is released. Only containers of one virtual machine may share addresses. The sticky name that has
 them is transferred as a whole when no container at the owner uses it (`shared_leases`).
@@ -26,7 +29,7 @@ from typing import TypeAlias
 
 from ring.address import Range, meeting
 from ring.ring import Peer
-from weaveipam.core.protocol.effects import Report, Step, Tell
+from weaveipam.core.protocol.effects import Durability, Persist, Report, Step, Tell
 from weaveipam.core.protocol.keys import CLUSTER, is_shared
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.transfer import Need, RefusalReason, SpaceRefusal, SpaceRequest
@@ -39,6 +42,7 @@ from weaveipam.core.retry import Retry
 from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import Neighbours, as_identity
+from weaveipam.core.state.replicas import inherited_from
 from weaveipam.core.state.sticky_names import can_move
 from weaveipam.core.transfer.give import Giver, refuse
 from weaveipam.core.transfer.grant_contents import renamed_key
@@ -192,6 +196,10 @@ class Reclaimer:
             and request.need is not Need.LOOK
             and self._giver.can_receive(header.sender)
         )
+        if allocation is not None and _is_inherited(allocation, loan, header.sender):
+            if ready and all(self._can_grant(Loan(ring, part, loan.key)) for ring, part in allocation.ranges):
+                return self._hand_back(allocation, header.sender, request.request, now)
+            return refuse(header, request, RefusalReason.NOT_READY)
         if allocation is not None and allocation.waits and allocation.name == request.name:
             # The sender was removed, and its container still runs. The name goes back to it in one grant.
             # Its own address does not show whether it still has the addresses that the container uses.
@@ -209,6 +217,13 @@ class Reclaimer:
         )
         reason = RefusalReason.NOT_READY if allocation is None else RefusalReason.TAKEN
         return [*steps, *refuse(header, request, reason, allocation)]
+
+    def _hand_back(self, allocation: Allocation, user: Peer, request: int, now: float) -> list[Step]:
+        """Delete an inherited allocation, and grant its addresses to the daemon that still has it."""
+        steps: list[Step] = [Persist((), self._local.drop_lease(allocation), Durability.HOST)]
+        for ring, addresses in allocation.ranges:
+            steps += self._giver.grant(ring, addresses, user, request, now, [CoolingRange(ring, addresses)])
+        return steps
 
     def _prolong_loans(self, now: float) -> None:
         """Extend the loans of daemons that are down. They cannot renew them, and their pods still run."""
@@ -251,6 +266,12 @@ class Reclaimer:
                 )
             )
         return steps
+
+
+def _is_inherited(allocation: Allocation, loan: Loan, user: Peer) -> bool:
+    """Whether an allocation without a name was kept for a removed daemon that now asks for it again."""
+    has_key = allocation.key in {loan.key, renamed_key(loan.key, user.name)}
+    return has_key and not allocation.name and inherited_from(allocation) == user.name
 
 
 def describe_conflict(found: UsedTwice) -> str:

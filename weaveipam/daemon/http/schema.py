@@ -154,7 +154,7 @@ ALLOCATION = Body(
         ),
         "cluster_key": switch("Whether the key is the same one at every daemon. Default: false."),
         "subject": nested("The pod that gets the address, for the selectors of pools.", _SUBJECT),
-        "durable": switch("Whether the allocation survives a power cut. Default: false."),
+        "durable": switch("Whether it survives a power cut, and the loss of this daemon. Default: false."),
         "labels": labels("They are stored and shown."),
         "ttl": number("Seconds after which the key loses all its addresses. Default: never.", 1, TTL_MAX_S),
         "within": parsed("Only from this range of the pools. It also decides the family.", parse_range),

@@ -63,6 +63,8 @@ class NameReply:
     """Of names to store anew: the addresses that they had before, and could not keep."""
     is_full: Annotated[bool, Since(4)] = False
     """Whether the sender now has more records than a cluster may have names."""
+    keeps_durable: Annotated[bool, Since(4)] = False
+    """Whether the sender keeps the records of allocations without a name. Release 0.3.0 soon deletes them."""
 
 
 NameMessage: TypeAlias = NameRequest | NameReply

@@ -1,0 +1,245 @@
+"""Durable allocations are replicated, and survive the loss and removal of their daemon."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from support.cluster import Cluster, MakeCluster, MakePool
+from weaveipam.core.protocol.messages.names import NameRequest
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, GetAllocations, Release, Want
+from weaveipam.core.protocol.requests.conflicts import GetCheck
+from weaveipam.core.protocol.requests.membership import GetDecisionProgress, Leave, RemovePeers
+from weaveipam.core.protocol.values import KEPT_FROM_LABEL, Allocation
+from weaveipam.core.requests.replication import OVERDUE_S
+
+VM = Allocate("vm", durable=True, labels=(("rack", "7"),))
+VIP = replace(VM, key="vip", cluster_wide=True)
+POD = Allocate("pod", sticky=True, name="web-0")
+PAIR = replace(VM, key="pair", wants=(Want(pools=("p",)), Want(pools=("q",), prefix_length=124)))
+
+
+@pytest.fixture
+def three(cluster: MakeCluster, make_pool: MakePool) -> Cluster:
+    """Daemons a, b and c, with a pool of each family."""
+    made = cluster()
+    made.form("abc", make_pool("p", "10.0.0.0/24"), make_pool("q", "fd00::/112"))
+    made.run(5)
+    return made
+
+
+@pytest.fixture
+def two(cluster: MakeCluster, make_pool: MakePool) -> Cluster:
+    """Daemon a, which is the only elector, and b, which has joined it."""
+    made = cluster()
+    made.form("a", make_pool("p", "10.0.0.0/24"))
+    made.add("b", join="a")
+    made.run(10)
+    assert [peer.name for peer in made.answer("a", GetDecisionProgress()).electors] == ["a"]
+    return made
+
+
+def remove(made: Cluster, name: str, at: str, survivors: tuple[str, ...] | None = None) -> None:
+    """Remove a daemon that has crashed."""
+    made.run(10)
+    made.answer(at, RemovePeers((name,), survivors=survivors))
+    made.run(20)
+    assert made.answer(at, GetDecisionProgress((name,))).removed
+
+
+def allocations(made: Cluster, names: str) -> dict[tuple[str, str], Allocation]:
+    """The allocations at some daemons, by daemon and key."""
+    listed = ((name, made.answer(name, GetAllocations()).allocations) for name in names)
+    return {(name, allocation.key): allocation for name, found in listed for allocation in found}
+
+
+def problems(made: Cluster, name: str) -> set[str]:
+    """The kinds of the problems that `check` finds at a daemon."""
+    return {problem.kind for problem in made.answer(name, GetCheck()).problems}
+
+
+def test_a_removal_keeps_durable_allocations_and_frees_others(three: Cluster) -> None:
+    """One heir has them with their addresses and labels, also blocks and several addresses."""
+    had = [three.allocate("c", request.key, request) for request in (VM, VIP, PAIR)]
+    three.allocate("c", "container")
+    three.run(1)
+    three.crash("c")
+    remove(three, "c", "a")
+
+    kept = allocations(three, "ab")
+    labels = (("rack", "7"), (KEPT_FROM_LABEL, "c"))
+    assert sorted(kept.values()) == sorted(allocation._replace(labels=labels) for allocation in had)
+    assert len({name for name, _ in kept}) == 1
+    assert problems(three, "a") | problems(three, "b") == set()
+
+
+def test_a_cluster_wide_key_is_replicated_before_the_response(three: Cluster) -> None:
+    """Its daemon is lost at once, and every other one still has the same answer."""
+    number = three.ask("c", VIP)
+    while number not in three.answers:
+        three.run(0.001)
+    three.crash("c")
+    remove(three, "c", "a")
+
+    had = three.answers[number].allocation
+    assert [three.allocate(name, "vip", VIP) for name in "ab"] == [had, had]
+
+
+@pytest.mark.parametrize("at", "ac")
+def test_a_key_is_not_durable_without_the_electors(three: Cluster, at: str) -> None:
+    """Neither its own daemon nor another one reports it as durable, until the electors respond."""
+    three.allocate("c", "vip", replace(VIP, durable=False))
+    three.run(1)
+    three.lose(NameRequest)
+
+    refusal = three.answer(at, replace(VIP, wait_s=2.0))
+    three.lose()
+
+    assert isinstance(refusal, Refusal)
+    assert refusal.reason in {Reason.NOT_READY, Reason.NOT_OWNER}
+    assert three.allocate(at, "vip", VIP).durable
+
+
+def test_an_isolated_daemon_allocates_and_reports_the_missing_replica(three: Cluster) -> None:
+    """It also repeats a durable cluster-wide key after a restart. Replication resumes after the partition."""
+    vip = three.allocate("c", "vip", VIP)
+    three.cut = {"c"}
+    three.crash("c")
+    three.start("c")
+    three.run(10)
+
+    assert three.allocate("c", "vip", VIP) == vip
+    assert isinstance(three.answers[three.ask("c", VM)], Allocated)
+    assert "unreplicated" not in problems(three, "c")
+    three.run(OVERDUE_S)
+    assert "unreplicated" in problems(three, "c")
+    three.cut = set()
+    three.run(20)
+    assert problems(three, "c") == set()
+    three.crash("c")
+    remove(three, "c", "a")
+    assert {key for _, key in allocations(three, "ab")} == {"vm", "vip"}
+
+
+def test_a_released_allocation_stays_released(three: Cluster) -> None:
+    """An elector has missed the release, and the reuse of an address by another key."""
+    three.allocate("c", "old", replace(VM, key="old"))
+    first = three.allocate("c", "vm", VM).given[0]
+    three.run(1)
+    three.crash("b")
+    for key in ("old", "vm"):
+        three.answer("c", Release(key))
+    three.allocate("c", "next", replace(VM, key="next", wants=(Want(first.family, within=(first.range,)),)))
+    three.run(1)
+    three.crash("c")
+    three.start("b")
+    remove(three, "c", "b")
+
+    assert [(key, kept.given) for (_, key), kept in allocations(three, "ab").items()] == [("next", (first,))]
+
+
+def test_allocations_survive_one_loss_after_another(three: Cluster) -> None:
+    """They follow a leave and new electors, and each heir replicates them again."""
+    had = three.allocate("c", "vm", VM)
+    for name in "def":
+        three.add(name, join="a")
+    three.run(30)
+    three.ask("c", Leave(), 30)
+    running = "abdef"
+    for _ in range(2):
+        ((holder, _),) = allocations(three, running)
+        running = running.replace(holder, "")
+        three.crash(holder)
+        remove(three, holder, running[0])
+
+    assert [kept.addresses for kept in allocations(three, running).values()] == [had.addresses]
+
+
+def test_a_host_with_a_new_disk_gets_its_allocations_back(three: Cluster) -> None:
+    """Its clients repeat their requests at the same daemon, and that deletes the label."""
+    had = three.allocate("c", "vm", VM)
+    three.run(1)
+    three.lose_disk("c")
+    three.start("c")
+    remove(three, "c", "a")
+
+    assert three.allocate("c", "vm", VM) == had
+
+
+def test_a_removed_daemon_that_returns_keeps_its_allocations(three: Cluster) -> None:
+    """The heir deletes its copy, unless a client has claimed the allocation there."""
+    had = [three.allocate("c", request.key, request) for request in (VM, PAIR)]
+    three.allocate("c", "moved", replace(VM, key="moved"))
+    three.run(1)
+    three.crash("c")
+    remove(three, "c", "a")
+    heir = next(iter(allocations(three, "ab")))[0]
+    three.allocate(heir, "moved", replace(VM, key="moved"))
+    three.start("c")
+    three.run(30)
+
+    assert set(allocations(three, "abc")) == {("c", "vm"), ("c", "pair"), (heir, "moved")}
+    assert [three.allocate("c", request.key, request) for request in (VM, PAIR)] == had
+    assert set().union(*(problems(three, name) for name in "abc")) == set()
+
+
+@pytest.mark.parametrize(("lost", "survivor"), ["ab", "ba"])
+def test_a_cluster_of_two_has_everything_on_both_nodes(two: Cluster, lost: str, survivor: str) -> None:
+    """Either node can be lost. The loss of the only elector is reported as a possible loss of records."""
+    had = {two.allocate(lost, request.key, request).given for request in (VM, POD, VIP)}
+    two.crash(lost)
+    remove(two, lost, survivor, (survivor,))
+
+    assert {kept.given for kept in allocations(two, survivor).values()} == had
+    assert ("records-may-be-lost" in two.events(survivor)) == (lost == "a")
+
+
+def test_the_only_elector_works_without_its_standby(two: Cluster) -> None:
+    """It reports the missing replicas, and sends them when the standby is back."""
+    two.crash("b")
+    had = {two.allocate("a", request.key, request).given for request in (VM, POD, VIP)}
+    two.run(OVERDUE_S + 1)
+    assert "unreplicated" in problems(two, "a")
+    two.start("b")
+    two.run(15)
+    assert problems(two, "a") == set()
+    two.crash("a")
+    remove(two, "a", "b", ("b",))
+
+    assert {kept.given for kept in allocations(two, "b").values()} == had
+
+
+def test_a_single_daemon_replicates_when_another_joins(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """Until then `check` does not complain, because nothing can be done."""
+    made = cluster()
+    made.form("a", make_pool("p", "10.0.0.0/24"))
+    had = made.allocate("a", "vm", VM)
+    made.run(OVERDUE_S + 1)
+    assert problems(made, "a") == set()
+    made.add("b", join="a")
+    made.run(15)
+    made.crash("a")
+    remove(made, "a", "b", ("b",))
+
+    assert [kept.addresses for kept in allocations(made, "b").values()] == [had.addresses]
+
+
+def test_allocations_without_a_name_do_not_count_as_names(three: Cluster) -> None:
+    """They use neither the limit of names, nor more runs of the ring after a removal."""
+    for name, host in three.hosts.items():
+        host.settings = replace(host.settings, allocation=replace(host.settings.allocation, names_max=8))
+        three.crash(name)
+        three.start(name)
+    three.run(5)
+    for name in "abc":
+        for number in range(6):
+            three.allocate(name, "", replace(VM, key=f"{name}{number}"))
+    ring = three.allocate("a", "pod", POD).ranges[0][0]
+    runs = len(three.ring("a", ring).runs)
+    three.crash("c")
+    remove(three, "c", "a")
+
+    assert len(allocations(three, "ab")) == 19
+    assert len(three.ring("a", ring).runs) <= runs

@@ -1,0 +1,117 @@
+"""
+Tracks which members need this daemon's records, and which records still exist on this disk only.
+
+The records go to the electors. If this daemon is the only elector, as in a cluster of two, they also go to a
+*standby*: another member that stores them without a vote.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+
+from ring.ring import Peer
+from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.wording import listed
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.name_store import Place
+from weaveipam.core.state.neighbours import Neighbours, is_present
+
+OVERDUE_S = 30.0
+"""How long an allocation may wait for its replica before `check` reports it."""
+SHOWN_MAX = 5
+"""Keys that the problem lists."""
+
+
+class Replication:
+    """The replication state of one daemon's records. It is not stored: a start sends all records again."""
+
+    def __init__(self, local: LocalState, neighbours: Neighbours) -> None:
+        self._local = local
+        self._neighbours = neighbours
+        self._electors: frozenset[Peer] = frozenset()
+        self.standby: Peer | None = None
+        self._skipped: set[Peer] = set()
+        """Members that lack records of this daemon, because they did not respond."""
+        self._check_at = math.inf
+        self._pending: dict[Place, float] = {}
+        """The records that no other member has confirmed, each with the time when it was first sent."""
+
+    def follow(self, electors: frozenset[Peer]) -> None:
+        """Take the electors after a decision."""
+        self._electors = electors
+        if not self._needs_standby:
+            self.standby = None
+
+    @property
+    def _needs_standby(self) -> bool:
+        return self._electors == {self._local.me}
+
+    @property
+    def holders(self) -> frozenset[Peer]:
+        """The members that store this daemon's records."""
+        return self._electors if self.standby is None else self._electors | {self.standby}
+
+    def note_sent(self, place: Place, now: float) -> None:
+        """Note that a record needs a replica."""
+        self._pending.setdefault(place, now)
+
+    def note_done(self, place: Place) -> None:
+        """Note that a record has its replica, or no longer needs one."""
+        self._pending.pop(place, None)
+
+    def note_skipped(self, members: Iterable[Peer]) -> None:
+        """Note that some holders have missed a record."""
+        self._skipped.update(members)
+
+    @property
+    def wake_at(self) -> float:
+        """Seconds on the monotonic clock: when to call `needs_resync`."""
+        return self._check_at
+
+    def needs_resync(self, now: float) -> bool:
+        """Whether to send all records again, because a holder is back or there is a new standby."""
+        if self._check_at == math.inf or self._check_at <= now:
+            self._choose_standby()
+            self._skipped &= self.holders
+            back = {member for member in self._skipped if is_present(member, self._neighbours)}
+            self._skipped -= back
+            is_watching = self._skipped or self._needs_standby
+            self._check_at = now + self._local.settings.inquiry_s if is_watching else math.inf
+            return bool(back)
+        return False
+
+    def _choose_standby(self) -> None:
+        """Keep the standby while it runs. While no other member runs, keep it anyway: it may return."""
+        if not self._needs_standby or (self.standby and is_present(self.standby, self._neighbours)):
+            return
+        running = (member.peer for member in self._neighbours.alive())
+        chosen = next((peer for peer in running if not self._local.trust.is_excluded(peer)), None)
+        if chosen is not None:
+            self.standby = chosen
+            self._skipped.add(chosen)
+
+    def problems(self, now: float, *, is_alone: bool) -> list[Problem]:
+        """
+        One problem for all overdue replicas, or none.
+
+        Args:
+            now: Seconds on the monotonic clock.
+            is_alone: Whether the cluster has no other member, so that nothing can be replicated.
+        """
+        if is_alone or now < next(iter(self._pending.values()), math.inf) + OVERDUE_S:
+            return []
+        leases = self._local.leases
+        places = {**self._pending, **leases.changed_names, **leases.changed_durable}
+        found = (leases.at(ring, address.start) for ring, address in places)
+        keys = [lease.key for lease in found if lease is not None and (lease.durable or lease.name)]
+        if not keys:
+            return []
+        shown = listed(keys[:SHOWN_MAX]) + (" and others" if len(keys) > SHOWN_MAX else "")
+        detail = (
+            f"no other daemon has confirmed a replica of {len(keys):,} durable allocations or sticky names "
+            f"({shown}), so they may be lost with the disk of {self._local.me.name}. Replication needs a "
+            "majority of the electors, or the other node in a cluster of two. Make sure that those daemons "
+            "are reachable and upgraded"
+        )
+        return [Problem("unreplicated", detail)]

@@ -43,6 +43,9 @@ class _Answer(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         daemon = self.server
         assert isinstance(daemon, Daemon)
+        if self.path.startswith("/v1/cluster/allocations?"):
+            self._say({"allocations": [], "unanswered": []})
+            return
         assert "/v1/members" == self.path
         self._say(daemon.members)
 

@@ -94,3 +94,25 @@ def test_a_daemon_that_is_there_is_removed_by_force_alone(trio: Cluster) -> None
     trio.runtimes["c"].add("c1")
     trio.runtimes["a"].add("a1")
     assert [] == trio.answers.duplicates
+
+
+def test_durable_allocations_are_kept_until_the_operator_releases_them(trio: Cluster) -> None:
+    """The command says where they are, and `--release-durable` works at any later time."""
+    trio.wait_agreed()
+    a, b, c = trio.daemons.values()
+    had = {
+        key: c.ask("POST", "/v1/allocations", {"key": key, "durable": True, "cluster_key": True})["addresses"]
+        for key in ("vm-1", "vm-2", "vm-3")
+    }
+    c.kill()
+    ran = remove(a, "c")
+    assert 0 == ran.returncode, ran.stderr
+    assert "kept 3 durable allocations of c" in ran.stderr
+    claimed = b.ask("POST", "/v1/allocations", {"key": "vm-1", "durable": True, "cluster_key": True})
+    assert (claimed["addresses"], claimed["labels"]) == (had["vm-1"], {})
+
+    ran = remove(b, "c", "--release-durable")
+
+    assert 0 == ran.returncode, ran.stderr
+    assert "released 2 durable allocations of c" in ran.stderr
+    assert [found["key"] for found in a.ask("GET", "/v1/cluster/allocations")["allocations"]] == ["vm-1"]

@@ -12,6 +12,7 @@ import click
 from weaveipam.cli.common import Failure, ask, common, note
 from weaveipam.cli.completion import complete_member
 from weaveipam.cli.flags import timeout_option
+from weaveipam.cli.kept_allocations import release_kept, report_kept
 from weaveipam.cli.output import Table, emit, print_progress
 from weaveipam.client.blocking import path_of
 
@@ -23,6 +24,11 @@ REMOVED_COLUMNS = "name incarnation"
 GOES_ON = "the removal goes on by itself. Repeat the command to see its progress"
 
 CLOSED_GOES_ON = "nothing else waits for this. It goes on by itself, so you need not repeat the command"
+
+MAY_BE_LOST = (
+    "durable allocations and sticky names may be lost if only the removed daemons had replicas of them. "
+    "If you have a backup, restore it now: weaveipam backup restore FILE"
+)
 
 RISK = """\
 --force removes these daemons although members have heard from them a moment ago.
@@ -55,13 +61,21 @@ def peer() -> None:
     is_flag=True,
     help="Also remove daemons that were heard from lately. You must type the names again.",
 )
+@click.option(
+    "--release-durable",
+    is_flag=True,
+    help="Release their durable allocations, because the machines that used them are gone too.",
+)
 @timeout_option(60.0, "How long to wait until they are removed.")
-def remove(*, names: tuple[str, ...], survivors: str | None, force: bool, timeout: float) -> None:
+def remove(
+    *, names: tuple[str, ...], survivors: str | None, force: bool, release_durable: bool, timeout: float
+) -> None:
     """
     Take over the addresses of daemons that are gone for good.
 
-    First make sure that the daemons NAME and all users of their addresses are gone. The command is refused if
-    a member has heard from a daemon NAME a moment ago.
+    First make sure that the daemons NAME and their containers are gone. The command is refused if a member
+    has heard from a daemon NAME a moment ago. Their durable allocations and sticky names are kept, and move
+    to another daemon.
 
     Most electors close the identities, which are then no members any more. Their addresses are freed when all
     other members have answered. The command names those that have not. If one of them is gone too, name it as
@@ -97,10 +111,22 @@ def remove(*, names: tuple[str, ...], survivors: str | None, force: bool, timeou
             identities = _identities_of(identities, view["fenced"])
             if _is_done(view, identities):
                 if _finish(names, view["removed"], until):
+                    _handle_durable(view["removed"], release=release_durable, had_survivors=bool(survivors))
                     return
                 identities = names  # a later identity has just stopped too. Remove it when it is dead
             last = _report(view, names, identities, last, is_late=time.monotonic() >= until)
         time.sleep(POLL_S)
+
+
+def _handle_durable(removed: Sequence[Mapping[str, Any]], *, release: bool, had_survivors: bool) -> None:
+    """Releases the durable allocations of the removed daemons, or says what has become of them."""
+    names = sorted({member["name"] for member in removed})
+    if release:
+        release_kept(names)
+        return
+    report_kept(names)
+    if had_survivors:
+        note(MAY_BE_LOST)
 
 
 def _report(

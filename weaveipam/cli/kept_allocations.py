@@ -1,0 +1,68 @@
+"""Reports or releases the durable allocations that `peer remove` has kept."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from weaveipam.cli.cluster_requests import ask_cluster, names_of, short_names
+from weaveipam.cli.common import Failure, ask, note
+from weaveipam.cli.output import print_progress
+from weaveipam.client.blocking import path_of, query_of
+from weaveipam.core.protocol.values import KEPT_FROM_LABEL, MANAGED_BY_LABEL
+
+COUNTED_MAX = 10
+"""Removed daemons whose allocations are counted. Each count is a request to every member."""
+PROGRESS_EVERY = 500
+"""Releases between two lines of progress."""
+
+ALLOCATIONS = path_of("v1", "cluster", "allocations")
+
+
+def report_kept(names: Sequence[str]) -> None:
+    """Says on standard error which durable allocations of some removed daemons are kept, and where."""
+    if len(names) > COUNTED_MAX:
+        note(f"durable allocations of these daemons are kept, with the label {KEPT_FROM_LABEL}")
+        return
+    for name in names:
+        with suppress(Failure):  # the removal has succeeded
+            if kept := ask_cluster("GET", ALLOCATIONS, label=f"{KEPT_FROM_LABEL}={name}")["allocations"]:
+                heirs = short_names(sorted({allocation["node"] for allocation in kept}))
+                note(
+                    f"kept {_counted(len(kept))} of {name}, now at {heirs}. If their machines are gone too, "
+                    f"release them: weaveipam peer remove {name} --release-durable"
+                )
+
+
+def release_kept(names: Sequence[str]) -> None:
+    """
+    Releases the durable allocations of some removed daemons, unless a client has claimed them since.
+
+    Those of the controller stay, because they end with their Kubernetes objects.
+
+    Raises:
+        Failure: a member that may have some of them does not respond.
+    """
+    for name in names:
+        listing = _complete(ask("GET", ALLOCATIONS + query_of(label=f"{KEPT_FROM_LABEL}={name}")))
+        kept = [found for found in listing["allocations"] if MANAGED_BY_LABEL not in found["labels"]]
+        for done, found in enumerate(kept, 1):
+            path = path_of("v1", "cluster", "allocations", found["key"])
+            _complete(ask("DELETE", path + query_of(network=found["network"], node=found["node"])))
+            if done % PROGRESS_EVERY == 0:
+                print_progress(f"weaveipam: released {done:,} of {len(kept):,}", "")
+        note(f"released {_counted(len(kept))} of {name}")
+
+
+def _complete(document: Mapping[str, Any]) -> Mapping[str, Any]:
+    if document["unanswered"]:
+        raise Failure(
+            f"the daemons are removed, but {names_of(document['unanswered'])} did not respond, so some "
+            "durable allocations may not be released. Repeat the command when all members are reachable"
+        )
+    return document
+
+
+def _counted(count: int) -> str:
+    return f"{count:,} durable allocation{'' if count == 1 else 's'}"

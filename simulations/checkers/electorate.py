@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection
 
 from ring.ring import Peer
@@ -24,10 +25,16 @@ class Electorate:
         """Whether that was ever so."""
         self.lost_undecided: set[Peer] = set()
         """Those lost before the cluster's first decision, unless they have left or learned one since."""
+        self._lost_at_replication: int | None = None
         self._lives: dict[str, Peer] = {}
         """The latest identity of each machine."""
         self._known: dict[Peer, tuple[int, tuple[Peer, ...]]] = {}
         """By identity: the number of its last decision, and the electors after it."""
+
+    @property
+    def losses_since_replication(self) -> float:
+        """The identities lost since the last observation with `replicated`; infinite before the first."""
+        return math.inf if self._lost_at_replication is None else len(self.lost) - self._lost_at_replication
 
     def hear(self, fact: Fact) -> None:
         """Take a fact."""
@@ -36,6 +43,8 @@ class Electorate:
                 self._lives[fact.machine] = fact.life
                 self._known[fact.life] = fact.decisions, fact.electors
             case Observed():
+                if fact.replicated:
+                    self._lost_at_replication = len(self.lost)
                 for machine, view in fact.views.items():
                     if view.configuration is not None:
                         self._lives[machine] = view.life

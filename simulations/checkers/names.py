@@ -4,6 +4,7 @@ Checks that a sticky name has the same addresses from its first answer on, and t
 No protocol can keep this in two cases, which are exempt:
 
 - A majority of the electors is lost, and so is a daemon that may have had the name. All copies may be gone.
+  That does not excuse the loss of a single daemon after the name was replicated, even of the only elector.
 - A disk was restored, and its daemon served without waiting for the members that know better.
 
 Daemons of 0.2.0 do not pass on the ends of names. Beside them, a released name can come back.
@@ -38,6 +39,8 @@ class _Name:
     """What it has for certain."""
     is_released: bool = False
     """Whether it was released for certain, and not requested since."""
+    is_replicated: bool = False
+    """Whether it had these addresses at the last observation with `replicated`."""
     holders: set[Peer] = field(default_factory=set)
     """The identities that may have it: the last one to answer, and all that were asked or got it since."""
 
@@ -70,6 +73,9 @@ class Names:
                 yield from self._taken(asked, fact)
             case Owns():
                 self._note_holder(fact)
+            case Observed(replicated=True):
+                for name in self._names.values():
+                    name.is_replicated = bool(name.addresses)
             case Observed(settled=True):
                 for machine, view in fact.views.items():
                     back = (key for key in sorted(view.names) if self._names.get(key, _Name()).is_released)
@@ -89,7 +95,12 @@ class Names:
             self._exempt_names_of(self._electorate.lost_undecided)
 
     def _exempt_names_of(self, lost: set[Peer]) -> None:
-        self._names = {key: name for key, name in self._names.items() if lost.isdisjoint(name.holders)}
+        is_one_loss = self._electorate.losses_since_replication <= 1
+        self._names = {
+            key: name
+            for key, name in self._names.items()
+            if lost.isdisjoint(name.holders) or (is_one_loss and name.is_replicated)
+        }
 
     def _note_holder(self, owns: Owns) -> None:
         """A name also moves without a request: from a daemon that leaves, is cordoned, or was removed."""
@@ -104,7 +115,7 @@ class Names:
         if asked.give:
             name.is_released = False
         else:
-            name.addresses = ()
+            name.addresses, name.is_replicated = (), False
         for other in self._questions:
             if other.give != asked.give and _key_of(other) == key:
                 self._crossed.update((other.request, asked.request))

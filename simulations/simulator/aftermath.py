@@ -12,6 +12,8 @@ from random import Random
 
 from simulations.checkers.progress import decision_s
 from simulations.simulator import scaling
+from simulations.simulator.clients import Habits
+from simulations.simulator.cluster_keys import NameClients
 from simulations.simulator.facts import Connected, Reachable
 from simulations.simulator.machine import Machine
 from simulations.simulator.network import Quality
@@ -28,6 +30,8 @@ LAST_RANGES = ("10.60.0.0/26", "10.60.1.0/26")
 """The ranges of the pool that is created and widened at the end."""
 SPREAD_S = 0.5
 """Seconds in which a decision reaches all members that are connected."""
+REPLICATION_S = 10.0
+"""Seconds within which a connected daemon replicates its records."""
 REMOVAL_S = 120.0
 """Seconds within which the last removal is done."""
 ROUND_TRIPS_S = {"test": (0.1, 0.4), "lan": (0.4, 1.0, 2.0)}
@@ -132,6 +136,29 @@ def shrink_and_grow(stage: SimulatedStage, rng: Random) -> None:
     stage.trouble.count("served-after-scale-down")
 
 
+def lose_disk(stage: SimulatedStage, rng: Random) -> None:
+    """Give one daemon each kind of durable record, and lose it right after its last response."""
+    world, trouble = stage.world, stage.trouble
+    if len(world.running()) < 2 or trouble.gone - trouble.removed or world.forgetful:  # noqa: PLR2004 - one stays
+        return
+    lost, other = rng.sample(world.running(), 2)
+    stage.expect_healthy_disks()
+    stage.set_pool("records", ["10.65.0.0/27"], other.name)
+    stage.run(SPREAD_S)
+    stage.clients.add(lost, Habits(durable=1.0), "records")
+    stage.use_name("record", lost.name, "records")
+    stage.run(REPLICATION_S)
+    stage.observer.observe(replicated=True)
+    has_address = NameClients(stage.clients, rng).ask_for_durable("record", lost, "records")
+    stage.claim("a durable cluster-wide key is allocated", stage.wait(has_address, REPLICATION_S, 0.001))
+    stage.lose(lost.name)
+    stage.claim("the lost daemon can be removed", stage.remove([lost.name], other.name, REMOVAL_S))
+    stage.settle()
+    stage.observer.observe(replicated=True)
+    stage.use_name("record", other.name, "records")
+    trouble.count("survived-lost-disk")
+
+
 def _reachable(stage: SimulatedStage, round_trip_s: float) -> None:
     stage.expect_healthy_disks()
     stage.world.hear(Reachable(stage.world.now, round_trip_s))
@@ -155,5 +182,6 @@ TRIALS: dict[str, Callable[[SimulatedStage, Random], None]] = {
     "far": compete,
     "zones": lose_zone,
     "scale-down": shrink_and_grow,
+    "remove": lose_disk,
 }
 """By the fault that a run must have, in their order."""

@@ -264,6 +264,8 @@ class View:
     """None: it was not asked, or belongs to no cluster."""
     names: frozenset[tuple[str, str]] = frozenset()
     """The sticky names for which it has addresses, each after its network."""
+    durable: frozenset[tuple[tuple[tuple[RingId, Range], ...], str]] = frozenset()
+    """The addresses and keys of its durable allocations without a TTL, except those of sticky names."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -281,6 +283,8 @@ class Observed:
     """By machine: those with which it could exchange packets both ways since the previous observation."""
     paused: frozenset[str] = frozenset()
     """Machines whose daemon is stopped for a while."""
+    replicated: bool = False
+    """Whether two or more daemons run, are connected, and have had time to replicate their records."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -58,7 +58,9 @@ class Observer:
         self.world.on_ownership = self.ownership_changed
         self._look()
 
-    def observe(self, *, settled: bool = False, gone: frozenset[str] = frozenset()) -> dict[str, View]:
+    def observe(
+        self, *, settled: bool = False, gone: frozenset[str] = frozenset(), replicated: bool = False
+    ) -> dict[str, View]:
         """State what every daemon shows now, and return it."""
         views = self.views()
         self.world.pools = shown_pools(views, self.world.pools)
@@ -66,7 +68,7 @@ class Observer:
         held = {name: reach[name] & self._reach.get(name, frozenset()) for name in reach}
         self._reach = reach
         paused = frozenset(name for name, machine in self.world.machines.items() if machine.paused)
-        self.world.hear(Observed(self.world.now, views, settled, gone, held, paused))
+        self.world.hear(Observed(self.world.now, views, settled, gone, held, paused, replicated))
         if settled:
             self.samples.settle(views.values())
         return views

@@ -159,4 +159,11 @@ def view_of(machine: Machine, rings: tuple[RingId, ...], ended: Iterable[str] = 
         names=frozenset(
             (allocation.network, allocation.name) for allocation in allocations if allocation.name
         ),
+        durable=frozenset(
+            (addresses_of(allocation), allocation.key)
+            for allocation in allocations
+            if allocation.durable
+            and not allocation.ttl_s
+            and (allocation.cluster_wide or not allocation.name)
+        ),
     )

@@ -39,6 +39,7 @@ from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.pool_choice import _without_restricted
+from weaveipam.core.requests.replication import Replication
 from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.expiry import Expirations
 from weaveipam.core.state.grants import Grants
@@ -220,6 +221,31 @@ DEFECTS = (
         nodes=3,
         minutes=1.0,
         scenario="remove-key-holder",
+    ),
+    defect(
+        "durable-not-replicated",
+        "A durable allocation without a name stays on one disk.",
+        Mutation(NameClaims._reconcile_nameless, "self._begin(NameAction.STORE, ...)", "None"),
+        caught_by="replicas",
+        seed=1,
+        faults=("remove",),
+    ),
+    defect(
+        "durable-key-not-replicated",
+        "A cluster-wide key is reported as durable, although the electors never get its addresses.",
+        Mutation(NameClaims.may_make_durable, "not config.by_majority", "True"),
+        Mutation(NameClaims._reconcile, "self._begin(NameAction.STORE, record)", "None"),
+        caught_by="replicas",
+        seed=1,
+        faults=("remove",),
+    ),
+    defect(
+        "only-elector-without-standby",
+        "In a cluster of two, the names of the only elector stay on its own disk.",
+        Mutation(Replication._choose_standby, "chosen is not None", "False"),
+        caught_by="names",
+        seed=1,
+        faults=("scale-down", "remove"),
     ),
     defect(
         "moving-name-not-protected",

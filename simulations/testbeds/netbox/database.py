@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
-from ipaddress import ip_interface, ip_network
+from ipaddress import IPv4Network, ip_interface, ip_network
 from typing import Any, TypeAlias
 
 Record: TypeAlias = dict[str, Any]
@@ -81,6 +81,8 @@ class Database:
         """Addresses and prefixes that cannot be written, as with a custom validator."""
         self.custom_fields: dict[str, dict[str, bool]] = {ADDRESSES: {}, PREFIXES: {}}
         """Whether each field is required, by table and name."""
+        self.allows_updates_in_ranges = True
+        """False: as in NetBox 4.3 to 4.4.8, which also reject updates of addresses in a populated range."""
         self._ticks = itertools.count(1)
 
     def add(self, table: str, **fields: Any) -> Record:
@@ -119,6 +121,8 @@ class Database:
                 is_same = other[field].startswith(start) and other["vrf"] == record["vrf"]
                 if is_same and other["id"] != record.get("id"):
                     raise RefusalError(400, {field: [f"Duplicate found: {other[field]}"]})
+        if table == ADDRESSES and "id" in record and not self.allows_updates_in_ranges:
+            self.check_ranges(table, record)
         if table == RANGES:
             record.setdefault("mark_populated", False)
             self.check_ranges(table, record)
@@ -138,10 +142,10 @@ class Database:
                 or end < first
             ):
                 continue
-            if table == RANGES or other["mark_populated"]:
-                raise RefusalError(
-                    400, {"__all__": [f"{_place(record)} meets the range at {_place(other)}."]}
-                )
+            if table == RANGES:
+                raise RefusalError(400, {"__all__": [f"The range overlaps the one at {_place(other)}."]})
+            if other["mark_populated"]:
+                raise RefusalError(400, {"address": [f"{_place(record)} is inside range {_place(other)}."]})
 
     def changed(self, table: str, number: int, fields: Record) -> Record:
         """A record with other values, not checked yet. Custom fields that are not named stay."""
@@ -187,18 +191,23 @@ class Database:
     def free_addresses(self, prefix: Record) -> Iterator[str]:
         """The addresses of a prefix that have no record, and are in no range that is marked as populated."""
         network = ip_network(prefix["prefix"])
-        used = {_host(record["address"]) for record in self.all(ADDRESSES) if record["vrf"] == prefix["vrf"]}
+        hosts = (
+            ip_interface(each["address"]).ip for each in self.all(ADDRESSES) if each["vrf"] == prefix["vrf"]
+        )
+        taken = [(int(host), int(host)) for host in hosts if host in network]
         ends = [
             [ip_interface(record[field]).ip for field in ("start_address", "end_address")]
             for record in self.all(RANGES)
             if record["vrf"] == prefix["vrf"] and record.get("mark_populated")
         ]
-        ranges = [
-            range(int(first), int(last) + 1) for first, last in ends if first in network and last in network
-        ]
-        for address in network if prefix.get("is_pool") else network.hosts():
-            if str(address) not in used and not any(int(address) in found for found in ranges):
-                yield f"{address}/{network.prefixlen}"
+        taken += ((int(first), int(last)) for first, last in ends if first in network and last in network)
+        at, stop = int(network[0]), int(network[-1]) + 1
+        if not prefix.get("is_pool") and network.prefixlen < network.max_prefixlen - 1:
+            at, stop = at + 1, stop - isinstance(network, IPv4Network)
+        for first, last in (*sorted(taken), (stop, stop)):
+            for number in range(at, min(first, stop)):
+                yield f"{network[number - int(network[0])]}/{network.prefixlen}"
+            at = max(at, last + 1)
 
     def free_prefix(self, parent: Record, length: int) -> str:
         """The first block of a prefix that no child prefix overlaps. Addresses and ranges do not count."""

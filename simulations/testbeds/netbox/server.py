@@ -15,7 +15,7 @@ import asyncio
 import ssl
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Self
@@ -66,6 +66,10 @@ class NetBoxServer:
         self.faults: list[Fault] = []
         self.requests: list[tuple[str, str]] = []
         """Method and path of each request so far."""
+        self.after_request: Callable[[], object] = lambda: None
+        """Called after each request is handled, before its response is sent."""
+        self.address_lock = asyncio.Lock()
+        """NetBox creates addresses under this lock. Hold it to act as a client that has not committed yet."""
         self._tls = tls
         application = web.Application(middlewares=[self._guard])
         application.add_routes(
@@ -109,7 +113,7 @@ class NetBoxServer:
     @web.middleware
     async def _guard(self, request: web.Request, handler: Any) -> web.StreamResponse:
         self.requests.append((request.method, request.path))
-        await request.read()  # from here on a handler never waits, so it is as atomic as under NetBox's locks
+        await request.read()  # a handler then waits only for `address_lock`, so it is atomic
         await asyncio.sleep(self.delay_s)
         fault = next((each for each in self.faults if each.times and each.method in request.method), None)
         try:
@@ -122,6 +126,8 @@ class NetBoxServer:
                 await handler(request)
         except RefusalError as refusal:
             return web.json_response(refusal.body, status=refusal.status)
+        finally:
+            self.after_request()
         return web.json_response({"detail": "A fault."}, status=fault.status, headers={"Retry-After": "0"})
 
     def _authenticate(self, request: web.Request) -> None:
@@ -184,12 +190,13 @@ class NetBoxServer:
 
     async def _create(self, request: web.Request) -> web.Response:
         table, body = request.match_info["table"], await request.json()
-        if table == ADDRESSES:
-            for fields in [body] if isinstance(body, dict) else body:
+        bodies = [body] if isinstance(body, dict) else body
+        async with self.address_lock if table == ADDRESSES else nullcontext():
+            for fields in bodies if table == ADDRESSES else ():
                 self.database.check_ranges(table, fields)
-        if isinstance(body, dict):
-            return self._answer(self.database.add(table, **body), 201)
-        return self._store_all(table, body, 201)
+            if isinstance(body, dict):
+                return self._answer(self.database.add(table, **body), 201)
+            return self._store_all(table, body, 201)
 
     async def _change_many(self, request: web.Request) -> web.Response:
         table = request.match_info["table"]
@@ -197,7 +204,7 @@ class NetBoxServer:
         changed = [
             self.database.changed(table, each["id"], each)
             for each in await request.json()
-            if each["id"] in stored
+            if each["id"] in stored and self.constraint(stored[each["id"]])
         ]
         return self._store_all(table, changed, 200)
 

@@ -8,6 +8,7 @@ import re
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager
+from ipaddress import ip_interface, ip_network
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +19,7 @@ from click.testing import CliRunner
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.hosts.relay import Relay
-from simulations.testbeds.netbox.database import ADDRESSES, PREFIXES, RANGES, TAGS, TENANTS, VRFS
+from simulations.testbeds.netbox.database import ADDRESSES, PREFIXES, RANGES, TAGS, TENANTS, VRFS, Record
 from simulations.testbeds.netbox.server import TOKEN, Fault, NetBoxServer
 from support.patience import PATIENCE_S
 from weaveipam.cli.program import program
@@ -27,7 +28,7 @@ from weaveipam.config.netbox import load_netbox
 from weaveipam.core.protocol.reports import Level
 from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.grpc.purelb_store import SHARES_RANGE
-from weaveipam.integrations.netbox.client import NetBox
+from weaveipam.integrations.netbox.client import BATCH, NetBox
 from weaveipam.integrations.netbox.main import Synchroniser
 from weaveipam.integrations.netbox.metrics import serving
 from weaveipam.system.log import PlainLog
@@ -241,13 +242,13 @@ async def test_records_get_fields_and_tags(daemons: list[Daemon], server: NetBox
     assert "prefix_fields" in (await build(**settings).once())[0]
 
     settings["prefix_fields"] = '{"custom_fields": {"zone": 3}}'
-    assert await build(**settings).once() == []
+    fields = {"custom_fields": {"team": "web"}, "role": "vip"}
+    assert await build(**settings, address_fields=fields).once() == []
     for last in (9, 10):
         allocate(daemons[0], "tagged", f"tagged-{last}", address=f"10.45.0.{last}")
-    fields = {"custom_fields": {"team": "web"}, "role": "vip"}
     assert await build(**settings, mirror="tagged", address_fields=fields).once() == []
 
-    (old, new, gateway), block = server.database.all(ADDRESSES), server.database.all(PREFIXES)[1]
+    (old, gateway, new), block = server.database.all(ADDRESSES), server.database.all(PREFIXES)[1]
     assert (block["custom_fields"], block["tags"]) == ({"zone": 3}, [{"slug": "k8s"}])
     assert (gateway["custom_fields"], gateway.get("role")) == ({"team": "web"}, None)
     assert {**fields, "tags": [{"slug": "k8s"}]}.items() <= new.items()
@@ -450,58 +451,188 @@ async def test_old_ranges_keep_their_gateway(
     assert set(pool_of(daemons[0], name)["gateways"]) == {gateway, f"10.{number}.128.1"} - {"none"}
 
 
-async def test_netbox_offers_nothing_in_a_block(
+def watch_offers(server: NetBoxServer, daemon: Daemon, parent: Record, pool: str) -> list[str]:
+    """Returns a growing list of the addresses of the pool that NetBox offered after any request."""
+    offered: list[str] = []
+
+    def look() -> None:
+        free = ip_interface(next(server.database.free_addresses(parent))).ip
+        pools = (each for each in daemon.ask("GET", "/v1/pools") if each["name"] == pool)
+        if any(free in ip_network(text) for each in pools for text in each["ranges"]):
+            offered.append(str(free))
+
+    server.after_request = look
+    return offered
+
+
+async def test_netbox_never_offers_an_address_of_a_pool(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """Also after the mirror has written into it, and after a lost answer or a crash while it did."""
+    """This holds after every request, so a process that is killed between two of them exposes nothing."""
     parent = server.database.add(PREFIXES, prefix="10.50.0.0/16")
+    offered = watch_offers(server, daemons[0], parent, "covered")
     sync = build(source="pool=covered,prefix=10.50.0.0/16,manual=true", mirror="covered")
     assert await sync.once() == []
-    assert described(server) == {"10.50.0.1/24": "[weaveipam-block:c] gateway of pool covered"}
-    allocate(daemons[0], "covered", "covered")
-    server.faults.append(Fault(502, "PATCH", carried_out=True))
-    for records in (1, 2):
-        await build(mirror="covered").once()
-        assert (next(server.database.free_addresses(parent)), len(described(server))) == (
-            "10.50.1.0/16",
-            records,
-        )
+    allocate(daemons[0], "covered", "covered", address="10.50.0.2")
 
-    server.database.all(RANGES)[0]["mark_populated"] = False
+    assert (await sync.once(), await kinds(sync), offered) == ([], [], [])
+    assert described(server) == {
+        "10.50.0.1/24": "[weaveipam-block:c] gateway of pool covered",
+        "10.50.0.2/24": "[weaveipam:c] covered on a",
+    }
+
+
+async def test_a_block_waits_for_its_range(server: NetBoxServer, build: Build) -> None:
+    """While NetBox fails to create the IP range, the pool does not get the block."""
+    server.database.add(PREFIXES, prefix="10.57.0.0/16")
+    server.database.add(PREFIXES, prefix="10.57.0.0/24", description="[weaveipam-block:c] pool unprotected")
+    server.faults.append(Fault(502, "POST"))
+    sync = build(source="pool=unprotected,prefix=10.57.0.0/16,manual=true,subnet=none")
+
+    assert ("POST ipam/ip-ranges/ with status 502" in (await sync.once())[0], sync.added) == (True, [])
+    assert (await sync.once(), sync.added) == ([], ["10.57.0.0/24"])
+
+
+async def test_an_uncommitted_address_of_another_client_is_excluded(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """NetBox validated the address before our range existed, and commits it afterwards."""
+    server.database.add(PREFIXES, prefix="10.58.0.0/16")
+    sync = build(source="pool=raced,prefix=10.58.0.0/16,manual=true,subnet=none")
+    async with asyncio.TaskGroup() as tasks, server.address_lock:
+        syncing = tasks.create_task(sync.once())
+        await until(lambda: syncing.done() or ("POST", f"/api/{ADDRESSES}/") in server.requests)
+        server.database.add(ADDRESSES, address="10.58.0.1/16")
+
+    assert (syncing.result(), pool_of(daemons[0], "raced")["excluded"]) == ([], ["10.58.0.1"])
+
+
+@pytest.mark.parametrize(
+    ("number", "method", "carried_out", "restarts"),
+    [
+        (60, "POST", True, True),
+        (61, "POST", True, False),
+        (62, "PATCH", False, True),
+        (63, "PATCH", True, False),
+    ],
+)
+async def test_an_interrupted_write_leaves_no_staged_record(
+    daemons: list[Daemon],
+    server: NetBoxServer,
+    build: Build,
+    *,
+    number: int,
+    method: str,
+    carried_out: bool,
+    restarts: bool,
+) -> None:
+    """The next round completes the write, in the same process or in a new one."""
+    name = f"staged-{number}"
+    parent = server.database.add(PREFIXES, prefix=f"10.{number}.0.0/16")
+    await build(source=f"pool={name},prefix=10.{number}.0.0/16,manual=true,subnet=none").once()
+    allocate(daemons[0], name, name, address=f"10.{number}.0.1")
+    offered = watch_offers(server, daemons[0], parent, name)
+    server.faults.append(Fault(502, method, carried_out=carried_out))
+    sync = build(mirror=name)
+    assert ("status 502" in (await sync.once())[0], len(described(server))) == (True, 1)
+
+    await until(
+        lambda: list(described(server)) == [f"10.{number}.0.1/32"], build(mirror=name) if restarts else sync
+    )
+    assert offered == []
+
+
+@pytest.mark.parametrize(("number", "advice"), [(64, "NetBox 4.4.9"), (65, "100::/64"), (66, "100::/64")])
+async def test_uniqueness_beats_records(
+    daemons: list[Daemon], server: NetBoxServer, build: Build, number: int, advice: str
+) -> None:
+    """If NetBox or the token prevents staging, it is tried once. Other pools still get their records."""
+    name, plain = f"unstaged-{number}", f"plain-{number}"
+    parent = server.database.add(PREFIXES, prefix=f"10.{number}.0.0/16")
+    await build(source=f"pool={name},prefix=10.{number}.0.0/16,manual=true,subnet=none").once()
+    create(daemons[0], plain, f"10.{number + 100}.0.0/24", manual=True)
+    for key in range(BATCH + 1):
+        allocate(daemons[0], name, f"{name}-{key}")
+    allocate(daemons[0], plain, plain)
+    server.database.allows_updates_in_ranges = number != 64
+    server.forbidden = {("PATCH", ADDRESSES)} if number == 65 else set()
+    server.constraint = lambda record: number != 66 or not record.get("address", "").startswith("100:")
+    offered = watch_offers(server, daemons[0], parent, name)
+    sync = build(mirror=[name, plain])
+
+    (problem,) = await sync.once()
+
+    assert (advice in problem, await kinds(sync), offered) == (True, ["unrecorded"] * (BATCH + 1), [])
+    assert list(described(server).values()) == [f"[weaveipam:c] {plain} on a"]
+    assert [method for method, _ in server.requests].count("PATCH") == 1
+
+
+async def test_only_our_own_ranges_get_staged_records(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """A populated range of others still rejects our record. One rejected record stops no other."""
+    for first, last, description in ((2, 9, "DHCP"), (10, 19, "[weaveipam-block:c] pool dhcp")):
+        ends = {"start_address": f"10.67.0.{first}/24", "end_address": f"10.67.0.{last}/24"}
+        server.database.add(RANGES, **ends, mark_populated=True, description=description)
+    server.database.refused = {"10.67.0.11"}
+    create(daemons[0], "dhcp", "10.67.0.0/24", manual=True)
+    for last in (9, 10, 11, 20):
+        allocate(daemons[0], "dhcp", f"dhcp-{last}", address=f"10.67.0.{last}")
+    sync = build(mirror="dhcp")
+
+    await sync.once()
+
+    assert (await kinds(sync), set(described(server))) == (
+        ["refused"] * 2,
+        {"10.67.0.10/24", "10.67.0.20/24"},
+    )
+
+
+async def test_a_range_that_was_left_open_is_closed(server: NetBoxServer, build: Build) -> None:
+    """A user can clear `mark_populated`, and so could 0.3.0 if it was killed. The range keeps its id."""
+    server.database.add(PREFIXES, prefix="10.59.0.0/16")
+    sync = build(source="pool=reopened,prefix=10.59.0.0/16,manual=true")
+    await sync.once()
+    (before,) = server.database.all(RANGES)
+    before["mark_populated"] = False
+
     assert await kinds(sync) == ["unprotected"]
     assert (await sync.once(), await kinds(sync)) == ([], [])
+    assert [(each["id"], each["mark_populated"]) for each in server.database.all(RANGES)] == [
+        (before["id"], True)
+    ]
 
 
 async def test_a_covered_block_is_added_again(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """Its cover is no range of others, and does not hide their addresses."""
+    """Its range stays populated, and remembers the addresses that the token cannot view."""
     server.database.add(PREFIXES, prefix="10.51.0.0/16")
     server.database.add(ADDRESSES, address="10.51.0.7/24", description="secret")
     server.constraint = lambda record: record["description"] != "secret"
     sync = build(source="pool=again,prefix=10.51.0.0/16,manual=true,subnet=none")
     await sync.once()
     daemons[0].ask("DELETE", "/v1/pools/again?wait=14")
+    server.forbidden = {("PATCH", RANGES)}
 
     assert (await sync.once(), sync.added) == ([], ["10.51.0.0/24"] * 2)
     assert pool_of(daemons[0], "again")["excluded"] == ["10.51.0.7"]
 
 
-@pytest.mark.parametrize(("number", "method"), [(52, "POST"), (53, "PATCH")])
 async def test_a_token_that_cannot_cover_gets_advice(
-    daemons: list[Daemon], server: NetBoxServer, build: Build, number: int, method: str
+    daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
     """The source and the mirror work without problems."""
-    name = f"advice-{number}"
-    server.database.add(PREFIXES, prefix=f"10.{number}.0.0/16")
-    server.forbidden = {(method, RANGES)}
-    sync = build(source=f"pool={name},prefix=10.{number}.0.0/16,manual=true", mirror=name)
+    name = "advice"
+    server.database.add(PREFIXES, prefix="10.52.0.0/16")
+    server.forbidden = {("POST", RANGES)}
+    sync = build(source=f"pool={name},prefix=10.52.0.0/16,manual=true", mirror=name)
     assert await sync.once() == []
     allocate(daemons[0], name, name)
 
     assert (await sync.once(), len(described(server)), await kinds(sync)) == ([], 2, ["unprotected"])
     assert "Let the token add and change IP ranges" in sync.advice[0]
-    assert sum(sent == method and RANGES in path for sent, path in server.requests) == 1
+    assert sum(sent == "POST" and RANGES in path for sent, path in server.requests) == 1
 
 
 async def test_later_records_stay_out_of_use(

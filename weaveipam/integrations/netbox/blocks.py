@@ -74,10 +74,9 @@ def entries_for(
         pool: Gives its name servers, routes and VLAN where they apply. None: it does not exist yet.
     """
     family = Family(source.prefix.version)
-    length = {"block": source.block, "prefix": source.prefix.prefixlen, "none": family.bits}[source.subnet]
+    length = _subnet_length(source)
     link = link_of(family, piece.start, length)
-    first = Range(link.start + 1, link.start + 2)
-    gateway = source.gateway or (format_range(family, first) if has_edges(family, length) else "none")
+    gateway = gateway_of(source, piece)
     unusable = [*foreign, *edges(family, length, link), *ranges_in({gateway} - {"none"}, family)]
     if not subtract((piece,), union(unusable)):
         return []
@@ -90,6 +89,22 @@ def entries_for(
         "exclude": [format_range(family, both) for other in foreign if (both := other.meet(piece))],
     }
     return [entry]
+
+
+def gateway_of(source: Source, piece: Range) -> str:
+    """The gateway for a block or a part of one, or `none`."""
+    family, length = Family(source.prefix.version), _subnet_length(source)
+    if source.gateway:
+        return source.gateway
+    if not has_edges(family, length):
+        return "none"
+    link = link_of(family, piece.start, length)
+    return format_range(family, Range(link.start + 1, link.start + 2))
+
+
+def _subnet_length(source: Source) -> int:
+    prefix = source.prefix
+    return {"block": source.block, "prefix": prefix.prefixlen, "none": prefix.max_prefixlen}[source.subnet]
 
 
 def _inherited(source: Source, pool: Document | None) -> Mapping[str, Any]:

@@ -215,7 +215,9 @@ class NetBox:
     async def _send(
         self, method: str, path: str, query: Filters | None, body: object, headers: Mapping[str, str]
     ) -> Answer:
-        headers = {"Authorization": authorization(self._token()), "Accept": "application/json", **headers}
+        # NetBox translates its error messages, and we recognise some of them by their English text.
+        accepted = {"Accept": "application/json", "Accept-Language": "en"}
+        headers = {"Authorization": authorization(self._token()), **accepted, **headers}
         if self._session is None:
             self._session = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(ssl=self._tls or True),

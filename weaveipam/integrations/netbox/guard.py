@@ -2,32 +2,19 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable, Sequence
-from http import HTTPStatus
 from typing import NamedTuple
 
-from ring.address import Family, Range, format_address, format_range, meeting, subtract, union
+from ring.address import Family, Range, format_range, meeting, subtract, union
 from weaveipam.client.asynchronous import Daemon
 from weaveipam.client.documents import Document
 from weaveipam.config.netbox import NetBoxConfig
 from weaveipam.config.range_drafts import range_tables
 from weaveipam.integrations.netbox.blocks import addresses_of, range_of, ranges_in
-from weaveipam.integrations.netbox.client import (
-    ADDRESSES,
-    BATCH,
-    PREFIXES,
-    RANGES,
-    TENANTS,
-    VRFS,
-    NetBox,
-    Record,
-    RejectedError,
-    new_fields,
-)
-from weaveipam.integrations.netbox.covers import COVER_SIZE_MAX, is_open
+from weaveipam.integrations.netbox.client import ADDRESSES, BATCH, PREFIXES, RANGES, NetBox, Record
 from weaveipam.integrations.netbox.entries import Discrepancy
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
+from weaveipam.integrations.netbox.protection import Exposure
 from weaveipam.integrations.netbox.source import AGREE_S, Supply
 
 
@@ -35,11 +22,9 @@ class Survey(NamedTuple):
     """The blocks of a pool in NetBox, at one time."""
 
     vrf: str
-    gateways: Sequence[Range]
-    """Those without a record."""
-    uncovered: Sequence[Range]
-    open: Sequence[Range]
-    """Covers that are not marked as populated."""
+    unknown: Sequence[Range]
+    """Addresses of the pool that are in the source's prefix, but in none of its blocks."""
+    exposure: Exposure
     foreign: Sequence[Range]
     """Addresses that others have recorded, and that the pool does not exclude; sorted and disjoint."""
     unreserved: Sequence[Range]
@@ -56,12 +41,8 @@ class Guard:
         self._netbox = netbox
         self._daemon = daemon
         self._family = Family(self.source.prefix.version)
-        self._mark = Mark.of(supply.covers.name, "block")
-        self._mirrored = Mark.of(supply.covers.name)
-        self._refused: dict[tuple[str, Range], tuple[float, str]] = {}
-        """When to try a record again, and the advice until then."""
-        self._unseen: set[Range] = set()
-        """Gateways whose new record the token has not viewed yet. A VRF may accept any number of them."""
+        self._mark = Mark.of(supply.cluster, "block")
+        self._mirrored = Mark.of(supply.cluster)
 
     async def survey(self, pool: Document, kept: Iterable[Discrepancy]) -> Survey:
         """Reads NetBox. `kept` are records of the mirror that count as those of others."""
@@ -73,15 +54,15 @@ class Guard:
         )
         held = list(filter(self._supply.is_block, prefixes))
         blocks = [block for record in held for block in self._in([record])]
-        own = _common(union(blocks), self._parse(pool["ranges"]))
+        in_prefix = _common(self._parse(pool["ranges"]), [range_of(self.source.prefix)])
+        own, unknown = _common(union(blocks), in_prefix), subtract(in_prefix, union(blocks))
         if not own:
-            return Survey(vrf, (), (), (), (), ())
+            return Survey(vrf, unknown, Exposure(), (), ())
         reserved = self._parse(pool["reserved"])
         # A reserved gateway can be allocated, and then its record is that of the mirror.
         gateways = subtract(_common(self._parse(pool["gateways"]), [range_of(self.source.prefix)]), reserved)
-        outside = (self._cidr(at.start, self._family.bits) for at in _singles(subtract(gateways, own)))
+        outside = (f"{self._text(at)}/{self._family.bits}" for at in _singles(subtract(gateways, own)))
         addresses = await self._addresses(vrf, [*map(addresses_of, held), *outside])
-        self._unseen = {at for at in self._unseen if not meeting(addresses, at)}
         ranges = await self._netbox.records(
             RANGES, {"family": int(self._family)}, lambda record: vrf_of(record) == vrf
         )
@@ -95,17 +76,9 @@ class Guard:
         assigned = self._parse(found.address for found in kept if found.vrf == vrf)
         recorded = union([*addresses, *self._in(others), *children, *assigned])
         foreign = subtract(_common(recorded, own), self._parse(pool["excluded"]))
-        heads = [Range(block.start, min(block.stop, block.start + COVER_SIZE_MAX)) for block in blocks]
-        populated, covered = self._in(record for record in others if not is_open(record)), self._in(ranges)
-        return Survey(
-            vrf,
-            gateways=_singles(subtract(gateways, union([*addresses, *populated]))),
-            # NetBox refuses ranges that overlap.
-            uncovered=[piece for head in heads if meeting(own, head) for piece in subtract([head], covered)],
-            open=_common(self._in(filter(is_open, filter(self._mark.is_on, ranges))), own),
-            foreign=foreign,
-            unreserved=subtract(foreign, reserved),
-        )
+        in_use = [block for block in blocks if meeting(own, block)]
+        exposure = self._supply.protection.find_exposure(in_use, gateways, addresses, ranges)
+        return Survey(vrf, unknown, exposure, foreign, unreserved=subtract(foreign, reserved))
 
     async def reserve(self, survey: Survey) -> list[str]:
         """Reserves the addresses of others in the pool, and returns them."""
@@ -118,17 +91,8 @@ class Guard:
         return list(map(self._text, survey.unreserved))
 
     async def protect(self, survey: Survey) -> list[str]:
-        """Writes the records of gateways, and the covers. Returns advice for those that NetBox refuses."""
-        work = [(ADDRESSES, gateway) for gateway in survey.gateways if gateway not in self._unseen]
-        work += [(RANGES, piece) for piece in (*survey.uncovered, *survey.open)]
-        now = time.monotonic()
-        self._refused = {key: value for key, value in self._refused.items() if key in work and now < value[0]}
-        for path, piece in (key for key in work if key not in self._refused):
-            try:
-                await (self._record_gateway if path == ADDRESSES else self._cover)(survey, piece)
-            except RejectedError as error:
-                self._refused[path, piece] = (now + self._config.verify_interval, self._advice(path, error))
-        return [advice for _, advice in self._refused.values()]
+        """Writes missing gateway records and IP ranges. Returns advice for those that NetBox rejects."""
+        return await self._supply.protection.protect(survey.vrf, survey.exposure)
 
     async def taken(self, survey: Survey) -> list[Discrepancy]:
         """The allocations of addresses that others have recorded, at the members that answer."""
@@ -144,11 +108,13 @@ class Guard:
 
     async def differences(self, survey: Survey) -> list[Discrepancy]:
         """All that is wrong in a survey. It changes nothing."""
-        pool = f"pool {self.source.pool}"
+        pool, exposure = f"pool {self.source.pool}", survey.exposure
+        offered = (*exposure.uncovered, *self._in(exposure.open_ranges))
         kinds = (
+            ("unknown-block", survey.unknown, f"{pool} has it, but NetBox has no such block of this pool"),
             ("unreserved", survey.unreserved, f"NetBox has it for another use, and {pool} may give it out"),
-            ("unprotected", survey.gateways, f"this gateway of {pool} has no record"),
-            ("unprotected", (*survey.uncovered, *survey.open), f"{pool} has it, and NetBox offers it"),
+            ("unprotected", exposure.gateways, f"this gateway of {pool} has no record"),
+            ("unprotected", offered, f"{pool} has it, and NetBox offers it"),
         )
         return await self.taken(survey) + [
             Discrepancy(kind, self._text(piece), survey.vrf, why)
@@ -166,43 +132,6 @@ class Guard:
                 lambda record: vrf_of(record) == vrf and not self._mirrored.is_on(record),
             )
         return self._in(records)
-
-    async def _record_gateway(self, survey: Survey, gateway: Range) -> None:
-        body = await self._fields(survey.vrf, f"gateway of pool {self.source.pool}")
-        body["address"] = self._cidr(gateway.start)
-        if custom_fields := self._config.address_fields.get("custom_fields"):
-            body["custom_fields"] = custom_fields
-        async with self._supply.covers.opened(survey.vrf, [self._text(gateway)]):
-            await self._netbox.ask("POST", ADDRESSES, body=body)
-        self._unseen.add(gateway)
-
-    async def _cover(self, survey: Survey, piece: Range) -> None:
-        # It begins open. So a token that could not open it for the mirror never closes it.
-        if piece in survey.uncovered:
-            body = await self._fields(survey.vrf, f"pool {self.source.pool}")
-            body |= {"start_address": self._cidr(piece.start), "end_address": self._cidr(piece.stop - 1)}
-            await self._netbox.ask("POST", RANGES, body=body)
-        await self._supply.covers.close(survey.vrf, [self._text(piece)])
-
-    async def _fields(self, vrf: str, text: str) -> Record:
-        fields = new_fields({"description": self._mark.describe(text)}, self._config.tags)
-        if vrf:
-            fields["vrf"] = await self._netbox.id_of(VRFS, "name", vrf)
-        if self._config.tenant:
-            fields["tenant"] = await self._netbox.id_of(TENANTS, "slug", self._config.tenant)
-        return fields
-
-    def _advice(self, path: str, error: RejectedError) -> str:
-        if path == ADDRESSES:
-            result, permission = "has no record for a gateway", "add IP addresses"
-        else:
-            result, permission = "still offers addresses", "add and change IP ranges"
-        remedy = f"Let the token {permission}" if error.status == HTTPStatus.FORBIDDEN else str(error)
-        return f"NetBox {result} of pool {self.source.pool}. {remedy}"
-
-    def _cidr(self, address: int, length: int | None = None) -> str:
-        usual = self.source.prefix.prefixlen if self.source.subnet == "prefix" else self.source.block
-        return f"{format_address(self._family, address)}/{length or usual}"
 
     def _text(self, piece: Range) -> str:
         return format_range(self._family, piece)

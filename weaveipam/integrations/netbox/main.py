@@ -13,7 +13,6 @@ from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.reports import Report
 from weaveipam.integrations.address_manager import FullError, ManagerError
 from weaveipam.integrations.netbox.client import NetBox
-from weaveipam.integrations.netbox.covers import Covers
 from weaveipam.integrations.netbox.entries import Discrepancy
 from weaveipam.integrations.netbox.guard import Guard
 from weaveipam.integrations.netbox.mirror import Mirror
@@ -44,7 +43,7 @@ class Synchroniser:
         self._listing_s = {"source": 0.0, "mirror": 0.0, "guard": 0.0}
         self._changing = asyncio.Lock()
         """Held while the ranges of a pool are read and written back."""
-        self.mirror = Mirror(config, netbox, daemon, Covers(netbox, ""))
+        self.mirror = Mirror(config, netbox, daemon, "")
         self.added: list[str] = []
         """The ranges that pools have got."""
         self.reserved: list[str] = []
@@ -126,11 +125,11 @@ class Synchroniser:
         identity = status["cluster_id"]
         if identity != self._identity:
             self._identity = identity
-            covers = Covers(self._netbox, self._config.cluster or identity)
+            cluster = self._config.cluster or identity
             parts = (self._config, self._netbox, self._daemon)
-            self._supplies = [Supply(source, *parts, covers) for source in self._config.source]
+            self._supplies = [Supply(source, *parts, cluster) for source in self._config.source]
             self._guards = [Guard(supply, *parts) for supply in self._supplies]
-            self.mirror = Mirror(*parts, covers)
+            self.mirror = Mirror(*parts, cluster)
 
     async def _supply(self) -> list[str]:
         """Serves the sources in their order. So a pool uses a second prefix when its first one is full."""

@@ -14,18 +14,19 @@ from typing import Any
 
 from weaveipam.client.asynchronous import Daemon
 from weaveipam.config.netbox import NetBoxConfig
+from weaveipam.integrations.address_manager import AbsentError
 from weaveipam.integrations.netbox.client import (
     ADDRESSES,
     BATCH,
     TENANTS,
     VRFS,
+    DeniedError,
     NetBox,
     Record,
     RejectedError,
     lacking_fields,
     new_fields,
 )
-from weaveipam.integrations.netbox.covers import Covers
 from weaveipam.integrations.netbox.entries import (
     FIELDS,
     Discrepancy,
@@ -34,23 +35,27 @@ from weaveipam.integrations.netbox.entries import (
     read_entries,
 )
 from weaveipam.integrations.netbox.marks import Mark
+from weaveipam.integrations.netbox.staging import StagingError, create_staged, find_populated
 
 
 class Mirror:
     """The records of one cluster. Methods raise the errors of `NetBox` and `Daemon`."""
 
-    def __init__(self, config: NetBoxConfig, netbox: NetBox, daemon: Daemon, covers: Covers) -> None:
-        self._covers = covers
+    def __init__(self, config: NetBoxConfig, netbox: NetBox, daemon: Daemon, cluster: str) -> None:
+        """`cluster` is the name in the marks."""
         self._config = config
         self._netbox = netbox
         self._daemon = daemon
-        self._mark = Mark.of(covers.name)
+        self._mark = Mark.of(cluster)
+        self._block_mark = Mark.of(cluster, "block")
         self._wanted: dict[RecordPlace, RecordContent] = {}
         self._stored: dict[RecordPlace, dict[int, RecordContent]] = {}
         """Our records in NetBox, by their id."""
         self._stored_until = 0.0
         self._blocked: dict[RecordPlace, Discrepancy] = {}
         """The records that cannot be written. They are tried again when all records are read again."""
+        self._staging_problem = ""
+        """Why no record can be created inside our populated ranges. It is cleared with `_blocked`."""
         self._interrupted: set[RecordPlace] = set()
         self._ids: dict[tuple[str, str], int] = {}
         self.hold = ""
@@ -86,6 +91,7 @@ class Mirror:
                 place = RecordPlace.of_record(path, record)
                 stored.setdefault(place, {})[record["id"]] = RecordContent.of_record(path, record)
         self._stored, self._blocked, self._ids = stored, {}, {}
+        self._staging_problem = ""
         self._stored_until = time.monotonic() + self._config.verify_interval
 
     def backlog(self) -> list[RecordPlace]:
@@ -187,18 +193,33 @@ class Mirror:
             if allowed := [item for item in items if item[0] not in self._blocked]:
                 await (self._create(allowed) if method == "POST" else self._send(method, allowed))
         refused = [self._blocked[place] for place in batch if place in self._blocked]
-        if len(refused) == BATCH:  # probably the next batch fails too, so wait before it
+        # The next batch probably fails too, so wait before it. Unrecorded addresses cost no more requests.
+        if sum(difference.kind != "unrecorded" for difference in refused) == BATCH:
             raise RejectedError(HTTPStatus.BAD_REQUEST, refused[0].detail)
 
     async def _create(self, items: Sequence[tuple[RecordPlace, Record]]) -> None:
-        addresses = [place.address for place, _ in items if place.path == ADDRESSES]
-        try:
-            async with self._covers.opened(items[0][0].vrf, addresses):
-                await self._send("POST", items)
-        except RejectedError as error:
-            self._refuse(items, error)
+        path, vrf, _ = items[0][0]
+        populated: set[str] = set()
+        if path == ADDRESSES:
+            addresses = [place.address for place, _ in items]
+            populated = await find_populated(self._netbox, self._block_mark, vrf, addresses)
+        if direct := [item for item in items if item[0].address not in populated]:
+            await self._send("POST", direct)
+        if staged := [item for item in items if item[0].address in populated]:
+            await self._send("POST", staged, staged=True)
 
-    async def _send(self, method: str, items: Sequence[tuple[RecordPlace, Record]]) -> None:
+    async def _create_staged(self, bodies: Sequence[Record]) -> list[Record]:
+        if self._staging_problem:
+            raise StagingError(HTTPStatus.BAD_REQUEST, self._staging_problem)
+        try:
+            return await create_staged(self._netbox, bodies)
+        except (AbsentError, DeniedError):
+            self._stored_until = 0.0  # the next round must find any records that were left staged
+            raise
+
+    async def _send(
+        self, method: str, items: Sequence[tuple[RecordPlace, Record]], *, staged: bool = False
+    ) -> None:
         """NetBox writes all records of a request or none, so a refused request is halved."""
         path, vrf, _ = items[0][0]
         try:
@@ -206,25 +227,35 @@ class Mirror:
         except RejectedError as error:
             self._refuse(items, error)
             return
+        bodies = [{**common, **fields} for _, fields in items]
         try:
-            answer = await self._netbox.ask(method, path, body=[{**common, **fields} for _, fields in items])
+            if staged:
+                records = await self._create_staged(bodies)
+            else:
+                records = (await self._netbox.ask(method, path, body=bodies)).body or ()
+        except StagingError as error:
+            self._staging_problem = str(error)
+            self._refuse(items, error, "unrecorded")
+            return
         except RejectedError as error:
             if len(items) == 1:
                 self._refuse(items, error)
             else:
-                await self._send(method, items[: len(items) // 2])
-                await self._send(method, items[len(items) // 2 :])
+                await self._send(method, items[: len(items) // 2], staged=staged)
+                await self._send(method, items[len(items) // 2 :], staged=staged)
             return
         self.written[{"POST": "created", "PATCH": "changed", "DELETE": "deleted"}[method]] += len(items)
-        self._keep(path, answer.body or ())
+        self._keep(path, records)
         for place, fields in items if method == "DELETE" else ():
             del self._stored[place][fields["id"]]
             if not self._stored[place]:
                 del self._stored[place]
 
-    def _refuse(self, items: Sequence[tuple[RecordPlace, Record]], error: RejectedError) -> None:
+    def _refuse(
+        self, items: Sequence[tuple[RecordPlace, Record]], error: RejectedError, kind: str = "refused"
+    ) -> None:
         for place, _ in items:
-            self._blocked[place] = Discrepancy("refused", place.address, place.vrf, str(error))
+            self._blocked[place] = Discrepancy(kind, place.address, place.vrf, str(error))
 
     def _extra(self, kind: str) -> Mapping[str, Any]:
         return self._config.address_fields if kind == ADDRESSES else self._config.prefix_fields

@@ -3,11 +3,15 @@ Gives a pool blocks from a prefix in NetBox.
 
 NetBox creates a block together with our mark. A marked block that is in no pool is added before another one
 is taken, so a crash between the two steps neither loses a block nor takes two.
+
+A block is protected in NetBox first, then searched for the addresses of others, and only then added to the
+pool. So NetBox and the pool never both consider one of its addresses free.
 """
 
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 from http import HTTPStatus
 from ipaddress import ip_network
 from typing import NamedTuple
@@ -29,10 +33,10 @@ from weaveipam.integrations.netbox.client import (
     RejectedError,
     new_fields,
 )
-from weaveipam.integrations.netbox.covers import Covers, is_open
 from weaveipam.integrations.netbox.entries import Discrepancy
 from weaveipam.integrations.netbox.hidden import find_hidden
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
+from weaveipam.integrations.netbox.protection import Protection, is_open, noted_hidden
 
 AGREE_S = 15.0
 """How long the members have to agree to a change of a pool."""
@@ -54,20 +58,34 @@ async def read_pools(daemon: Daemon) -> PoolSnapshot:
     return PoolSnapshot(by_name, usage["pools"], [member["name"] for member in usage["unanswered"]])
 
 
+class BlockContents(NamedTuple):
+    """What NetBox has in a block. The tuples are sorted and disjoint."""
+
+    addresses: tuple[Range, ...]
+    """Addresses with a record, including the hidden ones."""
+    ranges: list[Record]
+    """All IP ranges of the VRF and family."""
+    hidden: tuple[Range, ...]
+    foreign: tuple[Range, ...]
+    """The addresses that the pool must exclude."""
+
+
 class Supply:
     """One source. Methods raise the errors of `NetBox` and `Daemon`."""
 
     def __init__(
-        self, source: Source, config: NetBoxConfig, netbox: NetBox, daemon: Daemon, covers: Covers
+        self, source: Source, config: NetBoxConfig, netbox: NetBox, daemon: Daemon, cluster: str
     ) -> None:
+        """`cluster` is the name in the marks."""
         self.source = source
-        self.covers = covers
+        self.cluster = cluster
         self._config = config
         self._netbox = netbox
         self._daemon = daemon
         self._family = Family(source.prefix.version)
-        self._mark = Mark.of(covers.name, "block")
-        self._mirrored = Mark.of(covers.name)
+        self._mark = Mark.of(cluster, "block")
+        self._mirrored = Mark.of(cluster)
+        self.protection = Protection(source, config, netbox, self._mark)
         self._description = self._mark.describe(f"pool {source.pool}")
         self._settled: list[str] | None = None
         """The ranges with which the pool had all of its blocks."""
@@ -92,15 +110,12 @@ class Supply:
         self._settled = None
         if pool and (why := blocks.obstacle(self.source, pool)):
             raise ManagerError(why)
-        held = await self._held(pools)
-        lacking = [block["prefix"] for block, _ in self._outside_pools(held, pools)]
-        async with self.covers.opened(self._vrf(pools), lacking):  # `find_hidden` cannot see under a cover
-            entries = await self._lacking(held, pools)
+        entries = await self._lacking(await self._held(pools), pools, protect=True)
         if not entries and not is_low:
             self._settled = pool["ranges"] if pool else None
             self._settled_until = time.monotonic() + self._config.verify_interval
             return None
-        entries = entries or await self._lacking([await self._take(pools)], pools)
+        entries = entries or await self._lacking([await self._take(pools)], pools, protect=True)
         if entries:
             await self._add(entries)
         return [entry["range"] for entry in entries]
@@ -112,19 +127,13 @@ class Supply:
         held = await self._held(pools)
         found = [
             Discrepancy("unused-block", entry["range"], vrf, f"NetBox has it for pool {name}, which lacks it")
-            for entry in await self._lacking(held, pools)
+            for entry in await self._lacking(held, pools, protect=False)
         ]
         pool = pools.by_name.get(name)
         if not found and self._is_low(pools):
             why = f"pool {name} needs a block of /{self.source.block}"
             why = (pool and blocks.obstacle(self.source, pool)) or why
             found.append(Discrepancy("low", str(self.source.prefix), vrf, why))
-        whole = blocks.range_of(self.source.prefix)
-        known = union(map(_range, held))
-        for piece in subtract(blocks.ranges_in(pool["ranges"] if pool else (), self._family), known):
-            if both := piece.meet(whole):
-                why = f"pool {name} has it, but NetBox has no such block of this pool"
-                found.append(Discrepancy("unknown-block", format_range(self._family, both), vrf, why))
         return found
 
     def is_block(self, prefix: Record) -> bool:
@@ -169,34 +178,68 @@ class Supply:
         present = blocks.ranges_in(texts, self._family)
         return [(block, pieces) for block in held if (pieces := subtract((_range(block),), present))]
 
-    async def _lacking(self, held: list[Record], pools: PoolSnapshot) -> list[Record]:
-        """Entries of `ranges` for the parts of these blocks that are in no pool."""
-        pool = pools.by_name.get(self.source.pool)
+    async def _lacking(self, held: list[Record], pools: PoolSnapshot, *, protect: bool) -> list[Record]:
+        """
+        Entries of `ranges` for the parts of these blocks that are in no pool.
+
+        They are safe to add only with `protect`, which writes to NetBox.
+        """
+        pool, vrf = pools.by_name.get(self.source.pool), self._vrf(pools)
         entries = []
         for block, pieces in self._outside_pools(held, pools):
-            foreign = await self._foreign(block, self._vrf(pools))
-            for piece in pieces:
-                entries += blocks.entries_for(self.source, piece, foreign, pool)
+            contents = await self._read_block(block, vrf)
+            if protect and self._entries(pieces, contents, pool):
+                await self._protect(block, vrf, contents)
+                contents = await self._read_block(block, vrf)
+            entries += self._entries(pieces, contents, pool)
         return entries
 
-    async def _foreign(self, block: Record, vrf: str) -> tuple[Range, ...]:
-        """Addresses and ranges of others. NetBox calls a block free although it has them."""
+    def _entries(self, pieces: tuple[Range, ...], contents: BlockContents, pool: Pool | None) -> list[Record]:
+        return [
+            entry
+            for piece in pieces
+            for entry in blocks.entries_for(self.source, piece, contents.foreign, pool)
+        ]
+
+    async def _protect(self, block: Record, vrf: str, contents: BlockContents) -> None:
+        """If NetBox rejects a record, the block is used nevertheless, and the guard reports it."""
+        extent = _range(block)
+        gateways = [gateway for gateway in self._gateways(block) if extent.covers(gateway)]
+        exposure = self.protection.find_exposure([extent], gateways, contents.addresses, contents.ranges)
+        await self.protection.protect(vrf, exposure, contents.hidden)
+        await self.protection.wait_for_writers()
+
+    def _gateways(self, block: Record) -> tuple[Range, ...]:
+        return blocks.ranges_in({blocks.gateway_of(self.source, _range(block))} - {"none"}, self._family)
+
+    async def _read_block(self, block: Record, vrf: str) -> BlockContents:
+        """NetBox calls a block free even if it contains addresses and ranges."""
 
         def is_in_vrf(record: Record) -> bool:
             return vrf_of(record) == vrf
 
-        records = await self._netbox.records(ADDRESSES, {"parent": block["prefix"]}, is_in_vrf)
+        def extent_of(records: Iterable[Record]) -> tuple[Range, ...]:
+            return blocks.ranges_in(map(blocks.addresses_of, records), self._family)
+
+        addresses = await self._netbox.records(ADDRESSES, {"parent": block["prefix"]}, is_in_vrf)
         # A range may begin outside of the block, and even outside of the prefix.
-        records += await self._netbox.records(RANGES, {"family": int(self._family)}, is_in_vrf)
-        records = [record for record in records if not (self._mark.is_on(record) and is_open(record))]
-        visible = blocks.ranges_in(map(blocks.addresses_of, records), self._family)
-        hidden = await self._hidden(block, vrf, visible)
-        texts = (
-            blocks.addresses_of(record)
-            for record in records
-            if not self._mirrored.is_on(record) and not (self._mark.is_on(record) and "address" not in record)
+        ranges = await self._netbox.records(RANGES, {"family": int(self._family)}, is_in_vrf)
+        own_ranges = list(filter(self._mark.is_on, ranges))
+        others = [record for record in ranges if not self._mark.is_on(record)]
+        populated = [record for record in own_ranges if not is_open(record)]
+        detected = await self._hidden(block, vrf, extent_of([*addresses, *others, *populated]))
+        hidden = union(
+            [*detected, *(at for record in own_ranges for at in noted_hidden(record, self._family))]
         )
-        return union([*blocks.ranges_in(texts, self._family), *hidden])
+        others += (
+            record
+            for record in addresses
+            if not self._mirrored.is_on(record)
+            and not (self._mark.is_on(record) and extent_of([record]) == self._gateways(block))
+        )
+        return BlockContents(
+            union([*extent_of(addresses), *hidden]), ranges, hidden, union([*extent_of(others), *hidden])
+        )
 
     async def _hidden(self, block: Record, vrf: str, visible: tuple[Range, ...]) -> tuple[Range, ...]:
         parent = await self._parent(vrf)

@@ -1,0 +1,81 @@
+"""
+Creates IP address records inside our populated ranges, without making those ranges available.
+
+NetBox rejects a new address inside a populated range, but since 4.4.9 it accepts an update of an existing
+record. So a record is created with a staging address, and a second request sets its real address. A record
+that a crash leaves in between has the mirror's mark and no allocation, so the mirror deletes it as stale.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+from contextlib import suppress
+from http import HTTPStatus
+from ipaddress import ip_interface, ip_network
+
+from ring.address import parse_range
+from weaveipam.integrations.netbox.blocks import addresses_of
+from weaveipam.integrations.netbox.client import ADDRESSES, RANGES, DeniedError, NetBox, Record, RejectedError
+from weaveipam.integrations.netbox.marks import Mark, vrf_of
+
+STAGING = ip_network("100::/64")
+"""The discard-only prefix of RFC 6666, in which no host has an address. IPv4 records are staged here too."""
+
+
+class StagingError(RejectedError):
+    """NetBox does not support staging, or does not permit it to this token. Other records would fail too."""
+
+
+async def find_populated(netbox: NetBox, mark: Mark, vrf: str, addresses: Sequence[str]) -> set[str]:
+    """Those of the addresses that are inside a populated range with this mark."""
+    records: list[Record] = []
+    with suppress(DeniedError):  # a mirror without sources needs no permission for ranges
+        records = await netbox.records(
+            RANGES, mark.filters, lambda record: mark.is_on(record) and vrf_of(record) == vrf
+        )
+    ranges = [parse_range(addresses_of(record)) for record in records if record.get("mark_populated")]
+    found = set()
+    for text in addresses:
+        family, address = parse_range(text)
+        if any(family is other and extent.covers(address) for other, extent in ranges):
+            found.add(text)
+    return found
+
+
+async def create_staged(netbox: NetBox, bodies: Sequence[Record]) -> list[Record]:
+    """
+    Creates IP addresses through staging addresses, and returns their records.
+
+    Raises:
+        StagingError: no record can be created in this way.
+        RejectedError: NetBox rejects at least one of the records.
+        ManagerError: any other error of `NetBox`. Staged records may remain.
+    """
+    by_staging = {ip_interface(STAGING[secrets.randbits(64)]): body for body in bodies}
+    staged = [{**body, "address": str(address)} for address, body in by_staging.items()]
+    try:
+        created = (await netbox.ask("POST", ADDRESSES, body=staged)).body
+        real = {record["id"]: by_staging[ip_interface(record["address"])]["address"] for record in created}
+        return await _move(netbox, real)
+    except RejectedError as error:
+        if error.status == HTTPStatus.FORBIDDEN:
+            advice = f"Let the token add, change and delete IP addresses, including those in {STAGING}"
+        elif "inside range" in str(error):
+            advice = "Records inside a populated range need NetBox 4.4.9 or later"
+        else:
+            raise
+        raise StagingError(error.status, f"{error}. {advice}") from None
+
+
+async def _move(netbox: NetBox, addresses: dict[int, str]) -> list[Record]:
+    """Sets the address of each record id. If NetBox rejects that, deletes the records."""
+    changes = [{"id": number, "address": address} for number, address in addresses.items()]
+    try:
+        moved: list[Record] = (await netbox.ask("PATCH", ADDRESSES, body=changes)).body
+        if len(moved) < len(changes):  # a bulk request silently skips what the token may not change
+            raise RejectedError(HTTPStatus.FORBIDDEN, "NetBox did not update a new IP address")  # noqa: TRY301 - the same cleanup applies
+    except RejectedError:
+        await netbox.ask("DELETE", ADDRESSES, body=[{"id": number} for number in addresses])
+        raise
+    return moved

@@ -16,6 +16,7 @@ MAY_KNOW = {
     "weaveipam/daemon/ui/model.js": "hides an operator's pool for names, which the API lists",
     "weaveipam/integrations/nephio/names.py": "each network instance has a pool for names of its own",
     "weaveipam/integrations/netbox/entries.py": "keeps addresses that only number entries out of NetBox",
+    "weaveipam/integrations/netbox/staging.py": "stages records in the same prefix, unrelated to names",
 }
 
 pytestmark = pytest.mark.sources

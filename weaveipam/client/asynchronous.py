@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, cast
 
 from weaveipam.client import answers, operations, watch
@@ -128,6 +128,10 @@ class Daemon(AsyncClient):
             return cast(
                 "answers.PoolChanges", {**await self.status(), "deleted": [], "complete": True, "last": ""}
             )
+
+    async def report_netbox(self, details: Mapping[str, str], ttl_s: int) -> None:
+        """Replaces the NetBox problems that the daemon's checks list. `details` has a text for each kind."""
+        await self._call("PUT", "netbox", "problems", body={"problems": dict(details), "ttl": ttl_s})
 
     # Any request
 

@@ -22,6 +22,8 @@ from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
 from weaveipam.daemon.http.check import FIND
 from weaveipam.daemon.http.events import EVENTS
+from weaveipam.daemon.http.netbox_report import NetBoxReport
+from weaveipam.daemon.http.netbox_report import routes as netbox_routes
 from weaveipam.daemon.http.routes import TURNED, Turned
 from weaveipam.daemon.http.tls import Certificate
 from weaveipam.daemon.http.tokens import Tokens
@@ -43,13 +45,14 @@ TOKENS_NAME = "http-tokens.json"
 
 
 class LongPolls(NamedTuple):
-    """The sources for the HTTP routes that can wait."""
+    """The sources for the HTTP routes that can wait, and for checks."""
 
     turned: Turned
     announcements: PollAnnouncements
     changes: RecentChanges
     pool_changes: RecentPools
     find: Find
+    netbox: NetBoxReport
 
 
 async def open_listeners(
@@ -83,8 +86,9 @@ async def open_listeners(
     listening = listen_unix(config.socket)
     stack.callback(unlink_unix, config.socket, listening.inode)
     local = application(metrics.ask, metrics.exposition, editor, reloader, tokens=tokens)
-    local[TURNED], local[ANNOUNCEMENTS], local[CHANGES], local[POOL_CHANGES], local[FIND] = polls
+    local[TURNED], local[ANNOUNCEMENTS], local[CHANGES], local[POOL_CHANGES], local[FIND], netbox = polls
     local[EVENTS] = reporter.recent
+    local.add_routes(netbox_routes(netbox))
     api = await serve(local, [listening.socket], reporter)
     stack.push_async_callback(api.cleanup)
     if config.http is not None:
@@ -97,7 +101,7 @@ async def open_listeners(
             tokens=tokens,
             public=lambda: reloader.running.http_public,
         )
-        remote[TURNED], remote[ANNOUNCEMENTS], remote[CHANGES], remote[POOL_CHANGES], remote[FIND] = polls
+        remote[TURNED], remote[ANNOUNCEMENTS], remote[CHANGES], remote[POOL_CHANGES], remote[FIND], _ = polls
         remote[EVENTS] = reporter.recent
         tcp = listen_tcp(config.http, missing=True)
         _warn_of_missing(tcp.getsockname()[0], config.http, reporter)

@@ -33,6 +33,7 @@ from weaveipam.daemon.damage import damage_problems
 from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.garbage import short_collections
 from weaveipam.daemon.history import Historian
+from weaveipam.daemon.http.netbox_report import NetBoxReport
 from weaveipam.daemon.identity import (
     identity_of,
     identity_record,
@@ -44,7 +45,7 @@ from weaveipam.daemon.inbox import Inbox
 from weaveipam.daemon.keyring import KeyringEditor, KeyringFile
 from weaveipam.daemon.kubernetes.node_watch import with_stored_node
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
-from weaveipam.daemon.kubernetes.startup import start_kubernetes
+from weaveipam.daemon.kubernetes.startup import KubernetesParts, start_kubernetes
 from weaveipam.daemon.lazy_imports import lasting
 from weaveipam.daemon.listeners import LongPolls, open_listeners
 from weaveipam.daemon.lock import DaemonLock
@@ -154,9 +155,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         reloader.on_change = partial(_follow, reporter, advertised)
         kubernetes = await start_kubernetes(stack, reloader, ask, reporter, advertised, metrics, keys)
         driver.on_revision = kubernetes.note_revision
-        polls = LongPolls(
-            driver.turned, kubernetes.announcements, driver.changes, driver.pool_changes, kubernetes.find
-        )
+        polls = _long_polls(driver, kubernetes)
         cni = await open_listeners(stack, reloader, metrics, editor, reporter, polls, kubernetes.pods)
         # Ready means that the process has started: the node may need peers that only containers connect, and
         # container runtimes start after this unit.
@@ -170,7 +169,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
             "watchdog": notifier.feed_watchdog(),
             **kubernetes.tasks(),
             "addresses": follow(advertised, transport, driver.ask, reporter),
-            "inspector": inspector.run(ask, partial(_findings, config, kubernetes.findings)),
+            "inspector": inspector.run(ask, partial(_findings, config, kubernetes.findings, polls.netbox)),
         }
         await _until_stopped(driving, stop_signal, beside)
         notifier.stopping()
@@ -207,9 +206,22 @@ def _identified(
     return config, read, opened, identity_of(config, opened, machine, reporter)
 
 
-def _findings(config: Config, of_kubernetes: Callable[[], Iterable[Problem]]) -> list[Problem]:
+def _long_polls(driver: Driver, kubernetes: KubernetesParts) -> LongPolls:
+    return LongPolls(
+        driver.turned,
+        kubernetes.announcements,
+        driver.changes,
+        driver.pool_changes,
+        kubernetes.find,
+        NetBoxReport(),
+    )
+
+
+def _findings(
+    config: Config, of_kubernetes: Callable[[], Iterable[Problem]], netbox: NetBoxReport
+) -> list[Problem]:
     """The problems of this node that only the daemon can see, and not its state machine."""
-    return [*of_kubernetes(), *damage_problems(config.data_dir / STORE_NAME)]
+    return [*of_kubernetes(), *netbox.problems(), *damage_problems(config.data_dir / STORE_NAME)]
 
 
 def _check_pools(config: Config, records: Sequence[Record], reporter: Reporter) -> None:

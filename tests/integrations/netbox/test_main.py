@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import io
+import json
 import re
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack, aclosing, contextmanager
 from ipaddress import ip_interface, ip_network
 from pathlib import Path
 from typing import Any
@@ -26,11 +27,13 @@ from weaveipam.cli.program import program
 from weaveipam.client import asynchronous
 from weaveipam.config.netbox import load_netbox
 from weaveipam.core.protocol.reports import Level
+from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.grpc.purelb_store import SHARES_RANGE
 from weaveipam.integrations.netbox.client import BATCH, NetBox
 from weaveipam.integrations.netbox.main import Synchroniser
 from weaveipam.integrations.netbox.metrics import serving
+from weaveipam.integrations.netbox.problems import publish
 from weaveipam.system.log import PlainLog
 
 pytestmark = pytest.mark.slow
@@ -358,7 +361,10 @@ async def test_records_of_others_are_left_alone(
     server.database.refused, server.database.ignored_filters = {"10.9.0.12"}, {"description__isw", "address"}
     sync = build(mirror="mixed")
 
-    assert "cannot write 2 of the records" in (await sync.once())[0]
+    assert [problem.partition(":")[0] for problem in await sync.once()] == [
+        "cannot write 1 of the records. 10.9.0.10 is taken",
+        "cannot write 1 of the records. 10.9.0.12 is refused",
+    ]
     assert (await kinds(sync), len(described(server))) == (["refused", "taken"], 6)
     next(each for each in server.database.all(ADDRESSES) if ".15/" in each["address"])["description"] = "mine"
     for last in range(10, 16):
@@ -713,3 +719,55 @@ async def test_the_address_of_an_interface_stays(
     record["assigned_object_id"] = None
     assert await build(mirror="primary").once() == []
     assert described(server)["10.56.0.9/24"] == "[weaveipam:c] vm-2 on a"
+
+
+def checked(daemon: Daemon, *flags: str) -> dict[str, str]:
+    """The problems with NetBox that `weaveipam check` lists, by kind."""
+    result = CliRunner().invoke(program, ["check", *flags, "-o", "json", "--socket", str(daemon.socket)])
+    problems = json.loads(result.stdout)
+    assert result.exit_code == (4 if problems else 0)
+    return {each["kind"]: each["detail"] for each in problems if each["kind"].startswith("netbox-")}
+
+
+async def test_check_reports_what_diff_knows(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """The daemon beside the process lists lasting differences, and `--all` lists them at any daemon."""
+    a, b = daemons
+    server.database.add(PREFIXES, prefix="10.68.0.0/16")
+    server.forbidden = {("POST", RANGES)}
+    create(a, "checked", "10.68.9.0/24", manual=True)
+    allocate(a, "checked", "checked", address="10.68.9.7")
+    server.database.add(ADDRESSES, address="10.68.9.7/24", description="printer")
+    sync = build(source="pool=checked,prefix=10.68.0.0/16,low=300", mirror="checked,typo")
+    await sync.once()
+
+    found = checked(a)
+    assert await kinds(sync) == ["no-pool", "taken", "unknown-block", "unprotected"]
+    assert (list(found), checked(b, "--all")) == ([f"netbox-{kind}" for kind in await kinds(sync)], found)
+    assert re.search("10.68.9.7 is taken.*printer.*weaveipam netbox diff", found["netbox-taken"])
+
+    await build(mirror="pods").once()
+    assert checked(a) == {}
+
+
+async def test_check_follows_the_running_process(
+    daemons: list[Daemon], server: NetBoxServer, build: Build
+) -> None:
+    """An error is listed until a round succeeds."""
+    server.expired.add(TOKEN)
+    sync = build(mirror="pods", interval=0.01)
+    async with asyncio.TaskGroup() as tasks:
+        task = tasks.create_task(sync.run())
+        await until(lambda: "Token expired" in checked(daemons[0]).get("netbox-failed", ""))
+        server.expired.clear()
+        await until(lambda: not checked(daemons[0]))
+        task.cancel()
+
+
+async def test_any_text_reaches_check(daemons: list[Daemon]) -> None:
+    """A long text with control characters, as NetBox may send one, is shortened to one line."""
+    async with aclosing(asynchronous.Daemon(str(daemons[0].socket))) as daemon:
+        await publish(daemon, [Problem("refused", "a\nb" * 1000)], 60)
+
+    assert checked(daemons[0])["netbox-refused"].startswith("a?ba?b")

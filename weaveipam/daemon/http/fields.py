@@ -214,7 +214,7 @@ def switch(description: str) -> Field:
     return Field(description, {"type": "boolean"}, Fields.switch, absent=False)
 
 
-def labels(description: str, absent: tuple[()] | None = ()) -> Field:
+def labels(description: str, absent: tuple[()] | None = (), characters_max: int = LABEL_BYTES_MAX) -> Field:
     """An object of strings, read as sorted pairs."""
 
     def read(fields: Fields, key: str) -> tuple[tuple[str, str], ...]:
@@ -222,10 +222,10 @@ def labels(description: str, absent: tuple[()] | None = ()) -> Field:
         if len(pairs) > LABELS_MAX:
             fields.wrong(key, f"expected at most {LABELS_MAX} labels, not {len(pairs)}")
         for part in (*pairs, *filter(None, pairs.values())):
-            fields.fitting(key, part, LABEL_BYTES_MAX)
+            fields.fitting(key, part, characters_max)
         return tuple(sorted(pairs.items()))
 
-    name = line_schema(LABEL_BYTES_MAX)
+    name = line_schema(characters_max)
     entries = {"propertyNames": name, "additionalProperties": {**name, "minLength": 0}}
     return Field(description, {"type": "object", "maxProperties": LABELS_MAX, **entries}, read, absent)
 

@@ -452,6 +452,15 @@ _INTERNAL = {
         body=Body("NodeReport"),
         is_internal=True,
     ),
+    "report_netbox": Operation(
+        "PUT /v1/netbox/problems",
+        list[answers.Problem],
+        "Replace the problems of `weaveipam netbox sync`. Checks of this daemon list them until they expire.",
+        body=schema.NETBOX_REPORT,
+        refusals=(404,),
+        is_local=True,
+        is_internal=True,
+    ),
 }
 
 GROUPS: Mapping[str, tuple[str, Mapping[str, Operation]]] = {

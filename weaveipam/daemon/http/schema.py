@@ -207,6 +207,13 @@ NEW_TOKEN = Body(
         "pools": names("It may allocate and release in these pools. Default: it only reads.", most=POOLS_MAX),
     },
 )
+NETBOX_REPORT = Body(
+    "NetBoxReport",
+    {
+        "problems": labels("A sentence for each kind of problem.", characters_max=1000).required(),
+        "ttl": number("Seconds until the report expires.", 1, 3600).required(),
+    },
+)
 NEW_KEY = Body(
     "NewKey",
     {

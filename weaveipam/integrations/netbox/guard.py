@@ -106,21 +106,29 @@ class Guard:
                 found.append(Discrepancy("taken", self._text(both), survey.vrf, why))
         return found
 
+    def unknown_blocks(self, survey: Survey) -> list[Discrepancy]:
+        """The ranges of the pool that NetBox may give to others, because it has no block for them."""
+        why = f"pool {self.source.pool} has it, but NetBox has no such block of this pool"
+        return [Discrepancy("unknown-block", self._text(piece), survey.vrf, why) for piece in survey.unknown]
+
     async def differences(self, survey: Survey) -> list[Discrepancy]:
         """All that is wrong in a survey. It changes nothing."""
         pool, exposure = f"pool {self.source.pool}", survey.exposure
         offered = (*exposure.uncovered, *self._in(exposure.open_ranges))
         kinds = (
-            ("unknown-block", survey.unknown, f"{pool} has it, but NetBox has no such block of this pool"),
             ("unreserved", survey.unreserved, f"NetBox has it for another use, and {pool} may give it out"),
             ("unprotected", exposure.gateways, f"this gateway of {pool} has no record"),
             ("unprotected", offered, f"{pool} has it, and NetBox offers it"),
         )
-        return await self.taken(survey) + [
-            Discrepancy(kind, self._text(piece), survey.vrf, why)
-            for kind, pieces, why in kinds
-            for piece in pieces
-        ]
+        return (
+            await self.taken(survey)
+            + self.unknown_blocks(survey)
+            + [
+                Discrepancy(kind, self._text(piece), survey.vrf, why)
+                for kind, pieces, why in kinds
+                for piece in pieces
+            ]
+        )
 
     async def _addresses(self, vrf: str, cidrs: Sequence[str]) -> tuple[Range, ...]:
         """The addresses in these prefixes that have a record, except those of the mirror."""

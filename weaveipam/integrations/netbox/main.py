@@ -11,11 +11,13 @@ from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.config.netbox import NetBoxConfig
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.integrations.address_manager import FullError, ManagerError
 from weaveipam.integrations.netbox.client import NetBox
 from weaveipam.integrations.netbox.entries import Discrepancy
 from weaveipam.integrations.netbox.guard import Guard
 from weaveipam.integrations.netbox.mirror import Mirror
+from weaveipam.integrations.netbox.problems import FAILED, publish, summarise_blocked
 from weaveipam.integrations.netbox.source import Supply, read_pools
 from weaveipam.system.log import PlainLog
 
@@ -27,6 +29,12 @@ BLOCKS_MAX = 16
 """Blocks that a source takes in one round."""
 IDLE_RATIO = 10
 """The mirror and the guards pause at least so many times as long as they needed for their lists."""
+REPORT_INTERVAL_S = 10.0
+"""The longest pause between two reports to the daemon. A restarted daemon has lost the last one."""
+REPORT_TTL_S = 60
+"""How long `weaveipam check` lists the problems after the process has stopped."""
+ONCE_REPORT_TTL_S = 600
+"""The same after a single round, which a timer may repeat."""
 
 
 class Synchroniser:
@@ -50,12 +58,18 @@ class Synchroniser:
         """The addresses of others that pools have reserved in the last round."""
         self.advice: list[str] = []
         """Why NetBox still offers addresses of pools. Sources and the mirror work all the same."""
-        self.problems: dict[str, list[str]] = {"source": [], "mirror": [], "guard": []}
+        self._unknown_blocks: list[Discrepancy] = []
+        self._problems: dict[str, list[Problem]] = {"source": [], "mirror": [], "guard": []}
+
+    @property
+    def problems(self) -> dict[str, list[str]]:
         """The problems in the last round of each part."""
+        return {part: [problem.detail for problem in found] for part, found in self._problems.items()}
 
     async def run(self) -> None:
         """Runs until it is cancelled. A long backlog of the mirror does not delay the sources."""
         async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._keep_publishing())
             if self._config.source:
                 tasks.create_task(self._repeat("source", self._supply))
                 tasks.create_task(self._repeat("guard", self._guard))
@@ -71,6 +85,7 @@ class Synchroniser:
             await self._round("mirror", self._reflect)
         if self._config.source:
             await self._round("guard", self._guard)
+        await self._publish(ONCE_REPORT_TTL_S)
         return list(dict.fromkeys(problem for part in self.problems.values() for problem in part))
 
     async def differences(self) -> list[Discrepancy]:
@@ -94,27 +109,39 @@ class Synchroniser:
             found.append(Discrepancy("unanswered", "", "", f"{', '.join(pools.silent)} did not answer"))
         return found
 
-    async def _repeat(self, part: str, work: Callable[[], Awaitable[list[str]]]) -> None:
+    async def _keep_publishing(self) -> None:
+        while True:
+            await asyncio.sleep(min(self._config.interval, REPORT_INTERVAL_S))
+            await self._publish(REPORT_TTL_S)
+
+    async def _publish(self, ttl_s: int) -> None:
+        """Reports the differences that no round will fix. The backlog is normal, so it is not reported."""
+        problems = [problem for found in self._problems.values() for problem in found]
+        problems += (Problem("unprotected", why) for why in self.advice)
+        problems += (Problem(each.kind, f"{each.address}: {each.detail}") for each in self._unknown_blocks)
+        await publish(self._daemon, problems, ttl_s)
+
+    async def _repeat(self, part: str, work: Callable[[], Awaitable[list[Problem]]]) -> None:
         pause_s = interval_s = self._config.interval
         while True:
             is_done = await self._round(part, work)
             pause_s = interval_s if is_done else max(interval_s, min(2 * pause_s, PAUSE_S_MAX))
             await asyncio.sleep(max(pause_s, IDLE_RATIO * self._listing_s[part]))
 
-    async def _round(self, part: str, work: Callable[[], Awaitable[list[str]]]) -> bool:
+    async def _round(self, part: str, work: Callable[[], Awaitable[list[Problem]]]) -> bool:
         """Returns whether the round came to its end."""
         try:
             await self._identify()
             problems, is_done = await work(), True
         except FAILURES as error:
-            problems, is_done = [str(error)], False
+            problems, is_done = [Problem(FAILED, str(error))], False
         if problems:
             backlog = len(self.mirror.backlog()) if part == "mirror" else 0
-            why = "; ".join(problems)
+            why = "; ".join(problem.detail for problem in problems)
             self._log.update(part, Report.warning("netbox-problem", part=part, why=why, backlog=backlog))
-        elif self.problems[part]:
+        elif self._problems[part]:
             self._log.update(part, Report.info("netbox-recovered", part=part))
-        self.problems[part] = problems
+        self._problems[part] = problems
         return is_done
 
     async def _identify(self) -> None:
@@ -131,9 +158,9 @@ class Synchroniser:
             self._guards = [Guard(supply, *parts) for supply in self._supplies]
             self.mirror = Mirror(*parts, cluster)
 
-    async def _supply(self) -> list[str]:
+    async def _supply(self) -> list[Problem]:
         """Serves the sources in their order. So a pool uses a second prefix when its first one is full."""
-        problems: list[str] = []
+        problems: list[Problem] = []
         full: dict[tuple[str, int], str] = {}
         pools = await read_pools(self._daemon)
         for supply in self._supplies:
@@ -152,13 +179,14 @@ class Synchroniser:
             except FullError as error:
                 full[source.pool, source.prefix.version] = str(error)
             except FAILURES as error:
-                problems.append(str(error))
+                problems.append(Problem(FAILED, str(error)))
                 pools = await read_pools(self._daemon)  # the pool may have changed all the same
-        return [*dict.fromkeys(problems), *full.values()]
+        return [*dict.fromkeys(problems), *(Problem("low", why) for why in full.values())]
 
-    async def _guard(self) -> list[str]:
-        problems: list[str] = []
+    async def _guard(self) -> list[Problem]:
+        problems: list[Problem] = []
         advice: list[str] = []
+        unknown_blocks: list[Discrepancy] = []
         self.reserved, self._listing_s["guard"] = [], 0.0
         pools = {pool["name"]: pool for pool in await self._daemon.pool_documents()}
         for guard in (guard for guard in self._guards if guard.source.pool in pools):
@@ -166,7 +194,9 @@ class Synchroniser:
             survey = await guard.survey(pools[name], self._assigned())
             if taken := await guard.taken(survey):
                 first = f"{taken[0].address} is taken: {taken[0].detail}"
-                problems.append(f"{len(taken)} of the addresses of pool {name} may be in use twice. {first}")
+                why = f"{len(taken)} of the addresses of pool {name} may be in use twice. {first}"
+                problems.append(Problem("taken", why))
+            unknown_blocks += guard.unknown_blocks(survey)
             self._listing_s["guard"] += time.monotonic() - began
             try:
                 if survey.unreserved:
@@ -175,20 +205,21 @@ class Synchroniser:
                             self.reserved.append(text)
                             self._log(Report.info("netbox-reserved", pool=name, range=text))
             except DaemonError as error:
-                problems.append(f"pool {name} cannot reserve addresses that NetBox has for others: {error}")
+                why = f"pool {name} cannot reserve addresses that NetBox has for others: {error}"
+                problems.append(Problem("unreserved", why))
             try:
                 advice += await guard.protect(survey)
             except ManagerError as error:
-                problems.append(str(error))
+                problems.append(Problem(FAILED, str(error)))
         for why in sorted(set(advice) - set(self.advice)):
             self._log(Report.warning("netbox-unprotected", why=why))
-        self.advice = sorted(set(advice))
+        self.advice, self._unknown_blocks = sorted(set(advice)), unknown_blocks
         return problems
 
     def _assigned(self) -> list[Discrepancy]:
         return [difference for difference in self.mirror.blocked() if difference.kind == "assigned"]
 
-    async def _reflect(self) -> list[str]:
+    async def _reflect(self) -> list[Problem]:
         mirror = self.mirror
         began = time.monotonic()
         await mirror.read_cluster()  # first, so that the backlog is known while NetBox is down
@@ -199,13 +230,10 @@ class Synchroniser:
         if mirror.written != before:
             counts = {name: count - before[name] for name, count in mirror.written.items()}
             self._log(Report.info("netbox-written", **counts))
-        problems = self._unknown_pools()
+        problems = [Problem("no-pool", why) for why in self._unknown_pools()]
         if mirror.hold and mirror.backlog():
-            problems.append(f"no record is deleted, because {mirror.hold}")
-        if blocked := mirror.blocked():
-            first = f"{blocked[0].address} is {blocked[0].kind}: {blocked[0].detail}"
-            problems.append(f"cannot write {len(blocked)} of the records. {first}")
-        return problems
+            problems.append(Problem("held", f"no record is deleted, because {mirror.hold}"))
+        return [*problems, *summarise_blocked(mirror.blocked())]
 
     def _unknown_pools(self) -> list[str]:
         return [f"there is no pool {name} to mirror" for name in self.mirror.unknown_pools]

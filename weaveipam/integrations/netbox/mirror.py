@@ -232,7 +232,7 @@ class Mirror:
             if staged:
                 records = await self._create_staged(bodies)
             else:
-                records = (await self._netbox.ask(method, path, body=bodies)).body or ()
+                records = (await self._netbox.ask(method, path, body=bodies)).body or []
         except StagingError as error:
             self._staging_problem = str(error)
             self._refuse(items, error, "unrecorded")

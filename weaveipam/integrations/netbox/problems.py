@@ -1,0 +1,45 @@
+"""Summarises the problems of `weaveipam netbox sync`, and sends them to the daemon for `weaveipam check`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+
+from weaveipam.client.asynchronous import Daemon
+from weaveipam.client.errors import DaemonError
+from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.integrations.netbox.entries import Discrepancy
+
+FAILED = "failed"
+"""The kind of an error. All other kinds are those of `weaveipam netbox diff`."""
+SUMMARY_CHARACTERS_MAX = 900
+"""With the advice, this fits the limit of the daemon's route."""
+_ADVICE = " `weaveipam netbox diff` lists all differences."
+
+
+def summarise_blocked(blocked: Iterable[Discrepancy]) -> Iterator[Problem]:
+    """One problem for each kind of record that the mirror cannot write."""
+    by_kind: dict[str, list[Discrepancy]] = {}
+    for difference in blocked:
+        by_kind.setdefault(difference.kind, []).append(difference)
+    for kind, found in by_kind.items():
+        first = f"{found[0].address} is {kind}: {found[0].detail}"
+        yield Problem(kind, f"cannot write {len(found)} of the records. {first}")
+
+
+async def publish(daemon: Daemon, problems: Iterable[Problem], ttl_s: int) -> None:
+    """Replaces the daemon's report, which then lasts for `ttl_s`. Errors of the daemon are ignored."""
+    by_kind: dict[str, list[str]] = {}
+    for problem in dict.fromkeys(problems):
+        by_kind.setdefault(problem.kind, []).append(problem.detail)
+    details = {kind: _detail(kind, sentences) for kind, sentences in by_kind.items()}
+    # The rounds already report an unreachable daemon, and a daemon of 0.3.0 lacks the route.
+    with suppress(DaemonError):
+        await daemon.report_netbox(details, ttl_s)
+
+
+def _detail(kind: str, sentences: Iterable[str]) -> str:
+    """One printable line. The sentences can quote what users have written in NetBox."""
+    text = "".join(character if character.isprintable() else "?" for character in "; ".join(sentences))
+    text = text[:SUMMARY_CHARACTERS_MAX].rstrip(".") + "."
+    return text if kind == FAILED else text + _ADVICE

@@ -169,9 +169,10 @@ def test_a_host_with_a_new_disk_gets_its_allocations_back(three: Cluster) -> Non
 
 
 def test_a_removed_daemon_that_returns_keeps_its_allocations(three: Cluster) -> None:
-    """The heir deletes its copy, unless a client has claimed the allocation there."""
+    """The heir deletes its copy, except of cluster-wide keys, and of keys that a client has claimed there."""
     had = [three.allocate("c", request.key, request) for request in (VM, PAIR)]
     three.allocate("c", "moved", replace(VM, key="moved"))
+    three.allocate("c", "vip", VIP)
     three.run(1)
     three.crash("c")
     remove(three, "c", "a")
@@ -180,7 +181,8 @@ def test_a_removed_daemon_that_returns_keeps_its_allocations(three: Cluster) -> 
     three.start("c")
     three.run(30)
 
-    assert set(allocations(three, "abc")) == {("c", "vm"), ("c", "pair"), (heir, "moved")}
+    assert set(allocations(three, "abc")) == {("c", "vm"), ("c", "pair"), (heir, "moved"), (heir, "vip")}
+    assert "address-in-use-twice" not in three.events()
     assert [three.allocate("c", request.key, request) for request in (VM, PAIR)] == had
     assert set().union(*(problems(three, name) for name in "abc")) == set()
 
@@ -194,6 +196,26 @@ def test_a_cluster_of_two_has_everything_on_both_nodes(two: Cluster, lost: str, 
 
     assert {kept.given for kept in allocations(two, survivor).values()} == had
     assert ("records-may-be-lost" in two.events(survivor)) == (lost == "a")
+
+
+@pytest.mark.parametrize("seeds", ["a", "ab"])
+def test_a_cluster_of_two_responds_after_the_second_copy(
+    cluster: MakeCluster, make_pool: MakePool, seeds: str
+) -> None:
+    """The first node is a majority by itself, whether it is the only elector or one of two."""
+    made = cluster()
+    made.form(seeds, make_pool("p", "10.0.0.0/24"))
+    if "b" not in seeds:
+        made.add("b", join="a")
+    made.run(10)
+    made.allocate("a", "vip", replace(VIP, durable=False))
+    made.run(1)
+    made.delay = lambda _name, _send: 0.05
+
+    number = made.ask("a", VIP, 0.04)
+    assert number not in made.answers
+    made.run(0.2)
+    assert made.answers[number].allocation.durable
 
 
 def test_the_only_elector_works_without_its_standby(two: Cluster) -> None:

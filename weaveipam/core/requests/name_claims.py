@@ -77,6 +77,11 @@ def _is_replica(entry: NameEntry) -> bool:
     return entry.action is NameAction.STORE and entry.record.kept is not None
 
 
+def _needs_second_disk(entry: NameEntry) -> bool:
+    """Whether an entry matters after the loss of this daemon, so that a standby gets it too."""
+    return _is_replica(entry) or entry.action is NameAction.END
+
+
 class NameClaims:
     """This daemon's side of the records of names: as their owner, and as an elector."""
 
@@ -243,6 +248,9 @@ class NameClaims:
             self._store_all()  # no promise lists a name that has moved between two promises
         elif before.electors != state.electors:
             self._local.leases.mark_durable()  # no promise lists them, and 0.3.0 does not pass them on
+            for place in self.replication.pending:
+                self._stored.pop(place, None)
+                self._mark(place)
         records = [(sent.entry.action, sent.entry.record) for sent in self._under_way.values()]
         self._under_way, self._places = {}, {}  # only the answers of one set of electors count together
         self._nameless.clear()
@@ -330,14 +338,15 @@ class NameClaims:
         silent = self._receivers(entry) - under_way.answered
         waited = (now - under_way.sent_at) / self._local.settings.donor_timeout_s
         is_awaited = any(map(self._is_present, silent))
-        if self.replication.standby in silent and is_awaited:
-            if waited < 1:
-                return
-            is_awaited = waited < STANDBY_PATIENCE  # a daemon of 0.3.0 never responds as a standby
+        is_only_here = under_way.answered == {self._local.me}
+        if is_only_here and is_awaited and waited < 1 and _needs_second_disk(entry):
+            return  # the only elector, or the first of two, is a majority by itself
+        if self.replication.standby in silent and waited >= STANDBY_PATIENCE:
+            is_awaited = False  # a daemon of 0.3.0 never responds as a standby
         if not under_way.is_concluded:
             under_way.is_concluded = True
             self._conclude(under_way)
-        if _is_replica(entry) and under_way.answered != {self._local.me}:
+        if _is_replica(entry) and not is_only_here:
             self.replication.note_done(entry.record.place)
         if entry.action is NameAction.LOOK or not is_awaited:
             self._end(entry.record.place)
@@ -345,10 +354,7 @@ class NameClaims:
                 self.replication.note_skipped(silent)
 
     def _receivers(self, entry: NameEntry) -> frozenset[Peer]:
-        """The members that get an entry. A standby only needs what it may have to keep, and the ends."""
-        if _is_replica(entry) or entry.action is NameAction.END:
-            return self.replication.holders
-        return self._state.electors
+        return self.replication.holders if _needs_second_disk(entry) else self._state.electors
 
     def _conclude(self, under_way: _UnderWay) -> None:
         record, action = under_way.entry.record, under_way.entry.action

@@ -52,6 +52,11 @@ class Replication:
         """The members that store this daemon's records."""
         return self._electors if self.standby is None else self._electors | {self.standby}
 
+    @property
+    def pending(self) -> Iterable[Place]:
+        """The records that no other member has confirmed."""
+        return self._pending.keys()
+
     def note_sent(self, place: Place, now: float) -> None:
         """Note that a record needs a replica."""
         self._pending.setdefault(place, now)

@@ -259,7 +259,9 @@ class Reclaimer:
     def _reserve(self, lent: Lent, allocation: Allocation | None, until: float) -> list[Step]:
         loan = lent.loan
         steps = self._local.lend([lent], until)
-        if steps and allocation is not None and not is_shared(allocation.key, loan.key):
+        if allocation is None or (allocation.durable and allocation.key == loan.key):
+            return steps  # if it is the same allocation, the sender deletes its copy
+        if steps and not is_shared(allocation.key, loan.key):
             steps.append(
                 _report_twice(
                     loan, KeyHolder(loan.key, lent.holder), KeyHolder(allocation.key, self._local.me)

@@ -17,8 +17,9 @@ import pytest
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, Process
 from simulations.testbeds.hosts.relay import Relay
-from support.releases import LATE_0_1, PREVIOUS, check_out
+from support.releases import LATE_0_1, PREVIOUS, RELEASE_0_3, check_out
 from weaveipam import AsyncClient, Client, IncompleteError
+from weaveipam.core.protocol.records import Record, StoredName
 from weaveipam.daemon.main import STORE_NAME
 from weaveipam.daemon.store import Store
 
@@ -63,12 +64,20 @@ class Host(Daemon):
 
     def stored(self) -> set[str]:
         """The kinds of records in its store."""
+        return {type(record).__name__ for record in self._records()}
+
+    def replicas(self) -> set[str]:
+        """The keys of the allocations that it stores as an elector."""
+        names = (record.name for record in self._records() if isinstance(record, StoredName))
+        return {name.kept.key for name in names if name.kept}
+
+    def _records(self) -> Sequence[Record]:
         with TemporaryDirectory() as copy:
             for path in (self.plan.directory / "data").glob(f"{STORE_NAME}*"):
                 shutil.copy(path, copy)
             opened = Store.open(Path(copy, STORE_NAME))
             opened.store.close()
-        return {type(record).__name__ for record in opened.records}
+        return opened.records
 
     def events(self, name: str) -> list[Any]:
         """The entries of its log with this event."""
@@ -288,3 +297,23 @@ def test_a_running_daemon_of_0_1_needs_0_2_in_between(make_hosts: MakeHosts, lat
     assert "each release in between" in a.events("wire-version")[0]["detail"]
     b.wait_ready()
     assert a.allocate("one") != b.allocate("two")
+
+
+def test_durable_allocations_of_0_3_are_replicated_after_the_upgrade(
+    make_hosts: MakeHosts, tmp_path: Path
+) -> None:
+    """The daemons are upgraded one by one, with decisions in between. Then the first one is lost."""
+    old = check_out(RELEASE_0_3, tmp_path / "sources", "weaveipam", "ring", "cni")
+    a, b, c = hosts = make_hosts("abc")
+    run(dict.fromkeys(hosts, old))
+    had = {"vm": a.allocate("vm", durable=True), "vip": a.allocate("vip", durable=True, cluster_key=True)}
+    for number, host in enumerate(hosts):
+        run({host: None})
+        had[f"vm-{number}"] = a.allocate(f"vm-{number}", durable=True)
+        had[f"vip-{number}"] = a.allocate(f"vip-{number}", durable=True, cluster_key=True)
+        create_pool(c, number, hosts)
+    a.wait(lambda: all(had.keys() <= host.replicas() for host in (b, c)), "done with the replication")
+
+    remove(b, a, [b, c])
+
+    assert b.held() | c.held() == had

@@ -14,8 +14,10 @@ from ring.address import Range, meeting
 
 BLOCK_BITS = range(12, 2, -1)
 """Blocks have 4,096 to 8 addresses."""
-DENSITY_MIN = 0.375
-"""The share of a block that must be wanted, so that other daemons lose few free addresses."""
+DENSITY_MIN = 1 / 16
+"""The share of a block that must be wanted, so that other daemons keep most of a sparsely used pool."""
+WANTED_MIN = 3
+"""With fewer wanted addresses, a block saves almost nothing."""
 
 
 def dense_blocks(wanted: Iterable[int], free: Sequence[Range]) -> Iterator[Range]:
@@ -31,7 +33,8 @@ def dense_blocks(wanted: Iterable[int], free: Sequence[Range]) -> Iterator[Range
         size, uncovered = 1 << bits, []
         for number, group in groupby(remaining, key=size.__rfloordiv__):
             addresses, block = list(group), Range(number * size, (number + 1) * size)
-            if len(addresses) >= DENSITY_MIN * size and tuple(meeting(free, block)) == (block,):
+            is_dense = len(addresses) >= max(WANTED_MIN, DENSITY_MIN * size)
+            if is_dense and tuple(meeting(free, block)) == (block,):
                 yield block
             else:
                 uncovered += addresses

@@ -183,6 +183,12 @@ def client() -> Transport:
         return Transport(Endpoint.at(host, token.strip(), ca_file=_flag(CA_FILE)))
 
 
+def require_daemon() -> None:
+    """Raises Failure if `--bundle` takes the place of a running daemon."""
+    if _flag(BUNDLE) is not None:
+        raise Failure("this command needs a running daemon. Run it without --bundle")
+
+
 def ask(method: str, target: str, body: object = None, waits_s: float = 0.0) -> Any:
     """
     Sends a request to the daemon, and returns the decoded JSON of its answer.

@@ -49,7 +49,7 @@ def test_a_backup_goes_to_standard_output_or_to_a_private_file(place: Path, tmp_
     ask(place, "claim", "--key", "vm", "10.32.0.50", "--durable")
     ask(place, "allocate", "--key", "routes/n1/ipv4", "--durable")
     file = tmp_path / "backup.json"
-    documents = [ask(place, "backup", *words) for words in ((), ("-",), ("create", "-"))]
+    documents = [ask(place, "backup", *words) for words in ((), ("-",), ("create", "-"), ("/dev/stdout",))]
 
     assert {"file": str(file), "networks": 1, "pools": 1, "allocations": 1} == ask(place, "backup", file)
     for document in (*documents, json.loads(file.read_text())):
@@ -154,3 +154,16 @@ def test_a_disabled_pool_can_be_restored_node_by_node(place: Path) -> None:
 
     assert ["a", "b", "first"] == keys(place)
     assert pool == ask(place, "pool", "show", "q")["definition"]
+
+
+def test_a_support_bundle_does_not_replace_the_daemon(place: Path, tmp_path: Path) -> None:
+    """A restore that reads a bundle claims nothing, and a bundle is too old to be backed up."""
+    bundle = tmp_path / "bundle.tar.gz"
+    ask(place, "support-bundle", bundle)
+    text = json.dumps({**ask(place, "backup"), "allocations": [durable("vm", "10.32.0.50")]})
+
+    for words in (["restore", "-"], ["create"]):
+        done = run(place, "--bundle", bundle, "backup", *words, typed=text)
+        assert (1, True) == (done.returncode, "without --bundle" in done.stderr)
+
+    assert ["first"] == keys(place)

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from weaveipam import __version__
 from weaveipam.cli.backup.file import Backup
 from weaveipam.cli.cluster_requests import names_of
-from weaveipam.cli.common import Failure, ask
+from weaveipam.cli.common import Failure, ask, require_daemon
 from weaveipam.cli.records.listing import Holders, list_records, ready_status
 from weaveipam.client.unanswered import advice_for
 from weaveipam.core.protocol.keys import is_of_node
@@ -22,6 +22,7 @@ def collect_backup() -> Backup:
     Raises:
         Failure: the daemon is not ready, or a member did not respond.
     """
+    require_daemon()
     status = ready_status()
     created = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
     # Members are listed one after another, so a single pass misses an allocation that moves between two.

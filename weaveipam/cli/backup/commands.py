@@ -64,6 +64,8 @@ def create(*, file: str) -> None:
     The backup contains networks, pools with their reservations, durable allocations and sticky names, and no
     secrets. If a member does not respond, the command fails and writes nothing.
     """
+    if file == "/dev/stdout":  # otherwise the summary would follow the backup in the same stream
+        file = STDOUT
     contents = collect_backup()
     counts = {
         "networks": len(contents.networks),
@@ -73,7 +75,8 @@ def create(*, file: str) -> None:
     try:
         _write(file, contents)
     except OSError as error:
-        raise Failure(f"cannot write the backup to {file}: {error.strerror}") from None
+        target = "standard output" if file == STDOUT else file
+        raise Failure(f"cannot write the backup to {target}: {error.strerror}") from None
     if file != STDOUT:
         emit({"file": file, **counts}, facts={"file": file, **counts})
 

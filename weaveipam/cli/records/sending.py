@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
-from weaveipam.cli.common import Failure, Unreachable, client
+from weaveipam.cli.common import Failure, Unreachable, client, require_daemon
 from weaveipam.cli.output import StepCounter
 from weaveipam.cli.records.results import Result
 from weaveipam.client.async_transport import CONNECTIONS_MAX, AsyncTransport
@@ -46,6 +46,7 @@ def send_claims(claims: Sequence[Claim], prefetches: Sequence[Mapping[str, Any]]
     Raises:
         Failure: the daemon stopped responding, or the claims keep timing out.
     """
+    require_daemon()
     try:
         return asyncio.run(_Sender(len(claims)).send(claims, prefetches))
     except UnreachableError as error:

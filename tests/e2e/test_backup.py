@@ -209,3 +209,28 @@ def test_idle_names_survive_snapshots_of_all_hosts(form: Form, names: str) -> No
 
     assert 2 * len(names) == len(before)
     first.wait(lambda: addresses() == before, "keeping the same names")
+
+
+def test_the_snapshot_of_one_host_does_not_revive_a_released_name(form: Form, tmp_path: Path) -> None:
+    """The restored elector still has its record of the name, but the other electors know the release."""
+    a, b, _ = form("abc")
+    for name in ("kept", "released"):
+        allocate(a, key="vm", sticky=True, name=name)
+        a.ask("DELETE", "/v1/allocations/vm")
+    data, snapshot = a.plan.directory / "data", tmp_path / "snapshot"
+    a.terminate()
+    shutil.copytree(data, snapshot)
+    a.start()
+    a.wait_ready()
+    run(a, "release", "--key", "name/released")
+    a.terminate()
+    shutil.rmtree(data)
+    shutil.copytree(snapshot, data)
+    (data / "restored").touch()
+    a.start()
+    a.wait_ready()
+    removal = ("--socket", a.socket, "peer", "remove", "a")
+    a.wait(lambda: forks.run(*removal).returncode == 0, "rid of its earlier identity", 90)
+
+    b.wait(lambda: bool(state(b)[2]), "listing the names again")
+    assert [("default", "name/kept")] == list(state(b)[2])

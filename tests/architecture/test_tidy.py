@@ -184,6 +184,7 @@ TESTED_THROUGH = {
     "weaveipam.cli.records.sending": "tests/e2e/test_backup.py",
     "simulations.bench.backups": "tests/simulations/bench/test_parts.py",
     "weaveipam.cli.idle_names": "tests/e2e/test_idle_names.py",
+    "weaveipam.daemon.idle_dates": "tests/e2e/test_releases.py",
     "weaveipam.routing.services.loop": "tests/e2e/test_announcing.py",
     "weaveipam.routing.check.duplicates": "tests/e2e/test_situations.py",
     "weaveipam.routing.services.probe_sockets": "tests/routing/services/test_address_holder.py",

@@ -5,15 +5,19 @@ from __future__ import annotations
 import asyncio
 import json
 import shutil
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
+from datetime import datetime
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
 
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, Process
 from simulations.testbeds.hosts.relay import Relay
@@ -164,6 +168,35 @@ def test_a_cluster_is_shared_with_0_2(make_hosts: MakeHosts, previous: Path, see
     del names["c2"]
     assert "name/c2" not in a.held() | b.held()
     assert names == {name: a.use(name) for name in names} == {name: b.use(name) for name in names}
+
+
+def test_time_in_use_under_0_2_is_not_idle_time(make_hosts: MakeHosts, previous: Path) -> None:
+    """A name has no age there. Its age begins with the upgrade or a transfer, and survives a restart."""
+    a, b, c = make_hosts("abc")
+    run({a: None, b: previous, c: previous})
+    for host in (b, c):
+        host.allocate("pod", name=host.name, sticky=True)
+    in_use_until = int(time.time()) + 2
+    a.wait(lambda: time.time() >= in_use_until, "two seconds later")
+    for host in (b, c):
+        host.ask("DELETE", "/v1/allocations/pod")
+    command = partial(forks.run, "--socket", a.socket, "idle-names", "-o", "json")
+
+    def dates() -> dict[str, float]:
+        names = [entry for entry in json.loads(command().stdout) if entry["age_seconds"] is not None]
+        return {entry["name"]: datetime.fromisoformat(entry["since"]).timestamp() for entry in names}
+
+    ran = command("--older-than=1s", "--release")
+    assert ([], True) == (json.loads(ran.stdout), "unknown age on b, c" in ran.stderr)
+    run({b: None})
+    assert 0 == forks.run("--socket", c.socket, "leave").returncode
+    a.wait(lambda: {"b", "c"} == dates().keys(), "aware of both names")
+    upgraded = dates()
+    assert min(upgraded.values()) >= in_use_until
+
+    a.wait(lambda: time.time() >= max(upgraded.values()) + 1, "a second later")
+    run({b: None})
+    a.wait(lambda: upgraded == dates(), "showing the same dates")
 
 
 def test_0_2_is_asked_for_a_history(make_hosts: MakeHosts, previous: Path) -> None:

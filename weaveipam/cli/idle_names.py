@@ -16,6 +16,7 @@ from weaveipam.cli.output import Table, emit
 from weaveipam.client.blocking import path_of, query_of
 from weaveipam.client.names import NAMED_RANGE
 from weaveipam.core.protocol.keys import CLAIM, KEPT
+from weaveipam.core.protocol.values import IDLE_LABEL
 
 COLUMNS = "name range node age pool network+ since+"
 TOLD_EVERY = 100
@@ -38,7 +39,7 @@ def idle_names(*, namespace: str | None, older_than: int | None, release: bool) 
     List the sticky names that nothing uses, or free them.
 
     It asks all daemons. AGE is the time since the last pod or key has released the name. Names of IPAMClaims
-    are left out: they end with their claim.
+    are left out: they end with their claim. Names on daemons of 0.3.0 or earlier have no age.
     """
     if release and namespace is None and older_than is None:
         raise click.UsageError("say which names to free: add --namespace or --older-than")
@@ -47,15 +48,27 @@ def idle_names(*, namespace: str | None, older_than: int | None, release: bool) 
         {**entry, "age_seconds": _age_s(entry)}
         for entry in sorted(listing["allocations"], key=lambda entry: entry["key"])
         if entry["key"].startswith(f"{KEPT}{namespace}/" if namespace else KEPT)
-        if not entry["key"].startswith(KEPT + CLAIM) and (_age_s(entry) or 0) >= (older_than or 0)
+        if not entry["key"].startswith(KEPT + CLAIM)
     ]
+    if older_than:
+        found = _older_than(found, older_than)
     silent = {member["name"]: member for member in listing["unanswered"] if not member.get("earlier")}
     if release:
         found = list(_released(found, silent))
-    rows = [{**row, "age": row["since"] and short_time(row["age_seconds"])} for row in allocation_rows(found)]
+    rows = [
+        {**row, "age": None if row["age_seconds"] is None else short_time(row["age_seconds"])}
+        for row in allocation_rows(found)
+    ]
     emit(found, Table(COLUMNS, rows), facts={"released": len(found)} if release else None)
     if release and silent:
         raise Failure(f"the names at {names_of([*silent.values()])} stay. Repeat the command later")
+
+
+def _older_than(names: Sequence[dict[str, Any]], age_s: int) -> list[dict[str, Any]]:
+    """The names that have been idle for this long. Prints a note about those whose age is unknown."""
+    if nodes := sorted({entry["node"] for entry in names if entry["age_seconds"] is None}):
+        note(f"skipped names of unknown age on {', '.join(nodes)}. Upgrade the daemons on these nodes")
+    return [entry for entry in names if (entry["age_seconds"] or 0) >= age_s]
 
 
 def _released(names: Sequence[dict[str, Any]], silent: dict[str, Any]) -> Iterator[dict[str, Any]]:
@@ -72,5 +85,6 @@ def _released(names: Sequence[dict[str, Any]], silent: dict[str, Any]) -> Iterat
 
 
 def _age_s(entry: Mapping[str, Any]) -> int | None:
-    since = entry["since"]
+    """The idle time of a name; None if its date may include time in use."""
+    since = entry["since"] if IDLE_LABEL in entry["labels"] else None
     return max(0, int(time.time() - datetime.fromisoformat(since).timestamp())) if since else None

@@ -41,6 +41,7 @@ from weaveipam.daemon.identity import (
     name_in_force,
     warn_of_host_name,
 )
+from weaveipam.daemon.idle_dates import with_idle_dates
 from weaveipam.daemon.inbox import Inbox
 from weaveipam.daemon.keyring import KeyringEditor, KeyringFile
 from weaveipam.daemon.kubernetes.node_watch import with_stored_node
@@ -202,7 +203,7 @@ def _identified(
         config = read(at_start=True)
     _check_pools(config, opened.records, reporter)
     lock.hold_name(name)
-    opened = renewed(config, opened, reporter)
+    opened = with_idle_dates(renewed(config, opened, reporter))
     return config, read, opened, identity_of(config, opened, machine, reporter)
 
 

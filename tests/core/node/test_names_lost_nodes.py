@@ -27,7 +27,7 @@ from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.requests.membership import GetDecisionProgress, Leave, RemovePeers
 from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.protocol.requests.remote import AskMembers
-from weaveipam.core.protocol.values import NAMES, STATEFUL_POD_LABEL
+from weaveipam.core.protocol.values import IDLE_LABEL, NAMES, STATEFUL_POD_LABEL
 from weaveipam.core.state.lost_names import SHOWN_S
 from weaveipam.core.state.name_store import ENDS_MAX
 from weaveipam.core.state.sticky_names import RESERVED_S
@@ -463,4 +463,6 @@ def test_an_idle_name_has_its_age_and_its_stateful_pod() -> None:
     remove(it, "c", at="a")
 
     idle = [entry for name in "ab" for entry in it.answer(name, GetAllocations()).allocations if entry.waits]
-    assert [((tie,), True)] * 2 == [(entry.labels, 1020 <= entry.since < 1040) for entry in idle]
+    assert [(((IDLE_LABEL, "true"), tie), True)] * 2 == [
+        (entry.labels, 1020 <= entry.since < 1040) for entry in idle
+    ]

@@ -482,11 +482,18 @@ LABEL_BYTES_MAX = 512
 TTL_MAX_S = 10 * 366 * 24 * 3600
 """Longest time to live of an allocation: ten years. More is a mistake."""
 STATEFUL_POD_LABEL = "weaveipam.io/stateful-pod"
-"""The only label that an idle name keeps: `NAMESPACE/POD`, if the name ends with the pod's StatefulSet."""
+"""The only label that survives a release: `NAMESPACE/POD`, if the name ends with the pod's StatefulSet."""
 KEPT_FROM_LABEL = "weaveipam.io/kept-from"
 """The name of the removed member that had a durable allocation. A repeated request deletes the label."""
 MANAGED_BY_LABEL = "weaveipam.io/managed-by"
 """The label by which a controller recognises its pool and its allocations."""
+IDLE_LABEL = "weaveipam.io/idle"
+"""
+Marks an idle name whose `since` is not earlier than the end of its last use.
+
+Release 0.2.0 left `since` at the start of the last use, and 0.3.0 kept such dates. Every release drops this
+label when the name is used again.
+"""
 NAD_NAMESPACE_LABEL = "weaveipam.io/nad-namespace"
 """The label of a pool that the NetworkAttachmentDefinitions of this namespace may widen."""
 
@@ -547,6 +554,15 @@ class Allocation(NamedTuple):
         """The allocation that reserves its addresses for its sticky name after a release."""
         labels = tuple(label for label in self.labels if label[0] == STATEFUL_POD_LABEL)
         return self._replace(key=kept_key(self.name), durable=True, labels=labels, ttl_s=None)
+
+    @property
+    def lacks_idle_date(self) -> bool:
+        """Whether it is an idle name whose `since` may be the start of its last use; see `IDLE_LABEL`."""
+        return self.waits and all(name != IDLE_LABEL for name, _ in self.labels)
+
+    def idle_since(self, since: int) -> Allocation:
+        """This idle name, with its idle time counted from `since`, in seconds since 1970."""
+        return self._replace(since=since, labels=tuple(sorted({*self.labels, (IDLE_LABEL, "true")})))
 
     @property
     def shared(self) -> bool:

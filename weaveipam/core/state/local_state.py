@@ -499,7 +499,10 @@ class LocalState:
     def dated(self, allocation: Allocation, now: float) -> Allocation:
         """An allocation that begins now, without a request that has the time."""
         offset_s = self.clock_offset_s
-        return allocation if offset_s is None else allocation._replace(since=int(now + offset_s))
+        if offset_s is None:
+            return allocation
+        since = int(now + offset_s)
+        return allocation.idle_since(since) if allocation.waits else allocation._replace(since=since)
 
     def receive_lease(self, allocation: Allocation, boot: str = "") -> None:
         """Store an allocation that another daemon made, of addresses that are free here."""

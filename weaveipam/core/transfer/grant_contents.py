@@ -224,6 +224,8 @@ def _receive_lease(
         return None, []  # a repeated grant; the allocation may have been released since
     if allocation.waits and not can_keep(local, allocation):
         return None, [] if has_name(local, allocation) else [lose_name(local, allocation, now)]
+    if allocation.lacks_idle_date:  # the donor runs an earlier release
+        allocation = local.dated(allocation, now)
     return keep_lease(local, allocation, donor)
 
 

@@ -48,6 +48,14 @@ def allocate(daemon: Daemon, keys: dict[str, str]) -> dict[str, str]:
     }
 
 
+def use_name(daemon: Daemon, name: str) -> str:
+    """The address of a sticky name, which is idle afterwards."""
+    body = {"key": "pod", "name": name, "sticky": True, "pools": ["pods"]}
+    address: str = daemon.ask("POST", "/v1/allocations", body)["addresses"][0]["address"]
+    daemon.ask("DELETE", "/v1/allocations/pod")
+    return address
+
+
 def flip_bit(daemon: Daemon, kind: str) -> Path:
     """Restarts a daemon with one bit flipped in the first record of a kind. Returns the path of its store."""
     assert 0 == daemon.terminate()
@@ -80,6 +88,7 @@ def test_keys_keep_their_addresses(start: Start, kind: str) -> None:
     """Whichever other record is hit, no other key gets them, even after the old identity is removed."""
     a, b, _ = start("abc")
     before, incarnation = allocate(a, KEYS), a.ask("GET", "/v1/status")["incarnation"]
+    sticky = use_name(a, "db")
 
     flip_bit(a, kind)
     a.wait_ready()
@@ -91,6 +100,7 @@ def test_keys_keep_their_addresses(start: Start, kind: str) -> None:
     assert before == allocate(a, KEYS)
     others = allocate(b, {f"{pool}-{number}": pool for pool in ("pods", "later") for number in range(150)})
     assert set(before.values()).isdisjoint(others.values())
+    assert sticky == use_name(b, "db")
     assert 1 == len(findings(a))
 
 
@@ -117,12 +127,12 @@ def test_check_reports_the_damage_until_the_file_is_removed(start: Start) -> Non
 
 
 @pytest.mark.parametrize(
-    "kinds", [("Owned", "Owned"), ("Owned", "Identity"), ("Chartered",), ("Born",)], ids="-".join
+    "kinds", [("Identity", "Owned"), ("Owned", "Owned"), ("Chartered",), ("Born",)], ids="-".join
 )
 def test_a_cluster_of_one_recovers(start: Start, kinds: tuple[str, ...]) -> None:
-    """It has nobody to ask, so it keeps its pools unless their own record is hit. Damage can recur."""
+    """It keeps its pools and idle names unless its configuration is hit, also when damage recurs."""
     (a,) = start("a")
-    before = allocate(a, KEYS)
+    before, sticky = allocate(a, KEYS), use_name(a, "db")
     for kind in kinds:
         incarnation = a.ask("GET", "/v1/status")["incarnation"]
         flip_bit(a, kind)
@@ -137,4 +147,6 @@ def test_a_cluster_of_one_recovers(start: Start, kinds: tuple[str, ...]) -> None
         assert set(before.values()).isdisjoint(
             allocate(a, {f"{kind}-1": "pods", f"{kind}-2": "later"}).values()
         )
+    if {"Born", "Chartered"}.isdisjoint(kinds):
+        assert sticky == use_name(a, "db")
     assert len(kinds) == len(findings(a))

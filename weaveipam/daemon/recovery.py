@@ -14,7 +14,7 @@ from random import SystemRandom
 
 from ring.ring import Peer
 from weaveipam.core.forming.new_identity import INCARNATION_RANDOM_BITS, next_identity
-from weaveipam.core.protocol.codec import decode_record
+from weaveipam.core.protocol.codec import OPTIONAL_KINDS, decode_record
 from weaveipam.core.protocol.records import (
     Born,
     ConfigHead,
@@ -22,27 +22,33 @@ from weaveipam.core.protocol.records import (
     ConfigPool,
     ConfigRecord,
     Departing,
+    EndedName,
     Identity,
     KnownPeer,
     Leased,
     Left,
+    NamesListed,
     Owned,
     PendingGrant,
     Record,
     RecordKey,
     RollbackMark,
+    StoredName,
 )
 from weaveipam.core.state.leases import Leases
-from weaveipam.daemon.salvage import Row, Salvage
+from weaveipam.daemon.salvage import OPTIONAL_COLUMNS, Row, Salvage
 from weaveipam.errors import OtherReleaseError, StorageError
 
 _PAGE_RECORDS_MAX = 100
 """About the most records in a page of 4 KiB."""
 
 _CONFIG = (ConfigRecord, ConfigHead, ConfigPool, ConfigNetwork)
+_NAMES = (StoredName, EndedName, NamesListed)
+"""The records of an elector. In a cluster of one, they are the only source of idle sticky names."""
 
 _UNRELATED_KINDS = frozenset(
-    b"Acquaintance Admitted Departing Identity Leased Lent Noted OnRoster Outgoing Promised Resting".split()
+    b"Acquaintance Admitted Cooled Departing EndedName Identity Leased Lent Noted OnRoster Outgoing".split()
+    + b"Promised Resting StoredName".split()
 )
 """Kinds, as in `RecordKey`, whose loss leaves the configuration and the rings complete."""
 
@@ -68,11 +74,26 @@ def recover(salvage: Salvage) -> Recovery:
     """
     intact: dict[RecordKey, Record] = {}
     lost: list[Row] = []
+    optional: list[tuple[Record, bytes]] = []
     for row in salvage.rows:
-        if (record := _verified(row)) is None:
+        try:
+            record = _verified(row)
+        except OtherReleaseError:
+            if len(row) == OPTIONAL_COLUMNS:  # a release may ignore the optional kinds that it does not know
+                continue
+            raise
+        if record is None:
             lost.append(row)
+        elif record.record_key.kind in OPTIONAL_KINDS:
+            optional.append((record, row[-1]))
         else:
             intact.setdefault(record.record_key, record)
+    owner = identity_text(intact.values()).encode()
+    for record, row_owner in optional:
+        if row_owner == owner or not owner:
+            intact.setdefault(record.record_key, record)
+        else:
+            lost.append((record.record_key.kind.encode(),))  # it is outdated, or its identity is damaged
     found = list(intact.values())
     is_complete = not salvage.unread_pages and all(row and row[0] in _UNRELATED_KINDS for row in lost)
     records = (
@@ -82,6 +103,12 @@ def recover(salvage: Salvage) -> Recovery:
         *_allocations(found),
     )
     return Recovery(records, len(found), len(lost) + salvage.unread_pages * _PAGE_RECORDS_MAX)
+
+
+def identity_text(records: Iterable[Record]) -> str:
+    """The peer of the first `Identity`, as the rows of optional records name it; empty if there is none."""
+    peers = (record.peer for record in records if isinstance(record, Identity))
+    return next((f"{peer.name} {peer.incarnation}" for peer in peers), "")
 
 
 def _verified(row: Row) -> Record | None:
@@ -111,9 +138,9 @@ def _cluster_state(records: Sequence[Record], *, is_complete: bool) -> list[Reco
         return []
     kinds: tuple[type, ...] = (Born, Departing, RollbackMark)
     if is_complete:
-        kinds += (*_CONFIG, Owned)
+        kinds += (*_CONFIG, *_NAMES, Owned)
     elif len(_member_names(records)) == 1:
-        kinds += _CONFIG
+        kinds += (*_CONFIG, *_NAMES)
     return [record for record in records if isinstance(record, kinds)]
 
 

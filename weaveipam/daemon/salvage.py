@@ -19,7 +19,7 @@ Row: TypeAlias = tuple[bytes, ...]
 
 _ROOT = 2
 """The root page of the table `records`, which is always created first."""
-_COLUMNS, _OPTIONAL_COLUMNS = 3, 4
+_COLUMNS, OPTIONAL_COLUMNS = 3, 4
 """The number of columns in `records` and in `optional_records`."""
 _INTERIOR, _LEAF = 2, 10
 """The page types of a table WITHOUT ROWID. Both contain rows."""
@@ -34,7 +34,7 @@ _FIRST_STRING_TYPE = 12
 
 @dataclass(frozen=True, slots=True)
 class Salvage:
-    """What is left of the table `records`."""
+    """What is left of the tables `records` and `optional_records`."""
 
     rows: tuple[Row, ...]
     """A key can occur twice if the tree is damaged. The first occurrence is the more reliable one."""
@@ -62,20 +62,18 @@ def salvage(path: Path) -> Salvage:
     pages = _Pages(path)
     rows, unread = _walk(pages)
     keys = [row[:2] for row in rows if row]
-    if not unread and all(before < after for before, after in pairwise(keys)):
-        return Salvage(tuple(rows), 0)
-    # Pages below a damaged one are no longer linked. Free pages look the same but contain deleted rows, so
-    # unlinked pages can be used only if the freelist is intact.
+    is_tree_intact = not unread and all(before < after for before, after in pairwise(keys))
+    # The other pages belong to `optional_records`, or lie below a damaged page. Free pages look the same but
+    # contain deleted rows, so the other pages can be used only if the freelist is intact.
     free = pages.freelist()
-    unlinked = set(range(_ROOT, pages.count + 1)) - pages.visited - (free or set())
-    if free is not None:
-        for number in sorted(unlinked):
-            if (node := _node(pages, number)) is not None:
-                rows += [row for row in node.rows if len(row) != _OPTIONAL_COLUMNS]
-            if node is not None and node.is_whole:
-                unlinked.remove(number)
-    unlinked -= pages.overflow
-    return Salvage(tuple(rows), len(unread | unlinked))
+    others = set(range(_ROOT, pages.count + 1)) - pages.visited - (free or set())
+    for number in [] if free is None else sorted(others):
+        if (node := _node(pages, number)) is None:
+            continue
+        rows += [row for row in node.rows if len(row) != _COLUMNS or not is_tree_intact]
+        if node.is_whole:
+            others.remove(number)
+    return Salvage(tuple(rows), len(unread | (others - pages.overflow)))
 
 
 class _Pages:
@@ -231,7 +229,7 @@ def _columns(payload: bytes) -> Row:
         size = max(0, serial_type - _FIRST_STRING_TYPE) // 2
         columns.append(payload[start : start + size])
         start += size
-    return tuple(columns) if len(columns) in {_COLUMNS, _OPTIONAL_COLUMNS} else ()
+    return tuple(columns) if len(columns) in {_COLUMNS, OPTIONAL_COLUMNS} else ()
 
 
 def _varint(content: bytes, offset: int) -> tuple[int, int]:

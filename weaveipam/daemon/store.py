@@ -18,17 +18,17 @@ from __future__ import annotations
 import errno
 import os
 import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from weaveipam.core.protocol.codec import OPTIONAL_KINDS, decode_record, encode_record
 from weaveipam.core.protocol.effects import Durability, Persist
-from weaveipam.core.protocol.records import ConfigRecord, Identity, Leased, Record, RecordKey
+from weaveipam.core.protocol.records import ConfigRecord, Leased, Record, RecordKey
 from weaveipam.daemon.config_parts import CONFIG_KEY, PART_KINDS, ConfigWrite, StoredConfig, joined
 from weaveipam.daemon.damage import ASIDE, SUMMARY_SUFFIX, Damage, read_summary, write_summary
-from weaveipam.daemon.recovery import recover
+from weaveipam.daemon.recovery import identity_text, recover
 from weaveipam.daemon.salvage import salvage
 from weaveipam.errors import DiskFullError, OtherReleaseError, StorageError
 from weaveipam.system import files
@@ -159,7 +159,7 @@ class Store:
                 try:
                     connection, stored = _load(path, optional)
                     records, config = joined(stored)
-                    store = cls(path, connection, optional, _identity_in(records), config)
+                    store = cls(path, connection, optional, identity_text(records), config)
                     return Opened(store, records, None, cut=_is_cut(path, connection))
                 except _DamagedError as error:
                     _set_aside(path, str(error))
@@ -170,7 +170,7 @@ class Store:
         except (OSError, sqlite3.Error, _DamagedError) as error:
             raise _storage_error("open", path, error) from error
         records, config = joined(stored)
-        store = cls(path, connection, optional, _identity_in(records), config)
+        store = cls(path, connection, optional, identity_text(records), config)
         return Opened(store, records, set_aside, read_summary(set_aside) if set_aside else None)
 
     def write(self, persists: Sequence[Persist]) -> None:
@@ -196,7 +196,7 @@ class Store:
             record = last.pop(CONFIG_KEY)
             config = self._config.write(record.config if isinstance(record, ConfigRecord) else None)
         durability = max(persist.durability for persist in persists)
-        identity = _identity_in(record for persist in reversed(persists) for record in reversed(persist.put))
+        identity = identity_text(record for persist in reversed(persists) for record in reversed(persist.put))
         try:
             self._commit(last, config, durability, identity or self._identity)
         except (OSError, sqlite3.Error) as error:
@@ -288,18 +288,6 @@ class Store:
         connection.executemany("REPLACE INTO optional_records VALUES (?, ?, ?, ?)", rows)
 
 
-def _identity_in(records: Iterable[Record]) -> str:
-    """The peer of the first `Identity`, as text; empty if there is none."""
-    return next(
-        (
-            f"{record.peer.name} {record.peer.incarnation}"
-            for record in records
-            if isinstance(record, Identity)
-        ),
-        "",
-    )
-
-
 def _net_changes(persists: Sequence[Persist]) -> dict[RecordKey, Record | None]:
     """The record that each key has in the end. None: it is deleted."""
     last: dict[RecordKey, Record | None] = {}
@@ -360,7 +348,7 @@ def _read(connection: sqlite3.Connection, optional: frozenset[str]) -> tuple[Rec
     # An open cursor would keep a damaged database open after its connection was closed.
     with closing(connection.execute("SELECT kind, key, value FROM records ORDER BY kind, key")) as rows:
         records = [_decoded(*row) for row in rows]
-    if more := list(_read_optional(connection, optional, _identity_in(records))):
+    if more := list(_read_optional(connection, optional, identity_text(records))):
         records = sorted((*records, *more), key=lambda record: record.record_key)
     # Shows at the start, and not at the first write, whether the file can be written.
     connection.execute("BEGIN IMMEDIATE")
@@ -427,7 +415,7 @@ def _is_cut(path: Path, connection: sqlite3.Connection) -> bool:
     return False
 
 
-def _create(path: Path, records: Iterable[Record] = ()) -> None:
+def _create(path: Path, records: Sequence[Record] = ()) -> None:
     """Creates a store at `path`. At every moment there is either no file or a complete one."""
     fresh = path.with_name(path.name + ".new")
     for suffix in _SIDE_FILES:
@@ -439,8 +427,13 @@ def _create(path: Path, records: Iterable[Record] = ()) -> None:
         connection.execute(f"PRAGMA user_version = {_SCHEMA_VERSION}")
         connection.execute(_TABLE)
         connection.execute("BEGIN")
-        rows = ((*record.record_key, encode_record(record)) for record in records)
-        connection.executemany("INSERT INTO records VALUES (?, ?, ?)", rows)
+        rows = [(*record.record_key, encode_record(record)) for record in records]
+        required = (row for row in rows if row[0] not in OPTIONAL_KINDS)
+        connection.executemany("INSERT INTO records VALUES (?, ?, ?)", required)
+        identity = identity_text(records)
+        if optional := [(*row, identity) for row in rows if row[0] in OPTIONAL_KINDS]:
+            connection.execute(_OPTIONAL_TABLE)
+            connection.executemany("INSERT INTO optional_records VALUES (?, ?, ?, ?)", optional)
         connection.execute("COMMIT")
         connection.execute("PRAGMA wal_checkpoint")  # `close` would ignore a full disk, and leave the WAL
     finally:

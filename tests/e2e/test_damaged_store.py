@@ -104,6 +104,21 @@ def test_keys_keep_their_addresses(start: Start, kind: str) -> None:
     assert 1 == len(findings(a))
 
 
+def test_a_lost_durable_allocation_returns_from_its_replica(start: Start) -> None:
+    """The removal of the earlier identity restores the record that the recovery could not read."""
+    a, b, _ = start("abc")
+    body = {"key": "vm", "pools": ["pods"], "durable": True, "cluster_key": True}
+    before = a.ask("POST", "/v1/allocations", body)["addresses"]
+    incarnation = a.ask("GET", "/v1/status")["incarnation"]
+    flip_bit(a, "Leased")
+    a.wait_ready()
+    assert [] == a.ask("GET", "/v1/allocations")
+
+    remove_earlier_identity(a, incarnation)
+
+    b.wait(lambda: before == b.ask("POST", "/v1/allocations", body)["addresses"], "giving the same address")
+
+
 def test_check_reports_the_damage_until_the_file_is_removed(start: Start) -> None:
     """Only the allocation that was hit is lost. The finding survives a restart, and all members show it."""
     a, b, _ = start("abc")

@@ -43,6 +43,8 @@ STAY_S = 3.0
 """Mean time for which containers, and clients that ask for an exact address, hold their addresses."""
 IDLE_S = 6.0
 """Mean time for which nobody asks for a key that is left alone."""
+DURABLE = 1 / 2
+"""Chance that a request for a key asks for a durable one."""
 RETIRED = 0.2
 """Chance that a released key is not used again."""
 
@@ -110,7 +112,7 @@ class NameClients:
 
     def _ask(self, slot: int, key: str = "") -> None:
         """Ask any daemon for the present key of a slot, or for an earlier one."""
-        durable, wait_s = self._rng.random() < 1 / 2, self._rng.choice(WAITS_S)
+        durable, wait_s = self._rng.random() < DURABLE, self._rng.choice(WAITS_S)
         key, wants = key or self._keys[slot], self._wants(slot)
         if wants and self._world.running() and not self._stopped:
             request = Allocate(key, wants=wants, durable=durable, wait_s=wait_s, cluster_wide=True)

@@ -175,7 +175,7 @@ DEFECTS = (
         "A grant is sent once, whether it is acknowledged or not.",
         Mutation(Grants.add, "self._repeat(record, request).start(now)", "self._repeat(record, request)"),
         caught_by="convergence",
-        seed=3,
+        seed=10,
     ),
     defect(
         "grant-not-stored",
@@ -201,7 +201,7 @@ DEFECTS = (
         "An answer about a cluster-wide key counts for all clients that wait, also those that came later.",
         Mutation(WaitingClients.of_answer, "(owner, request) in waiting.asked", "True"),
         caught_by="keys",
-        seed=3,
+        seed=6,
         nodes=3,
         minutes=0.1,
         faults=("late",),
@@ -210,6 +210,7 @@ DEFECTS = (
             (cluster_keys, "KEYS_COUNT", 1),
             (cluster_keys, "ACTIONS_PER_S", 60.0),
             (cluster_keys, "RETIRED", 0.0),
+            (cluster_keys, "DURABLE", 0.0),
         ),
     ),
     defect(
@@ -263,6 +264,7 @@ DEFECTS = (
         Mutation(LocalState.merge, "subtract(change.gained, ...)", "change.gained"),
         caught_by="uniqueness durability node",
         seed=1,
+        faults=("leave", "loss"),
     ),
     defect(
         "merge-believes-owner-of-old",

@@ -9,6 +9,7 @@ import pytest
 from support.cluster import Cluster
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.effects import Send
+from weaveipam.core.protocol.messages.names import NameRequest
 from weaveipam.core.protocol.messages.transfer import SpaceRequest
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, GetAllocations, Lookup, Release
@@ -49,8 +50,10 @@ def give_to_another(it: Cluster, address: int) -> None:
 def test_a_key_gets_another_address_if_its_own_was_given_away(three: Cluster, request_: Allocate) -> None:
     """After the next request of the key, its old address has one user."""
     it = three
+    it.lose(NameRequest, of="c")  # with a replica, the removal would keep a durable allocation
     old = address_of(it.allocate("c", "box", request_))
     remove(it, "c")
+    it.lose()
     give_to_another(it, old)
     it.start("c")
     it.run(10)

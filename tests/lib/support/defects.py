@@ -338,7 +338,7 @@ DEFECTS = (
         "A daemon that serves does not learn who owns what by anti-entropy.",
         Mutation(AntiEntropy.receive, "message.runs", "() if self._manager.serving else message.runs"),
         caught_by="convergence",
-        seed=10,
+        seed=11,
     ),
     defect(
         "repeat-answered-anew",

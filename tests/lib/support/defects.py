@@ -245,8 +245,9 @@ DEFECTS = (
         "In a cluster of two, the names of the only elector stay on its own disk.",
         Mutation(Replication._choose_standby, "chosen is not None", "False"),
         caught_by="names",
-        seed=1,
-        faults=("scale-down", "remove"),
+        seed=3,
+        nodes=2,
+        faults=("remove",),
     ),
     defect(
         "moving-name-not-protected",

@@ -6,12 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from support.cluster import Cluster, MakeCluster, MakePool
-from weaveipam.core.protocol.messages.names import NameRequest
+from support.cluster import Cluster, MakeCluster, MakePool, messages
+from weaveipam.core.protocol.messages.names import NameAction, NameReply, NameRequest
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, GetAllocations, Release, Want
 from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.requests.membership import GetDecisionProgress, Leave, RemovePeers
+from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.protocol.values import KEPT_FROM_LABEL, Allocation
 from weaveipam.core.requests.replication import OVERDUE_S
 
@@ -265,3 +266,19 @@ def test_allocations_without_a_name_do_not_count_as_names(three: Cluster) -> Non
 
     assert len(allocations(three, "ab")) == 19
     assert len(three.ring("a", ring).runs) <= runs
+
+
+def test_a_record_that_has_moved_is_not_sent_after_a_decision(three: Cluster, make_pool: MakePool) -> None:
+    """Otherwise it would revive a released name once a list has replaced the name's end."""
+    three.lose(NameReply, of="b")
+    three.allocate("c", "pod", POD)
+    three.answer("c", Release("pod"))
+    three.allocate("a", "pod", POD)
+    three.answer("a", ChangePool("new", None, make_pool("new", "10.1.0.0/24")))
+    three.run(1)
+    three.sent.clear()
+    three.run(5)
+
+    sent = [message for name, send in three.sent if name == "c" for message in messages(send)]
+    entries = [entry for message in sent if isinstance(message, NameRequest) for entry in message.entries]
+    assert NameAction.STORE not in {entry.action for entry in entries}

@@ -255,7 +255,9 @@ class NameClaims:
         self._under_way, self._places = {}, {}  # only the answers of one set of electors count together
         self._nameless.clear()
         for action, record in records:
-            self._begin(action, record)
+            # The new owner may have ended a record that has moved, and a list may have replaced that end.
+            if action is not NameAction.STORE or self._local.has_received(*record.place):
+                self._begin(action, record)
 
     def _store_all(self) -> None:
         self._stored.clear()

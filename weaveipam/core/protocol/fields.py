@@ -117,7 +117,14 @@ def _bulky(of: type) -> Codec:
             known = last = value, codec.encode(value)
         return known[1]
 
-    return codec._replace(encode=encode)
+    def decode(raw: Any) -> Any:
+        nonlocal last
+        known = last
+        if known[1] != raw:  # a proposer repeats its request until all have accepted
+            known = last = codec.decode(raw), raw
+        return known[0]
+
+    return codec._replace(encode=encode, decode=decode)
 
 
 def _integer(least: int, greatest: int, where: str) -> Codec:

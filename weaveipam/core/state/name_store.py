@@ -240,7 +240,7 @@ class NameStore:
     def page(self, query: RecordQuery, size: int) -> RecordPage:
         """The answer to a query, for at most `size` addresses. Only the first call sorts all records."""
         if self._index is None:
-            self._index = sorted({*self._records, *self._ended})
+            self._index = sorted(self._records | self._ended, key=_start)
         index, places = self._index, list[Place]()
         for ring, part in ((span.ring, part) for span in query.spans for part in span.ranges):
             first, stop = (bisect_left(index, (ring, at), key=_start) for at in (part.start, part.stop))

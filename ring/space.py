@@ -190,19 +190,6 @@ class Space:
             self._cut(addresses)
         return (*free, *self._take_cooling(span))
 
-    def remove_all(self, spans: Sequence[Range]) -> None:
-        """As `remove` for many ranges, in time linear in them and in the free intervals."""
-        left = subtract(self.free_ranges(), spans)
-        self._starts, self._stops = [part.start for part in left], [part.stop for part in left]
-        before, self.free_count = self.free_count, sum(self._stops) - sum(self._starts)
-        self._recent = {at: None for at in self._recent if self.free_within(Range(at, at + 1))}
-        if self._on_free is not None and self.free_count != before:
-            self._on_free()
-        if not self._cooling:
-            return
-        for span in spans:
-            self._take_cooling(span)
-
     def allocate(self, within: Sequence[Range] = ()) -> int | None:
         """
         Take the next free address after the last one, wrapping around at the end; None if there is none.

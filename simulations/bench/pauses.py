@@ -31,6 +31,8 @@ BETWEEN_S = 0.01
 AFTER_S = 1.5
 """Seconds for which allocations go on after the work, as other daemons finish later."""
 PATIENCE_S = 600.0
+LOSS_PAUSE_S_MAX = 0.25
+"""The longest acceptable pause when a daemon with many names is lost."""
 CALM = 0.1
 """The share of a processor that daemons use at most when their start is over."""
 
@@ -70,8 +72,11 @@ def with_names(bench: Bench) -> Iterator[Row]:
         yield _row(f"a member joins, with {count:,} names", daemons, partial(_join, newcomer))
         yield _row("an elector is replaced, and a new name is served", [*daemons, newcomer], replace_elector)
         others = [first, former, newcomer]
-        yield _row("the daemon with all these names is off, and a new name is served", others, serve_names)
-        yield _row("it is removed, and the others keep its names", others, remove)
+        for text, work in (
+            ("the daemon with all these names is off, and a new name is served", serve_names),
+            ("it is removed, and the others keep its names", remove),
+        ):
+            yield replace(_row(text, others, work), bar=[LOSS_PAUSE_S_MAX, LOSS_PAUSE_S_MAX, None])
 
 
 def with_pools(bench: Bench) -> Iterator[Row]:

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from ring.address import Family, Range, union
+from ring.address import Family, Range
 from ring.space import Space, largest_block
 
 SIZE = 32
@@ -72,13 +72,6 @@ class SpaceMachine(RuleBasedStateMachine):
 
         assert gone == set(self.those(what, "free", "cooling"))
         for at in gone:
-            self.state[at] = "away"
-
-    @rule(what=st.lists(ranges, max_size=3))
-    def remove_all(self, what: list[Range]) -> None:
-        """The free and cooling addresses of several ranges are removed at once."""
-        self.space.remove_all(union(what))
-        for at in [at for part in what for at in self.those(part, "free", "cooling")]:
             self.state[at] = "away"
 
     @rule(size=sizes, within=withins, cooling=st.booleans(), put_back=st.booleans())

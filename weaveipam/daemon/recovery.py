@@ -47,8 +47,8 @@ _NAMES = (StoredName, EndedName, NamesListed)
 """The records of an elector. In a cluster of one, they are the only source of idle sticky names."""
 
 _UNRELATED_KINDS = frozenset(
-    b"Acquaintance Admitted Cooled Departing EndedName Identity Leased Lent Noted OnRoster Outgoing".split()
-    + b"Promised Recalled Resting StoredName".split()
+    b"Acquaintance Admitted Adopting Cooled Departing EndedName Identity Leased Lent Noted OnRoster".split()
+    + b"Outgoing Promised Recalled Resting StoredName".split()
 )
 """Kinds, as in `RecordKey`, whose loss leaves the configuration and the rings complete."""
 

@@ -10,7 +10,7 @@ from ring.address import Family, Range
 from ring.ring import Peer, Ring, Run, Token
 from support.cluster import pool
 from weaveipam.core.decisions.inheritance import inherit
-from weaveipam.core.protocol.effects import Persist
+from weaveipam.core.protocol.effects import Persist, Report
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation, Assigned, ClusterGenesis, RingId, RingRuns
 from weaveipam.core.state.coalescer import RUNS_MAX
@@ -39,10 +39,11 @@ def durable(key: str, start: int, size: int = 1) -> Allocation:
 
 def adopt(local: LocalState, *kept: Allocation) -> tuple[dict[str, int], list[str]]:
     """The first address of each allocation that is stored, by key, and the events."""
-    persist, reports = inherit(local, kept, {}, [LOST], 0.0)
-    assert persist is not None
+    persist, *reports = inherit(local, [(allocation, LOST.name) for allocation in kept], 0.0)
+    assert isinstance(persist, Persist)
     stored = [record.allocation for record in persist.put if isinstance(record, Leased)]
-    return {each.key: each.addresses[0].range.start for each in stored}, [each.event for each in reports]
+    events = [each.event for each in reports if isinstance(each, Report)]
+    return {each.key: each.addresses[0].range.start for each in stored}, events
 
 
 def test_conflicts_affect_only_their_own_allocations(local: LocalState) -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from ring.address import Family, Range
 from ring.ring import Peer, Ring, Run, Token
 from support.cluster import pool
-from weaveipam.core.decisions.names import EndedNames, keepers, name_space, orphaned, unused_names
+from weaveipam.core.decisions.names import EndedNames, first_gaps, keepers, name_space, orphaned, unused_names
 from weaveipam.core.protocol.decisions import ClusterConfig, NameRecord, RingRanges
 from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, RingId, RingRuns
 from weaveipam.core.state.pools import Pools
@@ -42,6 +42,15 @@ def test_only_names_without_a_record_are_unused() -> None:
     unused = unused_names(name_space(POOLS), rings, {X}, [sticky(1), sticky(4)])
 
     assert unused == (RingRanges(V6, (names(0, 1), names(2, 4), names(5, 6))),)
+
+
+def test_a_decision_takes_the_largest_gaps_and_the_wanted_ones() -> None:
+    """A wanted name that is in use has no gap."""
+    unused = [RingRanges(V6, (names(0, 2), names(3, 9), names(10, 13), names(14, 15)))]
+
+    taken = first_gaps(unused, [(V6, names(1, 2)), (V6, names(13, 14))], 1)
+
+    assert taken == (RingRanges(V6, (names(0, 2), names(3, 9))),)
 
 
 def test_a_name_is_kept_if_removed_members_own_all_of_it() -> None:

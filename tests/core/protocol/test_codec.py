@@ -392,6 +392,9 @@ RECORDS: dict[type, st.SearchStrategy[Record]] = {
     records.EndedName: st.builds(records.EndedName, NAME_RECORD),
     records.NamesListed: st.builds(records.NamesListed, U64),
     records.Recalled: st.builds(records.Recalled, PEER),
+    records.Adopting: st.builds(
+        records.Adopting, PEER, U64, some(st.builds(records.KeptSlice, U64, U64, TEXT)), st.just(())
+    ),
     records.Voted: st.builds(records.Voted, VOTE),
     records.Leaving: st.builds(records.Leaving, U64, st.booleans()),
     records.Left: st.builds(records.Left, PEER),

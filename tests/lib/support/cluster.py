@@ -215,10 +215,15 @@ class Cluster:
 
     def ask(self, name: str, request: Request, wait_s: float = 0.0) -> int:
         """Send a request to a daemon and let time pass. Returns the request's number in `answers`."""
+        number = self.submit(name, request)
+        self.run(wait_s)
+        return number
+
+    def submit(self, name: str, request: Request) -> int:
+        """As `ask`, but no timer fires and no packet arrives afterwards."""
         self._count += 1
         number = self._count
         self._perform(name, self.running(name).request(number, request, self.now))
-        self.run(wait_s)
         return number
 
     def lose(self, *kinds: type, of: str = "") -> None:
@@ -245,13 +250,13 @@ class Cluster:
         assert isinstance(answer, Allocated), answer
         return answer.allocation
 
-    def run(self, seconds: float) -> None:
-        """Let virtual time pass."""
+    def run(self, seconds: float, stop: Callable[[], bool] = lambda: False) -> None:
+        """Let virtual time pass. It stops early after the first input that makes `stop` true."""
         until = self.now + seconds
         wakes: Counter[tuple[str, float]] = Counter()
         self._changed = set(self.hosts)  # tests may have changed hosts directly
         wake_at: dict[str, float] = {}
-        while True:
+        while not stop():
             for name in self._changed:
                 host = self.hosts.get(name)
                 wake_at[name] = math.inf if host is None or host.node is None else host.node.wake_at

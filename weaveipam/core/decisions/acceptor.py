@@ -18,7 +18,8 @@ from typing import Self, TypeAlias
 
 from ring.address import union
 from ring.ring import EMPTY, TOTALS, Peer, Ring
-from weaveipam.core.decisions.inheritance import inherit, inherited, keep_newest
+from weaveipam.core.decisions.adoption import Adoption
+from weaveipam.core.decisions.inheritance import gained_ranges, holder_names, inherited, keep_newest
 from weaveipam.core.decisions.names import EndedNames, may_end_names, stores_records
 from weaveipam.core.protocol.codec import digest_key, run_digests
 from weaveipam.core.protocol.decisions import (
@@ -417,6 +418,7 @@ class Acceptor:
         self.me = me
         self._settings = settings
         self._local = local
+        self.adoption = Adoption(local)
         self._key = b""
         self.state = AcceptorState.new(me, ClusterGenesis(b"", (), ()))
         self._removed: frozenset[Peer] = frozenset()
@@ -463,12 +465,13 @@ class Acceptor:
         """Whether a removed member owns addresses, because only an absent member knew of the transfer."""
         return not self._removed.isdisjoint(self._local.rings.owners)
 
-    def save(self, state: AcceptorState, now: float) -> list[Persist]:
-        """Switch to a new state. Perform the returned write before any message that depends on it."""
+    def save(self, state: AcceptorState, now: float) -> list[Step]:
+        """Switch to a new state. Perform the returned writes before any message that depends on it."""
+        steps = self.adoption.finish(now)  # a promise speaks for all allocations of this daemon
         persist = self._change_state(state, now)
-        return [persist] if persist.put or persist.delete else []
+        return [*steps, persist] if persist.put or persist.delete else steps
 
-    def save_vote(self, state: AcceptorState, request: Accept, now: float) -> list[Persist]:
+    def save_vote(self, state: AcceptorState, request: Accept, now: float) -> list[Step]:
         """As `save`, after this member has accepted.  The names of the request are written first."""
         write = self._local.names.take_list if request.lists_names else self._local.names.store
         return [*write(request.names, request.number), *self.save(state, now)]
@@ -487,6 +490,7 @@ class Acceptor:
     def _apply(
         self, state: AcceptorState, statements: Iterable[RingRuns], removed: Sequence[Peer], now: float
     ) -> list[Step]:
+        earlier = self.adoption.finish(now)
         before, name_space = self.state, self._local.pools.name_space()
         owners_before = dict(self.rings) if state.config.kept else {}
         from_disk = frozenset(self._local.foreign.all()) if state.config.kept else frozenset()
@@ -499,7 +503,8 @@ class Acceptor:
             writes.append(change.persist)
             # No gossip: members that know the decision have the statements, and others would ignore them.
             after += [step for step in self._local.announce(change, now) if not isinstance(step, Publish)]
-        kept = inherited(self._local, state.config.still_kept, changes, frozenset(removed))
+        gained = gained_ranges(self._local, changes, frozenset(removed)) if state.config.kept else {}
+        kept = inherited(self._local, state.config.still_kept, gained)
         if self._local.names:
             writes += self._forget_names(before.config, name_space)
         owned = self._local.rings.owned() if removed else ()
@@ -507,13 +512,13 @@ class Acceptor:
         for peer in sorted(donors.intersection(removed)):
             after += forget_departed(self._local, peer, now)
         kept, outdated = keep_newest(self._local, kept, from_disk, owners_before, removed, now)
-        after += outdated
+        holders = holder_names(self._local, kept, owners_before, removed)
+        after += [*outdated, *self.adoption.begin(state.config, holders, gained, now)]
         writes += [step for step in after if isinstance(step, Persist)]  # nothing repeats them after a crash
-        persist, lost = inherit(self._local, kept, owners_before, removed, now)
-        writes.append(persist)
-        others = [*(step for step in after if not isinstance(step, Persist)), *lost]
+        others = [step for step in after if not isinstance(step, Persist)]
         is_news = before.admitted or before.vote is not None
         return [
+            *earlier,
             combine(*writes),
             *others,
             *(_report_decision(before.config, state.config, removed) if is_news else ()),

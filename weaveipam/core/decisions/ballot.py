@@ -13,6 +13,7 @@ Nothing here is persisted. After a restart, the proposer starts a higher ballot.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
@@ -24,7 +25,14 @@ from weaveipam.core.decisions.absences import freeable, next_absences, sharing_o
 from weaveipam.core.decisions.acceptor import AcceptorState, Known, RunsDigest, statements_about
 from weaveipam.core.decisions.electors import next_electors
 from weaveipam.core.decisions.first_owners import first_owners
-from weaveipam.core.decisions.names import given_to, keepers, orphaned, stores_records, unused_names
+from weaveipam.core.decisions.names import (
+    first_gaps,
+    given_to,
+    keepers,
+    orphaned,
+    stores_records,
+    unused_names,
+)
 from weaveipam.core.decisions.obstacles import ask_for_survivors, wrong_survivors
 from weaveipam.core.decisions.takeover import Takeover, owned_by, with_lost_owners
 from weaveipam.core.protocol.decisions import Absence, Ballot, Command, NameRecord, RingRanges, Vote
@@ -32,7 +40,7 @@ from weaveipam.core.protocol.messages.voting import Accept, AddressUse, Candidac
 from weaveipam.core.protocol.values import Pool, RingId, RingRuns
 from weaveipam.core.rules import RULES, Rules
 from weaveipam.core.state.extent import merge_spans, subtract_spans, without_owner
-from weaveipam.core.state.name_store import NameList, names_in_use
+from weaveipam.core.state.name_store import NameList, Place, names_in_use
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,6 +66,10 @@ class DecisionRequest:
     """Whether the electors may have records although there is no `name_space`: of durable allocations."""
     names_of: frozenset[Peer] = frozenset()
     """Members whose unused name addresses the proposer takes, unless they promise."""
+    wanted_names: tuple[Place, ...] = field(default=(), compare=False)
+    """The names for which the proposer's clients wait."""
+    gaps_max: int = field(default=sys.maxsize, compare=False)
+    """How many ranges of unused name addresses to take, besides those of `wanted_names`."""
     lists_names: bool = False
     """Whether to give the electors the list of all names, so that they can forget those that have ended."""
     put: tuple[Pool, ...] = ()
@@ -500,7 +512,8 @@ class Proposal:
             statements += takeover.restated(self.owned)
         if self.asks_names and not (frees or losers) and (absent := request.names_of - self.promised):
             unused = unused_names(request.name_space, rings, absent, names)
-            statements += given_to(self.state.me, unused, takeover.number)
+            taken = first_gaps(unused, request.wanted_names, request.gaps_max)
+            statements += given_to(self.state.me, taken, takeover.number)
         return Command(
             removes=tuple(sorted(self.ignored & losers)),
             statements=tuple(statement for statement in statements if statement.runs),

@@ -2,70 +2,92 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from bisect import bisect_right
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from ring.address import Range, meeting, subtract, union
+from ring.address import Family, Range, union
 from ring.ring import EMPTY, Peer, Ring
 from weaveipam.core.protocol.effects import Durability, Persist, Report, Step
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation, RingId, by_ring
-from weaveipam.core.state.leases import ranges_by_ring
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.newest_record import drop_outdated, is_same, rivals_of
-from weaveipam.core.state.replicas import as_inherited, inherited_from, is_durable_record, record_place
+from weaveipam.core.state.replicas import as_inherited, is_durable_record, record_place
 from weaveipam.core.state.rings import RingChange
 from weaveipam.core.state.sticky_names import can_keep, has_name, lose_name
 from weaveipam.core.transfer.grant_contents import keep_lease
 
 
+def gained_ranges(
+    local: LocalState, changes: Sequence[RingChange], removed: Collection[Peer]
+) -> dict[RingId, tuple[Range, ...]]:
+    """The addresses that a decision has just brought here, or whose grant it has made void."""
+    gained = [(change.ring, addresses) for change in changes for addresses in change.gained]
+    if removed:
+        gained += (
+            (ring, run.range) for ring, run in local.rings.owned() if local.current_holder(run) in removed
+        )
+    return {ring: union(ranges) for ring, ranges in by_ring(gained).items()}
+
+
 def inherited(
-    local: LocalState, kept: Sequence[Allocation], changes: Sequence[RingChange], removed: Collection[Peer]
-) -> list[Allocation]:
+    local: LocalState, kept: Sequence[Allocation], gained: Mapping[RingId, Sequence[Range]]
+) -> dict[int, Allocation]:
     """
-    The allocations of `kept` that a decision has just brought here, or whose grant it has made void.
+    The allocations of `kept` that are in the `gained_ranges`, by their index.
 
     Those that were on their way from here together with their key come back with the grant (`Donor`).
     """
+    if not gained:
+        return {}
     sent = {record_place(lease) for lease in local.grants.leases() if not lease.waits}
-    parts = by_ring((change.ring, addresses) for change in changes for addresses in change.gained)
-    gained = {ring: union(ranges) for ring, ranges in parts.items()}
-    awaited = (pair for pair in local.rings.owned() if local.current_holder(pair[1]) in removed)
-    for ring, runs in by_ring(awaited if removed and kept else ()).items():
-        gained[ring] = union((*gained.get(ring, ()), *(run.range for run in runs)))
-    found = []
-    if gained:
-        for allocation in kept:
-            ring, address = place = record_place(allocation)
-            if meeting(gained.get(ring, ()), address) and not (sent and place in sent):
-                found.append(allocation)
+    # This runs for every kept allocation in one step, so it avoids creating rings and ranges.
+    bounds: dict[tuple[str, Family], list[int]] = {
+        ring: [bound for part in ranges for bound in (part.start, part.stop)]
+        for ring, ranges in gained.items()
+    }
+    found = {}
+    for index, allocation in enumerate(kept):
+        last = allocation.addresses[-1]
+        is_gained = bisect_right(bounds.get((allocation.network, last.family), ()), last.range.start) % 2
+        if is_gained and not (sent and record_place(allocation) in sent):
+            found[index] = allocation
     return found
 
 
 def keep_newest(
     local: LocalState,
-    kept: list[Allocation],
+    kept: dict[int, Allocation],
     from_disk: Collection[Allocation],
     owners: Mapping[RingId, Ring],
     removed: Sequence[Peer],
     now: float,
-) -> tuple[list[Allocation], list[Step]]:
+) -> tuple[dict[int, Allocation], list[Step]]:
     """
     Where the records of an earlier identity of this daemon contradict its disk, keep the newer statement.
 
-    `from_disk` are the allocations that were foreign before the decision. The other arguments are those of
-    `inherit`. Returns the records to adopt, and the steps that delete outdated allocations.
+    Args:
+        local: The state of this daemon, after the decision.
+        kept: The result of `inherited`.
+        from_disk: The allocations that were foreign before the decision.
+        owners: The rings before the decision.
+        removed: The members that it has removed.
+        now: Seconds on the monotonic clock.
+
+    Returns:
+        The records to adopt, and the steps that delete outdated allocations.
     """
     if not from_disk:
         return kept, []
-    by_place = {record_place(record): record for record in kept}
+    by_place = {record_place(record): record for record in kept.values()}
 
     def is_comparable(lease: Allocation) -> bool:
         """If it has a record too, the other one may be an equal key that was inherited from another node."""
         return lease in from_disk and not is_same(lease, by_place.get(record_place(lease)))
 
-    adopted: list[Allocation] = []
+    adopted: dict[int, Allocation] = {}
     steps: list[Step] = []
-    for record in kept:
+    for index, record in kept.items():
         if local.is_earlier(_former_holder(record, owners, removed)) and not _is_here(local, record):
             older, others = rivals_of(local, record, is_comparable)
             if any(is_comparable(lease) and is_durable_record(lease) for lease in others):
@@ -74,86 +96,42 @@ def keep_newest(
             # A container from the disk may still run, so it gives way to a machine, but not to an idle name.
             if not others and (is_durable_record(record) or all(map(is_durable_record, older))):
                 steps += drop_outdated(local, older, now, record_place(record))
-        adopted.append(record)
+        adopted[index] = record
     return adopted, steps
 
 
-def inherit(
-    local: LocalState,
-    kept: Sequence[Allocation],
-    owners: Mapping[RingId, Ring],
-    removed: Sequence[Peer],
-    now: float,
-) -> tuple[Persist | None, list[Report]]:
+def holder_names(
+    local: LocalState, kept: Mapping[int, Allocation], owners: Mapping[RingId, Ring], removed: Sequence[Peer]
+) -> dict[int, str]:
+    """For each inherited allocation, the name of the member that had it. See `keep_newest` for arguments."""
+    if len(removed) == 1:
+        return dict.fromkeys(kept, removed[0].name)
+    return {index: (_former_holder(each, owners, removed) or local.me).name for index, each in kept.items()}
+
+
+def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: float) -> list[Step]:
     """
     Adopt allocations of removed members, and report those whose addresses another key has.
 
     Args:
         local: The state of this daemon, after the decision.
-        kept: The result of `inherited`.
-        owners: The rings before the decision.
-        removed: The members that it has removed.
+        kept: The allocations, each with the name of the member that had it.
         now: Seconds on the monotonic clock.
     """
     stored: list[Leased] = []
     reports: list[Report] = []
-    plain, doubtful = _split_off_doubtful(local, kept)
-    adopted = [_adapted(local, allocation, owners, removed, now) for allocation in plain]
-    local.receive_leases(adopted)
-    stored += map(Leased, adopted)
-    for allocation in doubtful:
+    for allocation, holder in kept:
         if not can_keep(local, allocation):
             if not _is_here(local, allocation):
                 reports.append(lose_name(local, allocation))
-            continue
-        adapted = _adapted(local, allocation, owners, removed, now)
-        if allocation.waits:
-            local.receive_lease(adapted)
-            stored.append(Leased(adapted))
+        elif allocation.waits:
+            local.receive_lease(idle := local.dated(allocation, now))  # its pod may have run until now
+            stored.append(Leased(idle))
         else:
-            renamed, said = keep_lease(local, adapted, inherited_from(adapted))
-            stored += [] if renamed is None else [Leased(renamed)]
-            reports += said
-    return Persist(tuple(stored), (), Durability.HOST) if stored else None, reports
-
-
-def _split_off_doubtful(
-    local: LocalState, kept: Sequence[Allocation]
-) -> tuple[list[Allocation], list[Allocation]]:
-    """
-    The allocations whose keys and addresses are unused here and occur once, and all others.
-
-    There may be many thousands, so this checks each ring as a whole, and not each address.
-    """
-    blocked: dict[RingId, tuple[Range, ...]] = {}
-    for ring, parts in ranges_by_ring(kept).items():
-        whole = union(parts)
-        has_overlaps = sum(part.size for part in whole) != sum(part.size for part in parts)
-        if used := whole if has_overlaps else subtract(whole, local.pools.unused_around(ring, whole)):
-            blocked[ring] = used
-    plain: dict[tuple[str, str], Allocation] = {}
-    doubtful: list[Allocation] = []
-    for allocation in kept:
-        key = allocation.network, allocation.key
-        is_blocked = blocked and any(meeting(blocked.get(ring, ()), part) for ring, part in allocation.ranges)
-        if is_blocked or key in plain or local.leases.get(*key) is not None:
-            doubtful.append(allocation)
-        else:
-            plain[key] = allocation
-    return [*plain.values()], doubtful
-
-
-def _adapted(
-    local: LocalState,
-    allocation: Allocation,
-    owners: Mapping[RingId, Ring],
-    removed: Sequence[Peer],
-    now: float,
-) -> Allocation:
-    """The allocation as its heir stores it."""
-    if allocation.waits:
-        return local.dated(allocation, now)  # its pod may have run until now
-    return as_inherited(allocation, (_former_holder(allocation, owners, removed) or local.me).name)
+            adopted, conflicts = keep_lease(local, as_inherited(allocation, holder), holder)
+            stored += [] if adopted is None else [Leased(adopted)]
+            reports += conflicts
+    return [Persist(tuple(stored), (), Durability.HOST), *reports] if stored else [*reports]
 
 
 def _is_here(local: LocalState, allocation: Allocation) -> bool:

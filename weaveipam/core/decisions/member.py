@@ -45,6 +45,7 @@ from weaveipam.core.protocol.requests.membership import DecisionProgress
 from weaveipam.core.protocol.values import ClusterGenesis
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.neighbours import MembershipView, is_present
 from weaveipam.core.state.readiness import Readiness
 from weaveipam.core.state.settings import AllocationSettings
@@ -95,13 +96,13 @@ class DecisionMember:
         """Take part in the decisions of a cluster, with the state on disk. Store the result with `birth`."""
         self.acceptor.restore(birth, records)
         is_founded = birth.by_majority and not self.number
-        writes = self.acceptor.save(self.acceptor.state.found(), now) if is_founded else []
+        steps = self.acceptor.save(self.acceptor.state.found(), now) if is_founded else []
         earlier = next((record.peer for record in records if isinstance(record, Left)), None)
         self.admission.replaces = self.proposer.housekeeping.own_earlier = earlier
         self.proposer.housekeeping.start(now)
         if not self.acceptor.state.admitted:
             self.admission.start(now)
-        return writes
+        return [step for step in steps if isinstance(step, Persist)]
 
     @property
     def admitted(self) -> bool:
@@ -201,7 +202,7 @@ class DecisionMember:
             self.proposer.housekeeping.look_soon(now)
         return [*(tells or ())]
 
-    def take_names(self, owners: frozenset[Peer], now: float) -> list[Step]:
+    def take_names(self, owners: frozenset[Peer], wanted: tuple[Place, ...], now: float) -> list[Step]:
         """
         Take the unused name addresses of absent members, unless another ballot has just begun.
 
@@ -216,7 +217,7 @@ class DecisionMember:
             patience_s = settings.member_check_s if lists else settings.donor_timeout_s + settings.repeat_s
             if now < self._promised_at + patience_s:
                 return []
-        return self.proposer.take_names(owners, now)
+        return self.proposer.take_names(owners, wanted, now)
 
     # Messages
 

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from bisect import insort
+from bisect import bisect_right, insort
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import chain, cycle
+from heapq import nlargest
+from itertools import chain, cycle, pairwise
 from operator import attrgetter
 
-from ring.address import Range, meeting, subtract
+from ring.address import Family, Range, meeting, subtract
 from ring.ring import EMPTY, Peer, Ring, Run, Token
 from weaveipam.core.protocol.decisions import ClusterConfig, NameRecord, RingRanges
 from weaveipam.core.protocol.values import NAMES, Allocation, Pool, RingId, RingRuns, by_ring
 from weaveipam.core.state.extent import merge_spans, subtract_spans
+from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.replicas import is_name_place
 
 _START = attrgetter("start")
@@ -52,6 +54,23 @@ def unused_names(
     return merge_spans(found)
 
 
+def first_gaps(unused: Sequence[RingRanges], wanted: Iterable[Place], count: int) -> tuple[RingRanges, ...]:
+    """
+    The part of `unused_names` that one decision takes: the `count` largest gaps, and those of wanted names.
+
+    Each gap adds two runs to the ring, and every member applies them in one step. Later decisions take the
+    other gaps when clients need them.
+    """
+    gaps = [(span.ring, gap) for span in unused for gap in span.ranges]
+    chosen = nlargest(count, gaps, key=lambda gap: gap[1].size)
+    by_rings = {span.ring: span.ranges for span in unused}
+    for ring, address in wanted:
+        ranges = by_rings.get(ring, ())
+        if meeting(ranges, address):
+            chosen.append((ring, ranges[bisect_right(ranges, address.start, key=_START) - 1]))
+    return merge_spans(RingRanges(ring, tuple(ranges)) for ring, ranges in by_ring(chosen).items())
+
+
 def given_to(owner: Peer, spans: Iterable[RingRanges], generation: int) -> Iterator[RingRuns]:
     """The statements by which a decision gives some addresses to one member."""
     for span in spans:
@@ -79,15 +98,32 @@ def orphaned(
             found.append(
                 (run.token == record.token, record.kept.since, record.kept)
             )  # an end raises the token
+    kept = [allocation for _, _, allocation in found]
+    if _overlap(kept):
+        ranked = sorted(found, key=lambda ranked: ranked[:2], reverse=True)
+        kept = _without_overlaps(allocation for _, _, allocation in ranked)
+    return tuple(sorted(kept, key=_place_order))
+
+
+def _overlap(allocations: Iterable[Allocation]) -> bool:
+    """Whether two allocations may share an address. This quick check ignores their networks."""
+    bounds = sorted(
+        (address.range.start, address.range.stop) for each in allocations for address in each.addresses
+    )
+    return any(start < stop for (_, stop), (start, _) in pairwise(bounds))
+
+
+def _without_overlaps(allocations: Iterable[Allocation]) -> list[Allocation]:
+    """The allocations that share no address with an earlier one that is kept."""
     taken: dict[RingId, list[Range]] = {}
     kept: list[Allocation] = []
-    for _, _, allocation in sorted(found, key=lambda ranked: ranked[:2], reverse=True):
+    for allocation in allocations:
         ranges = allocation.ranges
         if not any(meeting(taken.get(ring, ()), addresses) for ring, addresses in ranges):
             kept.append(allocation)
             for ring, addresses in ranges:
                 insort(taken.setdefault(ring, []), addresses, key=_START)
-    return tuple(sorted(kept, key=_place_order))
+    return kept
 
 
 def _place_order(allocation: Allocation) -> tuple[str, int, int]:
@@ -115,11 +151,15 @@ def keepers(
     remaining = frozenset(members)
     whole: dict[Peer, set[tuple[RingId, Run]]] = {}
     exact: dict[Peer, list[RingRanges]] = {}
+    last: dict[tuple[str, Family], Run] = {}  # by ring: a run in `whole`, which many allocations share
     for allocation in kept:
+        if _is_within(allocation, last):
+            continue
         runs = [(ring, run) for ring, part in allocation.ranges for run in _runs_meeting(rings, ring, part)]
         owners = [run.owner for _, run in runs]
         if len(set(owners)) == 1 and owners[0] in heirs:
             whole.setdefault(heirs[owners[0]], set()).update(runs)
+            last = dict(runs)
             continue
         receivers = [owner for owner in owners if owner in remaining] or [heirs.get(owners[-1], members[0])]
         spans = (RingRanges(ring, (addresses,)) for ring, addresses in allocation.ranges)
@@ -130,6 +170,14 @@ def keepers(
         inherited = (RingRanges(ring, tuple(each)) for ring, each in ranges.items())
         exact.setdefault(heir, []).extend(subtract_spans(inherited, taken))
     return {member: merge_spans(spans) for member, spans in exact.items()}
+
+
+def _is_within(allocation: Allocation, runs: Mapping[tuple[str, Family], Run]) -> bool:
+    for address in allocation.addresses:
+        run = runs.get((allocation.network, address.family))
+        if run is None or not run.start <= address.range.start < address.range.stop <= run.stop:
+            return False
+    return True
 
 
 def _runs_meeting(rings: Mapping[RingId, Ring], ring: RingId, addresses: Range) -> list[Run]:

@@ -57,6 +57,7 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.pools import Change
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
+from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.neighbours import (
     Advise,
     MembershipView,
@@ -68,6 +69,8 @@ from weaveipam.core.state.settings import AllocationSettings
 
 PAUSE_MAX = 8
 """Times `repeat_s`: the longest pause before members that do not answer are asked again."""
+GAPS_PER_PAGE = 8
+"""Times `names_per_page`: the ranges of unused name addresses that one decision takes from absent members."""
 
 
 class Proposer:
@@ -189,11 +192,11 @@ class Proposer:
         self.request, self._is_housekeeping = DecisionRequest(ends_absences=True), True
         return self._start_ballot(now)
 
-    def take_names(self, owners: frozenset[Peer], now: float) -> list[Step]:
+    def take_names(self, owners: frozenset[Peer], wanted: tuple[Place, ...], now: float) -> list[Step]:
         """Take the unused name addresses of some members.  Nothing happens while a ballot makes progress."""
         if self.proposal is not None and (self.proposal.command is not None or self._grace_until < math.inf):
             return []
-        self.request = replace(self.request or DecisionRequest(), names_of=owners)
+        self.request = replace(self.request or DecisionRequest(), names_of=owners, wanted_names=wanted)
         self._is_housekeeping = False
         return self._start_ballot(now)
 
@@ -270,6 +273,7 @@ class Proposer:
             name_space=self._acceptor.pools.name_space(),
             lists_names=self._acceptor.needs_name_list,
             may_have_records=True,
+            gaps_max=GAPS_PER_PAGE * self._settings.names_per_page,
         )
         rings, is_settled = self._acceptor.rings, self._acceptor.is_settled
         proposal = proposal_class(state).begin(

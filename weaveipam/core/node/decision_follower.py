@@ -40,6 +40,7 @@ class DecisionFollower:
         state = self._decisions.acceptor.state
         steps = self._manager.restore(birth, state.pools, records, now)
         self._local.withhold(state.withheld)
+        self._decisions.acceptor.adoption.resume(state.config, few)
         return steps
 
     def _begin(self, birth: ClusterGenesis, records: Sequence[Record], now: float) -> list[Persist]:
@@ -55,7 +56,7 @@ class DecisionFollower:
         steps = self._decisions.announce(now)
         owners = self._manager.names.take_absent_owners()
         if owners is not None and self._local.readiness.voting:  # otherwise the clients ask again
-            steps += self._decisions.take_names(owners, now)
+            steps += self._decisions.take_names(owners, self._manager.names.wanted, now)
         self._manager.rollback.follow(self._decisions.acceptor.state, now)
         if self._manager.leaver.leaving:
             self._manager.leaver.follow_decisions(is_bound=self._decisions.must_stay)

@@ -13,6 +13,7 @@ order: store records, send packets, answer clients, write to the log. Every inpu
 | `AntiEntropy` | compare what two members know, and exchange the differences |
 | `AddressManager` | allocate addresses to clients, and transfer them between members |
 | `DecisionMember`, `DecisionFollower` | agree with the members on removals and pools, and apply that here |
+| `Adoption`, `DeferredRequests` | adopt many inherited allocations in slices, and serve only pods meanwhile |
 | `LossWatch` | tell the daemon about records that are lost, or may be |
 | `CatchUp` | ask the electors for missed decisions before a request is refused |
 | `Splits` | find members with another result of the same decision, and agree on one |
@@ -40,6 +41,7 @@ from weaveipam.core.gossip.packet_security import PacketSecurity
 from weaveipam.core.node.anti_entropy import AntiEntropy
 from weaveipam.core.node.catch_up import CatchUp, RetryableRequest
 from weaveipam.core.node.decision_follower import DecisionFollower
+from weaveipam.core.node.deferred_requests import DeferredRequests
 from weaveipam.core.node.identity_change import IdentityChange
 from weaveipam.core.node.join import Joiner, init_options
 from weaveipam.core.node.losses import LossWatch
@@ -163,6 +165,8 @@ class Node:
         decisions = DecisionMember(me, settings.allocation, members, self._local, rng, readiness)
         self._decisions = decisions
         self._follower = follower = DecisionFollower(decisions, manager)
+        self._adoption = decisions.acceptor.adoption
+        self._deferred = DeferredRequests(self._adoption, self._local.leases)
         self._losses = LossWatch(decisions, self._local, members)
         self._anti_entropy = anti_entropy = self._ANTI_ENTROPY(gossip, manager, decisions, rng)
         self._formation = formation = Formation(me, init_options(settings), settings.allocation, rng, now)
@@ -246,15 +250,22 @@ class Node:
         steps += self._decisions.heard(header, now)
         self._anti_entropy.next_packet()
         for message in messages:
-            if not self._manager.leaver.left or isinstance(message, ProbeMessage):
+            # An adoption is brief, and members repeat the messages that it drops.
+            is_ignored = self._manager.leaver.left or self._adoption.is_pending
+            if not is_ignored or isinstance(message, ProbeMessage):
                 steps += self._with_consequences(self._dispatch_message(header, message, now), now)
         self._catch_up.hear(header.sender, messages)
         return self._finish(steps, now)
 
-    def request(  # noqa: C901, PLR0912 - a case for each kind of request
-        self, request_id: int, request: Request, now: float
-    ) -> tuple[Effect, ...]:
+    def request(self, request_id: int, request: Request, now: float) -> tuple[Effect, ...]:
         """Handle a client's request. The `Reply` comes now or after a later input."""
+        return self._finish(self._dispatch_request(request_id, request, now), now)
+
+    def _dispatch_request(  # noqa: C901, PLR0912 - a case for each kind of request
+        self, request_id: int, request: Request, now: float
+    ) -> list[Step]:
+        if self._deferred.defers(request_id, request):
+            return []
         match request:
             case Allocate() | ChangePool() | ChangeNetwork() | GetPools():
                 steps = self._catch_up.answer(request_id, request, now)
@@ -289,7 +300,7 @@ class Node:
                 steps = self._reconfigure(request_id, request, now)
             case _:
                 steps = [Reply(request_id, self._queries.answer(request, now))]
-        return self._finish(steps, now)
+        return steps
 
     def cancel(self, request_id: int, now: float) -> tuple[Effect, ...]:
         """Stop working on a request: its client has gone."""
@@ -297,15 +308,22 @@ class Node:
         self._manager.waiting.drop(request_id)
         self._manager.name_releases.cancel(request_id)
         self._remote.cancel(request_id)
+        self._deferred.cancel(request_id)
         self._catch_up.cancel(request_id)
         return self._finish(steps, now)
 
     def wake(self, now: float) -> tuple[Effect, ...]:
         """Do all work that is due by `now`. An early call does no harm."""
         earlier = self._packets.send_unfinished()
+        if self._adoption.is_pending:
+            return self._finish(self._adoption.advance(now), now, earlier)
         # After a start, the last decision may not have been applied. The parts rely on it.
         steps = self._consequences(now) if self._joiner.birth is not None else []
+        for request_id, request in self._deferred.take().items():
+            steps += self._with_consequences(self._dispatch_request(request_id, request, now), now)
         for part in self._active_timers():
+            if self._adoption.is_pending:
+                break
             steps += self._with_consequences(part.wake(now), now)
         steps += self._waiting_reasons.say(now)
         if self._manager.leaver.left and self._gossip.members.me.state is not MemberState.LEFT:
@@ -315,7 +333,7 @@ class Node:
     @property
     def wake_at(self) -> float:
         """When to call `wake` at the latest, in seconds on the monotonic clock. Infinity: never."""
-        if self._restored or self._packets.has_unfinished:
+        if self._restored or self._packets.has_unfinished or self._adoption.is_pending or self._deferred:
             return -math.inf
         return min([part.wake_at for part in self._active_timers()])
 
@@ -500,7 +518,11 @@ class Node:
 
     def _consequences(self, now: float) -> list[Step]:
         """Apply new decisions, and let waiting requests, refills and timers follow all changes."""
-        return [*self._follower.follow(now), *self._manager.settle(now), *self._losses.follow(now)]
+        if self._adoption.is_pending:
+            return []
+        steps = self._follower.follow(now)
+        # A lone elector decides synchronously, so an adoption can begin in `follow` too.
+        return [*steps, *self._adoption.finish(now), *self._manager.settle(now), *self._losses.follow(now)]
 
     def _with_consequences(self, steps: Sequence[Step], now: float) -> list[Step]:
         """

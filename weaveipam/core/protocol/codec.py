@@ -183,6 +183,7 @@ _RECORDS: Mapping[int, type] = {
     64: records.EndedName,
     65: records.NamesListed,
     66: records.Recalled,
+    67: records.Adopting,
     30: records.RollbackMark,
     35: records.Lent,
     40: records.Leaving,
@@ -194,7 +195,14 @@ _RECORDS: Mapping[int, type] = {
 
 OPTIONAL_KINDS = frozenset(
     kind.__name__
-    for kind in (records.StoredName, records.EndedName, records.NamesListed, records.Cooled, records.Recalled)
+    for kind in (
+        records.StoredName,
+        records.EndedName,
+        records.NamesListed,
+        records.Cooled,
+        records.Recalled,
+        records.Adopting,
+    )
 )
 """
 Kinds of records, as in `RecordKey`, that a release may not know. A released kind never changes sides.

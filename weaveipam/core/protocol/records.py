@@ -448,6 +448,34 @@ class Recalled:
         return RecordKey("Recalled", "")
 
 
+class KeptSlice(NamedTuple):
+    """Consecutive allocations of `ClusterConfig.still_kept`."""
+
+    start: int
+    stop: int
+    holder: str
+    """The name of the removed member that had them."""
+
+
+@dataclass(frozen=True, slots=True)
+class Adopting:
+    """The inherited allocations that are not stored yet; see `weaveipam.core.decisions.adoption`."""
+
+    raises_mark: ClassVar[bool] = False
+    heir: Peer
+    """The record means nothing to a later identity."""
+    number: int
+    """The number of the configuration that has the allocations."""
+    slices: tuple[KeptSlice, ...]
+    closed: tuple[RingRanges, ...]
+    """The inherited addresses, which must not be allocated meanwhile."""
+
+    @property
+    def record_key(self) -> RecordKey:
+        """There is only one."""
+        return RecordKey("Adopting", "")
+
+
 @dataclass(frozen=True, slots=True)
 class RollbackMark:
     """The highest known counter of a member, or of this daemon; see `weaveipam.core.forming.rollback`."""
@@ -539,6 +567,7 @@ Record: TypeAlias = (
     | EndedName
     | NamesListed
     | Recalled
+    | Adopting
     | Leaving
     | Left
     | Departing

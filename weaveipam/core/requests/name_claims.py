@@ -290,6 +290,11 @@ class NameClaims:
             if place in self._not_owned and self._local.has_received(*place):
                 self._local.leases.mark_changed(place)
 
+    @property
+    def wanted(self) -> tuple[Place, ...]:
+        """The addresses of the names for which clients wait."""
+        return tuple(self._wanted)
+
     def take_absent_owners(self) -> frozenset[Peer] | None:
         """
         The members whose unused name addresses a decision should take; None if clients need no decision.

@@ -42,7 +42,7 @@ from weaveipam.core.state.extent import changed_ranges, merge_spans
 from weaveipam.core.state.foreign import ForeignAllocations, LentAddresses, is_owned_here, report_lost
 from weaveipam.core.state.grants import Grants
 from weaveipam.core.state.inspections import Inspections
-from weaveipam.core.state.leases import Leases, ranges_by_ring, ranges_held
+from weaveipam.core.state.leases import Leases, ranges_held
 from weaveipam.core.state.lost_names import LostNames
 from weaveipam.core.state.name_store import NameStore
 from weaveipam.core.state.neighbours import Advise, no_advice
@@ -529,13 +529,6 @@ class LocalState:
         for ring, addresses in allocation.ranges:
             self.pools.mark_used(ring, addresses)
         self._note_foreign(allocation)
-
-    def receive_leases(self, allocations: Sequence[Allocation]) -> None:
-        """As `receive_lease`, for many allocations. All their addresses must be free or cooling here."""
-        for allocation in allocations:
-            self.leases.add(allocation)
-        for ring, ranges in ranges_by_ring(allocations).items():
-            self.pools.mark_all_used(ring, union(ranges))
 
     def drop_lease(self, allocation: Allocation) -> tuple[RecordKey, ...]:
         """Delete an allocation that goes to another daemon, and return the records to delete."""

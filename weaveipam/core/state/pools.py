@@ -336,20 +336,6 @@ class Pools:
             for pool_space, addresses in found
         )
 
-    def unused_around(self, ring: RingId, ranges: Sequence[Range]) -> Iterator[Range]:
-        """All free and cooling ranges of the slices that some sorted, disjoint ranges overlap."""
-        for pool_slice in self._by_slice(ring, ranges):
-            space = self.spaces[pool_slice].space
-            yield from (*space.free_ranges(), *space.cooling_ranges())
-
-    def _by_slice(self, ring: RingId, ranges: Sequence[Range]) -> dict[PoolSlice, list[Range]]:
-        """The assignable parts of at least one sorted, disjoint range."""
-        found: dict[PoolSlice, list[Range]] = {}
-        for pool_slice, area in self.areas_in(ring, Range(ranges[0].start, ranges[-1].stop)):
-            if parts := meeting(ranges, area):
-                found.setdefault(pool_slice, []).extend(parts)
-        return found
-
     def gain(self, ring: RingId, addresses: Range) -> None:
         """Own these addresses from now on. They are free."""
         for pool_space, piece in self.spaces_in(ring, addresses):
@@ -373,12 +359,6 @@ class Pools:
         for pool_space, piece in self.spaces_in(ring, addresses):
             pool_space.space.remove(piece)
             pool_space.used += piece.size
-
-    def mark_all_used(self, ring: RingId, ranges: Sequence[Range]) -> None:
-        """As `mark_used`, for many sorted, disjoint ranges."""
-        for pool_slice, parts in self._by_slice(ring, ranges).items():
-            self.spaces[pool_slice].space.remove_all(parts)
-            self.spaces[pool_slice].used += sum(part.size for part in parts)
 
     def unmark_used(self, ring: RingId, addresses: Range) -> None:
         """Count addresses as no longer allocated here. They do not become free by this."""

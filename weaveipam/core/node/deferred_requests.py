@@ -1,0 +1,52 @@
+"""Holds back the requests that could get a wrong response while an heir is still adopting allocations."""
+
+from __future__ import annotations
+
+from weaveipam.core.decisions.adoption import Adoption
+from weaveipam.core.protocol.keys import CNI
+from weaveipam.core.protocol.requests import Request
+from weaveipam.core.protocol.requests.allocation import Allocate, Release
+from weaveipam.core.state.leases import Leases
+
+
+class DeferredRequests:
+    """The requests that wait for the end of an `Adoption`, in their order."""
+
+    def __init__(self, adoption: Adoption, leases: Leases) -> None:
+        self._adoption = adoption
+        self._leases = leases
+        self._requests: dict[int, Request] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._requests)
+
+    def defers(self, request_id: int, request: Request) -> bool:
+        """Queue a request if it has to wait, and return whether it does."""
+        if not (self._adoption.is_pending or self._requests) or self._is_independent(request):
+            return False
+        self._requests[request_id] = request
+        return True
+
+    def cancel(self, request_id: int) -> None:
+        """Forget a request whose client has gone."""
+        self._requests.pop(request_id, None)
+
+    def take(self) -> dict[int, Request]:
+        """Empty the queue, and return its requests by id."""
+        requests, self._requests = self._requests, {}
+        return requests
+
+    def _is_independent(self, request: Request) -> bool:
+        """Whether a request is for an ordinary pod, so that no inherited allocation affects its response."""
+        if not isinstance(request, Allocate | Release) or request.key is None:
+            return False
+        earlier = (other.key for other in self._requests.values() if isinstance(other, Allocate | Release))
+        if request.key in self._adoption.keys or request.key in earlier:
+            return False
+        known = self._leases.get(request.network, request.key)
+        if known is not None and (known.durable or known.name):
+            return False
+        if isinstance(request, Release):
+            return known is not None or request.key.startswith(CNI)
+        is_replicated = request.durable or request.sticky or request.cluster_wide or request.shared
+        return not (is_replicated or request.dry_run or request.restoring)

@@ -55,7 +55,7 @@ from weaveipam.core.protocol.records import (
     Record,
     RollbackMark,
 )
-from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
 from weaveipam.core.protocol.requests.history import ReadHistory
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.settings import NodeSettings
@@ -188,8 +188,12 @@ class Machine:
 
     @property
     def idle(self) -> bool:
-        """Whether everything that the daemon would show now is on its disk: no commit is in progress."""
-        return self.node is not None and not self._busy
+        """Whether everything that the daemon would show now is complete, and on its disk."""
+        return self.node is not None and not self._busy and not self._is_adopting
+
+    @property
+    def _is_adopting(self) -> bool:
+        return isinstance(self.node, Node) and self.node.is_adopting
 
     @property
     def starts_count(self) -> int:
@@ -351,6 +355,9 @@ class Machine:
         """The daemon's answer to a request that changes nothing; the daemon must be `idle`."""
         assert self.node is not None
         effects = self.node.request(0, request, self._local)
+        if not effects and self._is_adopting:
+            self.node.cancel(0, self._local)
+            return Refusal(Reason.NOT_READY, "the daemon is adopting allocations")
         (reply,) = effects
         assert isinstance(reply, Reply)
         return reply.answer

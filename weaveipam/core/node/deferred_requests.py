@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from weaveipam.core.decisions.adoption import Adoption
 from weaveipam.core.protocol.keys import CNI
-from weaveipam.core.protocol.requests import Request
-from weaveipam.core.protocol.requests.allocation import Allocate, Release
+from weaveipam.core.protocol.requests import Query, Request
+from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Lookup, Release
+from weaveipam.core.protocol.requests.conflicts import GetCheck, GetConflicts
+from weaveipam.core.protocol.requests.remote import GetReport
 from weaveipam.core.state.leases import Leases
+
+_READS_ALLOCATIONS = (GetAllocations, Lookup, GetCheck, GetConflicts, GetReport)
 
 
 class DeferredRequests:
@@ -37,7 +41,9 @@ class DeferredRequests:
         return requests
 
     def _is_independent(self, request: Request) -> bool:
-        """Whether a request is for an ordinary pod, so that no inherited allocation affects its response."""
+        """Whether the response depends on no inherited allocation, as for the status or an ordinary pod."""
+        if isinstance(request, Query):
+            return not isinstance(request, _READS_ALLOCATIONS)
         if not isinstance(request, Allocate | Release) or request.key is None:
             return False
         earlier = (other.key for other in self._requests.values() if isinstance(other, Allocate | Release))

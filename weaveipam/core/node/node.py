@@ -333,9 +333,14 @@ class Node:
     @property
     def wake_at(self) -> float:
         """When to call `wake` at the latest, in seconds on the monotonic clock. Infinity: never."""
-        if self._restored or self._packets.has_unfinished or self._adoption.is_pending or self._deferred:
+        if self._restored or self._packets.has_unfinished or self.is_adopting:
             return -math.inf
         return min([part.wake_at for part in self._active_timers()])
+
+    @property
+    def is_adopting(self) -> bool:
+        """Whether requests that depend on inherited allocations are deferred now."""
+        return self._adoption.is_pending or bool(self._deferred)
 
     @property
     def revision(self) -> object:

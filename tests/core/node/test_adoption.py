@@ -71,7 +71,7 @@ def held(made: Cluster) -> Addresses:
 
 
 @pytest.mark.parametrize("adopted", [0, 4, 12, 20])
-def test_a_restarted_heir_resumes(made: Cluster, machines: Addresses, adopted: int) -> None:
+def test_a_restarted_heir_finishes(made: Cluster, machines: Addresses, adopted: int) -> None:
     """It ends with all allocations, and with every other inherited address available."""
     remove_until(made, adopted)
     made.lose_power("a")

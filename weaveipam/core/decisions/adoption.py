@@ -3,7 +3,7 @@ Adopts the allocations that a decision keeps. Large numbers are adopted in slice
 
 The write that applies the decision only takes the inherited addresses out of the free space, and stores an
 `Adopting` record. Each later write adopts one slice, and the last one returns the remaining addresses.
-The allocations themselves are in the stored configuration, so a restarted daemon resumes the work.
+The allocations themselves are in the stored configuration, so a restarted daemon finishes the work.
 
 Until then the daemon knows only some of its allocations. So it serves nothing but pods (`Node`), and it
 finishes the adoption before it promises or applies anything else (`Acceptor`).
@@ -60,14 +60,20 @@ class Adoption:
             return inherit(self._local, [(kept[index], name) for index, name in holders.items()], now)
         closed = tuple(RingRanges(ring, subtract(parts, [NAMES])) for ring, parts in sorted(gained.items()))
         record = Adopting(self._local.me, config.number, _slices(holders, self._size), closed)
-        self.resume(config, [record])
+        self._start(record, config)
         return [Persist((record,), (), Durability.HOST)]
 
-    def resume(self, config: ClusterConfig, records: Sequence[Record]) -> None:
-        """Continue the adoption that is among the records of the store, if there is one."""
+    def restore(self, config: ClusterConfig, records: Sequence[Record], now: float) -> list[Step]:
+        """Finish the adoption that a stop has interrupted, if the records of the store show one."""
         record = next((record for record in records if isinstance(record, Adopting)), None)
-        if record is None or (record.heir, record.number) != (self._local.me, config.number):
-            return
+        if record is None:
+            return []
+        if (record.heir, record.number) != (self._local.me, config.number):
+            return [Persist((), (record.record_key,), Durability.HOST)]
+        self._start(record, config)
+        return self.finish(now)
+
+    def _start(self, record: Adopting, config: ClusterConfig) -> None:
         for span in record.closed:
             for addresses in span.ranges:
                 self._local.pools.remove_free(span.ring, addresses)

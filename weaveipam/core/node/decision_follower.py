@@ -40,8 +40,7 @@ class DecisionFollower:
         state = self._decisions.acceptor.state
         steps = self._manager.restore(birth, state.pools, records, now)
         self._local.withhold(state.withheld)
-        self._decisions.acceptor.adoption.resume(state.config, few)
-        return steps
+        return [*steps, *self._decisions.acceptor.adoption.restore(state.config, few, now)]
 
     def _begin(self, birth: ClusterGenesis, records: Sequence[Record], now: float) -> list[Persist]:
         founded = self._decisions.restore(birth, records, now)

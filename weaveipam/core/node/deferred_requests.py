@@ -5,10 +5,10 @@ from __future__ import annotations
 from weaveipam.core.decisions.adoption import Adoption
 from weaveipam.core.protocol.keys import CNI
 from weaveipam.core.protocol.requests import Query, Request
-from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Lookup, Release
+from weaveipam.core.protocol.requests.allocation import Allocate, Collect, GetAllocations, Lookup, Release
 from weaveipam.core.protocol.requests.conflicts import GetCheck, GetConflicts
 from weaveipam.core.protocol.requests.remote import GetReport
-from weaveipam.core.state.leases import Leases
+from weaveipam.core.state.local_state import LocalState
 
 _READS_ALLOCATIONS = (GetAllocations, Lookup, GetCheck, GetConflicts, GetReport)
 
@@ -16,9 +16,9 @@ _READS_ALLOCATIONS = (GetAllocations, Lookup, GetCheck, GetConflicts, GetReport)
 class DeferredRequests:
     """The requests that wait for the end of an `Adoption`, in their order."""
 
-    def __init__(self, adoption: Adoption, leases: Leases) -> None:
+    def __init__(self, adoption: Adoption, local: LocalState) -> None:
         self._adoption = adoption
-        self._leases = leases
+        self._local = local
         self._requests: dict[int, Request] = {}
 
     def __bool__(self) -> bool:
@@ -46,13 +46,23 @@ class DeferredRequests:
             return not isinstance(request, _READS_ALLOCATIONS)
         if not isinstance(request, Allocate | Release) or request.key is None:
             return False
-        earlier = (other.key for other in self._requests.values() if isinstance(other, Allocate | Release))
-        if request.key in self._adoption.keys or request.key in earlier:
+        if request.key in self._adoption.keys or self._would_overtake(request.key):
             return False
-        known = self._leases.get(request.network, request.key)
+        if any(self._local.grants.leases()):
+            return False  # the decision may have voided their grant, and they return only after the adoption
+        known = self._local.leases.get(request.network, request.key)
         if known is not None and (known.durable or known.name):
             return False
         if isinstance(request, Release):
             return known is not None or request.key.startswith(CNI)
         is_replicated = request.durable or request.sticky or request.cluster_wide or request.shared
         return not (is_replicated or request.dry_run or request.restoring)
+
+    def _would_overtake(self, key: str) -> bool:
+        """Whether a deferred request is about this key."""
+        for other in self._requests.values():
+            if isinstance(other, Allocate | Release) and other.key == key:
+                return True
+            if isinstance(other, Collect) and key.startswith(other.prefix):
+                return True
+        return False

@@ -166,7 +166,7 @@ class Node:
         self._decisions = decisions
         self._follower = follower = DecisionFollower(decisions, manager)
         self._adoption = decisions.acceptor.adoption
-        self._deferred = DeferredRequests(self._adoption, self._local.leases)
+        self._deferred = DeferredRequests(self._adoption, self._local)
         self._losses = LossWatch(decisions, self._local, members)
         self._anti_entropy = anti_entropy = self._ANTI_ENTROPY(gossip, manager, decisions, rng)
         self._formation = formation = Formation(me, init_options(settings), settings.allocation, rng, now)
@@ -524,7 +524,7 @@ class Node:
     def _consequences(self, now: float) -> list[Step]:
         """Apply new decisions, and let waiting requests, refills and timers follow all changes."""
         if self._adoption.is_pending:
-            return []
+            return [*self._losses.follow(now)]
         steps = self._follower.follow(now)
         # A lone elector decides synchronously, so an adoption can begin in `follow` too.
         return [*steps, *self._adoption.finish(now), *self._manager.settle(now), *self._losses.follow(now)]

@@ -195,14 +195,7 @@ _RECORDS: Mapping[int, type] = {
 
 OPTIONAL_KINDS = frozenset(
     kind.__name__
-    for kind in (
-        records.StoredName,
-        records.EndedName,
-        records.NamesListed,
-        records.Cooled,
-        records.Recalled,
-        records.Adopting,
-    )
+    for kind in (records.StoredName, records.EndedName, records.NamesListed, records.Cooled, records.Recalled)
 )
 """
 Kinds of records, as in `RecordKey`, that a release may not know. A released kind never changes sides.

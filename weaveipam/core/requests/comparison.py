@@ -29,12 +29,6 @@ from weaveipam.core.state.replicas import (
 )
 
 
-def can_come_back(local: LocalState, allocation: Allocation) -> bool:
-    """Whether an heir can return an allocation. Blocks of pools with `per_node` stay whole."""
-    found = (local.pools.range_at(ring, addresses.start) for ring, addresses in allocation.ranges)
-    return all(each is not None and not local.pools[each[0]].per_node for each in found)
-
-
 class Comparison:
     """One comparison, with the configuration under which the electors have answered."""
 
@@ -97,7 +91,7 @@ class Comparison:
         local, me = self._local, self._local.me
         holder = local.holder_at(record.ring, record.address.start)
         is_earlier = local.is_earlier(holder)
-        if not is_earlier and not (record.origin == me.name and holder != me and can_come_back(local, kept)):
+        if not is_earlier and not (record.origin == me.name and holder != me):
             return []
         here = local.leases.at(record.ring, record.address.start)
         if here is not None and is_same(here, kept):

@@ -27,7 +27,7 @@ from weaveipam.core.protocol.records import Recalled, Record
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.protocol.wording import listed
-from weaveipam.core.requests.comparison import Comparison, can_come_back
+from weaveipam.core.requests.comparison import Comparison
 from weaveipam.core.requests.record_fetch import RecordFetch
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
@@ -125,8 +125,7 @@ class Recall:
         if local.is_earlier(holder):
             is_listed = self._state.freezes_names  # this daemon's promise does not have the end
             return "a decision is being made about this key's record. Try again." if is_listed else None
-        is_awaited = (lease.name or can_come_back(local, lease)) and not is_lost(lease)
-        if holder is None or holder == local.me or not is_awaited:
+        if holder is None or holder == local.me or is_lost(lease):
             return None
         return f"{holder.name} has inherited key {lease.key}. Release it there, or wait for that daemon."
 

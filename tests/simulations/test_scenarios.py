@@ -46,9 +46,7 @@ DEMANDED = [
 NOT_YET: set[str] = set()
 """Scenarios that need features that weaveipam does not have yet."""
 
-FAILING: dict[str, str] = {
-    "records-removed-per-node": "the heir keeps the durable keys of a node that has returned",
-}
+FAILING: dict[str, str] = {}
 """Scenarios that are known to fail, with the reason. Each is a defect to fix."""
 
 SMALL = {"churn-week": 5.0, "parked-node": 2.0, "replace-nodes": 2.0, "spot-loss": 1.0, "zones": 5.0}

@@ -351,3 +351,45 @@ def test_a_node_replaces_a_block_that_becomes_excluded(cluster: MakeCluster) -> 
 
     assert "10.244.3.0/24" == blocks(made, "a", changed)["b"]
     assert isinstance(made.answer("b", Allocate("k")), Allocated)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_removed_node_gets_its_durable_keys_back_with_its_block(cluster: MakeCluster, seed: int) -> None:
+    """The heir refuses the block until it has returned the keys, so the node waits for it."""
+    large = divided(["10.244.0.0/20"], 24)
+    made = formed(cluster, "abcd", large, seed=seed)
+    old = {key: made.allocate("d", key, Allocate(key, durable=True)).addresses for key in ("vm1", "vm2")}
+    made.run(5)
+    made.crash("d")
+    made.run(8)
+    made.answer("b", RemovePeers(("d",)))
+    made.run(30)
+    made.ask("a", Leave())
+    made.run(20)
+    made.start("d")
+    made.run(20)
+
+    assert "10.244.3.0/24" == blocks(made, "b", large)["d"]
+    assert old == {key: made.allocate("d", key, Allocate(key, durable=True)).addresses for key in old}
+    assert free_of_problems(made, "bcd")
+
+
+def test_an_heir_does_not_take_a_block_with_inherited_keys(cluster: MakeCluster) -> None:
+    """It could not return the keys without losing the block, so the block waits for the removed node."""
+    two = divided(["10.244.0.0/23"], 24)
+    made = formed(cluster, "abc", two)
+    request = Allocate("vm", durable=True)
+    old = made.allocate("b", "vm", request).addresses
+    made.run(5)
+    made.crash("b")
+    made.run(8)
+    made.answer("a", RemovePeers(("b",)))
+    made.run(10)
+    made.ask("a", Leave())
+    made.run(30)
+    assert "10.244.1.0/24" not in blocks(made, "c", two).values()
+    made.start("b")
+    made.run(30)
+
+    assert "10.244.1.0/24" == blocks(made, "c", two)["b"]
+    assert old == made.allocate("b", "vm", request).addresses

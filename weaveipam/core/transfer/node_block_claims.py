@@ -18,6 +18,7 @@ from ring.address import Family, Range, format_range, meeting
 from ring.ring import Ring
 from weaveipam.core.protocol.effects import Report, Step
 from weaveipam.core.protocol.messages.transfer import Grant, RefusalReason, SpaceRefusal
+from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.state.home_ranges import selects_node
 from weaveipam.core.state.leases import ranges_held
 from weaveipam.core.state.local_state import LocalState
@@ -32,6 +33,7 @@ from weaveipam.core.state.node_blocks import (
     usable_blocks,
 )
 from weaveipam.core.state.pools import PoolSlice
+from weaveipam.core.state.replicas import inherited_from, is_durable_record
 from weaveipam.core.transfer.leave import Leaver
 from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
 from weaveipam.core.transfer.space_query import SpaceQuery
@@ -40,6 +42,8 @@ LOOK_S = 5.0
 """Seconds between two attempts to find a block."""
 REFUSED_S = 10.0
 """Seconds for which a block is skipped after an owner refused its part."""
+RETURN_S = 3.0
+"""Seconds for which a returned node waits for its former block, while the heir returns the keys in it."""
 
 
 class NodeBlockClaims:
@@ -69,6 +73,8 @@ class NodeBlockClaims:
         """The ring in which each block was checked last."""
         self._skipped: dict[tuple[PoolSlice, Range], float] = {}
         """Until when blocks are skipped."""
+        self._awaited_until: dict[PoolSlice, float] = {}
+        """Until when a refused block is requested again, because it contains durable keys of this node."""
         self._look_at = math.inf
         self._is_new = True
         """Whether this daemon or its pools are new, so that it may not know all owners yet."""
@@ -138,11 +144,29 @@ class NodeBlockClaims:
         """Handle an owner's answer; see `Requester`."""
         if isinstance(answer, Grant):
             return self.follow(now)
-        if isinstance(answer, SpaceRefusal) and answer.reason is RefusalReason.NOT_READY:
+        if isinstance(answer, SpaceRefusal) and (
+            answer.reason is RefusalReason.NOT_READY or self._awaits_keys(request.query.pool_slice, now)
+        ):
             self._look_at = now + self._local.settings.round_pause_s
             return []
         self._skip(request.query.pool_slice, now)
         return self.follow(now)
+
+    def _awaits_keys(self, pool_slice: PoolSlice, now: float) -> bool:
+        """Whether the owner may have refused a block only because it has yet to return this node's keys."""
+        target = self._target(pool_slice)
+        if target is None or not any(
+            map(self._is_own_record, self._local.leases.within(pool_slice.ring, target))
+        ):
+            return False
+        return now < self._awaited_until.setdefault(pool_slice, now + RETURN_S)
+
+    def _is_own_record(self, lease: Allocation) -> bool:
+        """Whether an allocation is a durable key that this node does not just keep for another node."""
+        return is_durable_record(lease) and not self._is_kept_for_other(lease)
+
+    def _is_kept_for_other(self, lease: Allocation) -> bool:
+        return inherited_from(lease) not in {"", self._local.me.name}
 
     def _may_take(self) -> bool:
         leaves = self._leaver.leaving or self._leaver.is_back
@@ -260,9 +284,13 @@ class NodeBlockClaims:
             if assigned is None or assigned.size != size or not any(area.covers(assigned) for area in areas):
                 return None
             return next(spare_blocks(ring, [assigned], size, skipped, there), None)
-        taken = [*have.values(), *skipped]
+        leases = [lease for area in areas for lease in self._local.leases.within(pool_slice.ring, area)]
+        # This node could not return an inherited key without losing the block that contains it.
+        inherited = self._blocks_with(pool_slice, filter(self._is_kept_for_other, leases))
+        taken = [*have.values(), *skipped, *inherited]
         everybody = not self._local.pools[pool_slice.pool].node_selector
-        former = next(spare_blocks(ring, self._used(pool_slice), size, taken, there), None)
+        own = (*self._local.foreign.all(), *filter(self._is_own_record, leases))
+        former = next(spare_blocks(ring, self._blocks_with(pool_slice, own), size, taken, there), None)
         if former is not None:
             return former
         lacking = there.difference(have, self._local.departing)
@@ -275,13 +303,10 @@ class NodeBlockClaims:
                 return found[-1]
         return None
 
-    def _used(self, pool_slice: PoolSlice) -> list[Range]:
-        """The blocks in which keys here have addresses that others own, in order."""
+    def _blocks_with(self, pool_slice: PoolSlice, leases: Iterable[Allocation]) -> list[Range]:
+        """The usable blocks in which these allocations have addresses, in order."""
         size, areas = self._parts[pool_slice], self._areas(pool_slice)
-        starts = {
-            addresses.start // size * size
-            for addresses in ranges_held(pool_slice.ring, self._local.foreign.all())
-        }
+        starts = {addresses.start // size * size for addresses in ranges_held(pool_slice.ring, leases)}
         blocks = (Range(start, start + size) for start in sorted(starts))
         inside = (block for block in blocks if any(area.covers(block) for area in areas))
         return [block for block in inside if self._may_have(pool_slice, block)]

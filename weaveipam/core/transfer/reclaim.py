@@ -37,13 +37,14 @@ from weaveipam.core.protocol.name_pools import range_in_words
 from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests.conflicts import KeyHolder, UsedTwice
 from weaveipam.core.protocol.requests.history import Ending
-from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, Loan, MemberState
+from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, Loan, MemberState, RingId
 from weaveipam.core.retry import Retry
 from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.neighbours import MembershipView, as_identity
 from weaveipam.core.state.replicas import inherited_from, renamed_key
 from weaveipam.core.state.sticky_names import can_move
+from weaveipam.core.transfer.defragment import own_blocks
 from weaveipam.core.transfer.give import Donor, refuse
 
 ENDS_NAMES_SINCE = 4
@@ -204,7 +205,7 @@ class Reclaimer:
             and self._donor.can_receive(header.sender)
         )
         if allocation is not None and _is_inherited(allocation, loan, header.sender):
-            if ready and all(self._can_grant(Loan(ring, part, loan.key)) for ring, part in allocation.ranges):
+            if ready and all(self._can_give(ring, part) for ring, part in allocation.ranges):
                 return self._hand_back(allocation, header.sender, request.request, now)
             return refuse(header, request, RefusalReason.NOT_READY)
         if allocation is not None and allocation.waits and allocation.name == request.name:
@@ -250,13 +251,18 @@ class Reclaimer:
         return next(iter(self._local.leases.within(loan.ring, loan.range)), None)
 
     def _can_grant(self, loan: Loan) -> bool:
-        """Whether this daemon may grant an address. Blocks of pools with `per_node` stay whole."""
+        """Whether this daemon may grant an unused address. With `per_node`, it moves only with its block."""
         found = self._local.pools.range_at(loan.ring, loan.range.start)
+        is_divided = found is not None and found[0] in self._local.pools.divided
+        return not is_divided and self._can_give(loan.ring, loan.range)
+
+    def _can_give(self, ring: RingId, addresses: Range) -> bool:
+        """Whether this daemon may give addresses away. Its own block of a `per_node` pool stays whole."""
         return (
-            found is not None
-            and not self._local.pools[found[0]].per_node
-            and self._local.has_received(loan.ring, loan.range)
-            and not meeting(self._local.cooldowns.withheld(loan.ring), loan.range)
+            self._local.pools.range_at(ring, addresses.start) is not None
+            and self._local.has_received(ring, addresses)
+            and not meeting(self._local.cooldowns.withheld(ring), addresses)
+            and not any(block.meet(addresses) for block in own_blocks(self._local, ring))
         )
 
     def _can_move_name(self, allocation: Allocation, loan: Loan) -> bool:

@@ -160,7 +160,7 @@ def _record_run(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSt
     seconds = seconds if plan.minutes is None else 60 * plan.minutes
     (pool,) = pools_of([("blue", f"10.32.0.0/{rng.choice((25, 26))}")])
     layout = Layout(
-        pools=(pool,),  # with `per_node`, an heir cannot return keys: see `records-removed-per-node`
+        pools=(_in_blocks(pool, Random(f"{seed}/blocks")),),
         preset=_preset(nodes, rng.choice(("test", "lan"))),
         seeds=rng.choice((1, 2, 3)),
         keyring=_keyring(seed),
@@ -168,6 +168,8 @@ def _record_run(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSt
     stage = _stage(seed, layout, seconds, watch, cooldown_s=0.0)
     drawn = [name for name in faults.draw(seed, plan.faults) if name in record_runs.TRANSIENT]
     strengths = {"preset": layout.preset, "seal": _seal(layout)}
+    if layout.pools[0].per_node:
+        strengths["first pools"] = "with per_node"
     strengths.update(dict.fromkeys(drawn, "in phases"))
     losses: list[str] = []
     stage.world.on_end = _caretaker(stage, Random(f"{seed}/caretaker"))

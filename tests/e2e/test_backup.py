@@ -355,6 +355,20 @@ def test_a_per_node_pool_is_restored_into_a_smaller_cluster(form: Form, tmp_path
     assert (("b", "10.42.0.34"), {}) == (places(a)["misplaced"], holds(b))
 
 
+def test_nodes_take_the_blocks_of_their_restored_keys(form: Form, tmp_path: Path) -> None:
+    """The blocks are not in the order of the names, and a node without keys avoids that of an absent node."""
+    (a, b, c), file = form("abc"), tmp_path / "backup.json"
+    keys = {"on-a": ("a", "10.42.0.130"), "on-c": ("c", "10.42.0.2"), "gone": ("d", "10.42.0.34")}
+    write_backup(file, {"name": "vms", "ranges": ["10.42.0.0/24"], "per_node": ["/27"]}, keys)
+
+    predicted = run(a, "backup", "restore", file, "--dry-run")
+
+    assert predicted == {**run(a, "backup", "restore", file), "dry_run": True}
+    assert (keys["on-a"], keys["on-c"], {}) == (places(a)["on-a"], places(a)["on-c"], holds(a))
+    new = [allocate(daemon, key="new", pool="vms") for daemon in (a, b, c)]
+    assert ["10.42.0.131", "10.42.0.66", "10.42.0.3"] == new
+
+
 def test_the_keys_of_a_member_that_is_down_stay_held(form: Form, tmp_path: Path) -> None:
     """So do the addresses that it owns. The dry run predicts both, and a later restore finishes the job."""
     (a, _, c), file = form("abc"), tmp_path / "backup.json"

@@ -81,6 +81,10 @@ def schemas() -> dict[str, Schema]:
         "description": "Replaces the addresses that are held for a restore. Default: they stay held.",
         **nullable({"type": "array", "items": TEXT}),
     }
+    given["held_blocks"] = {
+        "description": "With `hold` and `per_node`: the block that each node should take, as `NODE=CIDR`.",
+        **nullable({"type": "array", "items": TEXT}),
+    }
     sources = {
         "parent": {"description": "The pool that gives a free block.", **nullable(TEXT)},
         "selector": {"description": "Selects that pool by its labels.", **nullable(TEXT)},

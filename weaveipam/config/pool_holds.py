@@ -8,8 +8,9 @@ from dataclasses import replace
 from ring.address import Family, Range, format_range, meeting, subtract, union
 from weaveipam.config.range_drafts import compact, written_of
 from weaveipam.core.protocol.holds import held_in
-from weaveipam.core.protocol.values import Pool, PoolRange
+from weaveipam.core.protocol.values import HeldBlock, Pool, PoolRange
 from weaveipam.core.protocol.wording import listed
+from weaveipam.core.state.node_blocks import block_size
 
 
 def hold_of(pool: Pool) -> list[tuple[Family, Range]]:
@@ -22,7 +23,21 @@ def with_hold(pool: Pool, hold: Iterable[tuple[Family, Range]]) -> Pool:
     hold = list(hold)
     by_family = {family: union(part for other, part in hold if other is family) for family in Family}
     ranges = (_with_held(part, meeting(by_family[part.family], part.range)) for part in pool.ranges)
-    return replace(pool, ranges=tuple(ranges))
+    return with_held_blocks(replace(pool, ranges=tuple(ranges)), pool.held_blocks)
+
+
+def with_held_blocks(pool: Pool, blocks: Iterable[HeldBlock]) -> Pool:
+    """The pool with its `held_blocks` replaced. Ranges that are no block with held addresses are ignored."""
+
+    def is_valid(block: HeldBlock) -> bool:
+        size = block_size(pool, block.family)
+        parts = (
+            part for part in pool.ranges if part.family is block.family and part.range.covers(block.range)
+        )
+        is_block = block.range.size == size and block.range.start % size == 0
+        return is_block and any(held_in(part, block.range) for part in parts)
+
+    return replace(pool, held_blocks=tuple(sorted(set(filter(is_valid, blocks)))))
 
 
 def why_hold_is_lost(current: Pool, wanted: Pool | None) -> str:

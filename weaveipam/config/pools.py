@@ -9,7 +9,7 @@ from typing import Any
 from ring.address import Range, format_address, format_range, meeting, parse_address, subtract
 from weaveipam.config.blocks import read_block_size, read_per_node
 from weaveipam.config.gateways import Address
-from weaveipam.config.pool_holds import hold_of, with_hold
+from weaveipam.config.pool_holds import hold_of, with_held_blocks, with_hold
 from weaveipam.config.pool_settings import SETTINGS
 from weaveipam.config.range_drafts import overlapping
 from weaveipam.config.ranges import read_ranges
@@ -108,7 +108,7 @@ def parse_pool(values: Mapping[str, Any], current: Pool | None = None) -> Pool:
     if problems:
         raise ValueError("\n".join(problems))
     if current is not None and (hold := hold_of(current)):
-        return with_hold(pool, hold)
+        return with_held_blocks(with_hold(pool, hold), current.held_blocks)
     return pool
 
 

@@ -7,9 +7,11 @@ from dataclasses import replace
 
 import pytest
 
-from ring.address import Family, format_address, format_range, parse_cidr
+from ring.address import Family, format_address, format_range, parse_cidr, parse_range
 from ring.ring import Ring
 from support.cluster import Cluster, MakeCluster, MakePool
+from weaveipam.config.pool_holds import with_held_blocks, with_hold
+from weaveipam.config.pool_patch import patched
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.messages.anti_entropy import Sync
@@ -19,7 +21,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Rel
 from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.requests.membership import Leave, RemovePeers
 from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
-from weaveipam.core.protocol.values import NAMES, NodeBlock, Pool, PoolRange, RingId
+from weaveipam.core.protocol.values import NAMES, HeldBlock, NodeBlock, Pool, PoolRange, RingId
 from weaveipam.core.state.node_blocks import block_size, blocks_of, ranges_of
 
 V4, V6 = RingId("default", Family.V4), RingId("default", Family.V6)
@@ -393,3 +395,24 @@ def test_an_heir_does_not_take_a_block_with_inherited_keys(cluster: MakeCluster)
 
     assert "10.244.1.0/24" == blocks(made, "c", two)["b"]
     assert old == made.allocate("b", "vm", request).addresses
+
+
+def test_a_held_block_waits_for_its_node(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """Other nodes avoid it, a change of settings keeps the preference, and the end of the hold ends it."""
+    made = formed(cluster, "ab", make_pool("p", "10.0.0.0/24"))
+    pool = parse_pool({"name": "pods", "ranges": ["10.244.0.0/22"], "per_node": ["/24"]})
+    pool = with_hold(pool, map(parse_range, ["10.244.0.5", "10.244.3.5"]))
+    wanted = {"a": "10.244.3.0/24", "z": "10.244.0.0/24", "b": "10.244.2.0/24", "c": "10.244.0.5"}
+    pool = with_held_blocks(pool, (HeldBlock(node, *parse_range(text)) for node, text in wanted.items()))
+    pool = patched(pool, {"manual": True})
+    made.answer("b", ChangePool("pods", None, pool))
+    made.run(10)
+    for name in "cz":
+        made.add(name, join="a")
+        made.run(20)
+
+    assert {"a": wanted["a"], "b": "10.244.1.0/24", "c": "10.244.2.0/24", "z": wanted["z"]} == blocks(
+        made, "a"
+    )
+    assert ["a", "z"] == [block.node for block in pool.held_blocks]
+    assert () == with_hold(pool, ()).held_blocks

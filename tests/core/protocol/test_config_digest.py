@@ -11,7 +11,7 @@ from ring.ring import Peer, Run, Token
 from support.cluster import pool
 from weaveipam.core.protocol.config_digest import PoolSum, config_digest
 from weaveipam.core.protocol.decisions import ClusterConfig, Removal
-from weaveipam.core.protocol.values import RingId, RingRuns
+from weaveipam.core.protocol.values import HeldBlock, RingId, RingRuns
 
 A, B = Peer("a", 1), Peer("b", 1)
 P, Q = pool("p", "10.0.0.0/24"), pool("q", "10.1.0.0/24")
@@ -42,6 +42,7 @@ def test_another_result_has_another_digest(other: ClusterConfig) -> None:
 
 def test_the_digest_stays_the_same_in_all_releases() -> None:
     """It leaves out fields that earlier releases drop."""
-    marked = replace(CONFIG, pools=(replace(P, keeps_families=True),))
+    block = HeldBlock("a", P.ranges[0].family, P.ranges[0].range)
+    marked = replace(CONFIG, pools=(replace(P, keeps_families=True, held_blocks=(block,)),))
 
     assert {12467018334408676763} == {config_digest(config, PoolSum()) for config in (CONFIG, marked)}

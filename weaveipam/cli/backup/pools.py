@@ -7,12 +7,14 @@ from dataclasses import replace
 from typing import Any, TypeAlias
 
 from ring.address import Family, Range, format_range, parse_range
+from weaveipam.cli.backup.file import Backup
 from weaveipam.cli.backup.holds import Addresses, narrowed_hold, widened_hold
+from weaveipam.cli.backup.node_blocks import recorded_blocks
 from weaveipam.cli.common import Refused, ask, ask_entries, ask_members, note
 from weaveipam.cli.output import StepCounter
 from weaveipam.cli.records.results import Result
 from weaveipam.client.blocking import path_of, target_of
-from weaveipam.config.pool_holds import hold_of, with_hold
+from weaveipam.config.pool_holds import hold_of, with_held_blocks, with_hold
 from weaveipam.config.pool_patch import replaced
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pool_settings import name_problem
@@ -24,6 +26,7 @@ from weaveipam.core.protocol.requests.pools import Change, ChangeNetwork, Change
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
 from weaveipam.core.state.extent import changed_ranges
 from weaveipam.core.state.pools import Pools
+from weaveipam.integrations.migration.allocation_records import AllocationRecord
 from weaveipam.integrations.migration.range_index import RangeIndex
 
 Definition: TypeAlias = Mapping[str, Any]
@@ -50,6 +53,8 @@ class PoolRestorer:
         self._networks = {network["name"] for network in ask("GET", "/v1/networks")} - {DEFAULT_NETWORK}
         self._nested: RangeIndex[Pool] = RangeIndex()
         """The pools of the backup that have a kind."""
+        self._records: Sequence[AllocationRecord] = ()
+        """The allocations of the backup."""
         self.results: dict[str, Result] = {}
         """The result for each pool of the backup, by name."""
         self.actions: dict[str, str] = {}
@@ -70,8 +75,9 @@ class PoolRestorer:
                 self._networks.add(name)
         return results
 
-    def prepare(self, definitions: Sequence[Definition], missing: Addresses) -> None:
+    def prepare(self, backup: Backup, missing: Addresses) -> None:
         """Holds the `missing` addresses in all pools, and creates or replaces the pools of the backup."""
+        definitions, self._records = backup.pools, backup.allocations
         wanted = [(parse_pool(definition), definition) for definition in definitions]
         for pool in (pool for pool, _ in wanted if pool.kind):
             self._nested.add(pool.ranges[0].family, pool.ranges[0].range, pool)
@@ -146,7 +152,11 @@ class PoolRestorer:
 
     def _write(self, current: Pool | None, pool: Pool, method: str, path: str, body: Definition) -> None:
         hold = [format_range(*held) for held in hold_of(pool)]
-        self._send(ChangePool(pool.name, current, pool), method, path, {**body, "hold": hold})
+        pool = with_held_blocks(pool, recorded_blocks(pool, self._records))
+        body = {**body, "hold": hold}
+        if blocks := [f"{each.node}={format_range(each.family, each.range)}" for each in pool.held_blocks]:
+            body = {**body, "held_blocks": blocks}
+        self._send(ChangePool(pool.name, current, pool), method, path, body)
         changes = [PoolDifference(pool.name, current, pool)]
         self.pools.change(with_changes(self.pools.listed, (pool,), ()), changes, changed_ranges(changes))
 

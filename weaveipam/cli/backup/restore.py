@@ -62,7 +62,7 @@ def restore_backup(
     )
     networks = restorer.create_networks(backup.networks)
     # In the backup's own cluster, the missing keys of other nodes were probably released on purpose.
-    restorer.prepare(backup.pools, Addresses.of([*to_hold, *(waiting if is_rebuilt else ())]))
+    restorer.prepare(backup, Addresses.of([*to_hold, *(waiting if is_rebuilt else ())]))
     blocks = _node_blocks(restorer, members, dry_run=dry_run)
     claimer = BackupClaimer(members, restorer.pools, blocks, nodes, dry_run=dry_run)
     claimed = claimer.claim_all(chosen, existing)

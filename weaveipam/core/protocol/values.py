@@ -240,6 +240,14 @@ class MemberBlock(NamedTuple):
     range: Range
 
 
+class HeldBlock(NamedTuple):
+    """The block in which a node had its keys, according to a backup that is being restored."""
+
+    node: str
+    family: Family
+    range: Range
+
+
 NAME_CHARACTERS_MAX = 63
 """Characters in the name of a pool or network, as in a DNS label."""
 
@@ -312,6 +320,12 @@ class Pool:
     Whether it was created as an IPv6 pool that gives no second address to clients of IPv4 pools.
 
     COMPAT(0.1.0, stored): some copies lack it, so `==` ignores it; see `state.families`.
+    """
+    held_blocks: Annotated[tuple[HeldBlock, ...], Mark.UNHASHED] = field(default=(), compare=False)
+    """
+    With `per_node`: the blocks that nodes prefer, and other nodes avoid. Each has held addresses. Sorted.
+
+    COMPAT(0.4.0, running): it drops this field, so `==` ignores it. It never determines an owner.
     """
 
     @property

@@ -270,8 +270,8 @@ class NodeBlockClaims:
         Choose a spare block. With `pod_cidr`, it is the one that Kubernetes has assigned.
 
         A block in which keys here have addresses comes first: a removed node that is back needs it for its
-        pods and its bridge. Otherwise it is the lowest, after one for each member that needs a block and
-        comes first by name.
+        pods and its bridge. Next is the block that a restore holds for this node. Otherwise it is the lowest,
+        after one for each member that needs a block and comes first by name.
         """
         ring, size = self._local.rings[pool_slice.ring], self._parts[pool_slice]
         areas = self._areas(pool_slice)
@@ -288,18 +288,20 @@ class NodeBlockClaims:
         # This node could not return an inherited key without losing the block that contains it.
         inherited = self._blocks_with(pool_slice, filter(self._is_kept_for_other, leases))
         taken = [*have.values(), *skipped, *inherited]
-        everybody = not self._local.pools[pool_slice.pool].node_selector
         own = (*self._local.foreign.all(), *filter(self._is_own_record, leases))
-        former = next(spare_blocks(ring, self._blocks_with(pool_slice, own), size, taken, there), None)
-        if former is not None:
-            return former
-        lacking = there.difference(have, self._local.departing)
-        before = sum(peer < self._local.me for peer in lacking) if everybody else 0
-        # A block that is entirely reserved is the last resort: it serves only requests for a static IP.
-        for reserved in (False, True):
+        pool, me = self._local.pools[pool_slice.pool], self._local.me
+        held = {each.node: each.range for each in pool.held_blocks if each.family is pool_slice.ring.family}
+        for preferred in (self._blocks_with(pool_slice, own), [held[me.name]] if me.name in held else []):
+            if block := next(spare_blocks(ring, preferred, size, taken, there), None):
+                return block
+        lacking = [peer for peer in there.difference(have, self._local.departing) if peer.name not in held]
+        before = 0 if pool.node_selector else sum(peer < me for peer in lacking)
+        # Blocks that are held for other nodes, or entirely reserved, are the last resort. The latter serve
+        # only requests for a static IP.
+        for reserved, avoided in ((False, held.values()), (False, ()), (True, ())):
             space = self._local.pools.spaces.get(pool_slice._replace(reserved=reserved))
             usable = self._usable(pool_slice, space.assignable if space else ())
-            if found := list(islice(spare_blocks(ring, usable, size, taken, there), before + 1)):
+            if found := list(islice(spare_blocks(ring, usable, size, [*taken, *avoided], there), before + 1)):
                 return found[-1]
         return None
 

@@ -12,8 +12,9 @@ from typing import Any
 from aiohttp import web
 
 from ring.address import Family, Range, format_range, parse_range
+from ring.limits import NAME_BYTES_MAX
 from weaveipam.config.file_formats import parse_body
-from weaveipam.config.pool_holds import why_hold_is_lost, with_hold
+from weaveipam.config.pool_holds import why_hold_is_lost, with_held_blocks, with_hold
 from weaveipam.config.pool_patch import patched, replaced, without_unset
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.config.pools import parse_pool
@@ -23,7 +24,7 @@ from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
-from weaveipam.core.protocol.values import Pool
+from weaveipam.core.protocol.values import HeldBlock, Pool
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import NodeRefusalError, reply
@@ -32,6 +33,8 @@ from weaveipam.errors import RequestError
 
 HOLD = "hold"
 """The field of a body that replaces the pool's hold. It is not a setting, so other changes keep the hold."""
+HELD_BLOCKS = "held_blocks"
+"""The field of a body that replaces `Pool.held_blocks`, with entries such as `node-1=10.42.0.0/27`."""
 LOOKS_MAX = 3
 """Attempts to find a free block for a new pool. Until the pool exists, its block may be given to others."""
 
@@ -163,14 +166,23 @@ class _Handlers:
 
 def _holding(read: Callable[[Mapping[str, Any]], Pool], body: Mapping[str, Any]) -> Pool:
     """The pool that `read` makes of a body's settings, with the body's hold if any. Raises ValueError."""
-    pool = read({key: value for key, value in body.items() if key != HOLD})
-    if HOLD not in body:
-        return pool
+    fields = (HOLD, HELD_BLOCKS)
+    pool = read({key: value for key, value in body.items() if key not in fields})
     problems: list[str] = []
-    hold = Table(without_unset({HOLD: body[HOLD]}), (HOLD,), problems).parsed(HOLD, parse_range)
+    table = Table(without_unset({key: body.get(key) for key in fields}), fields, problems)
+    hold, blocks = table.parsed(HOLD, parse_range), table.parsed(HELD_BLOCKS, _parse_held_block)
     if problems:
         raise ValueError("\n".join(problems))
-    return with_hold(pool, hold)
+    if HOLD in body:
+        pool = with_hold(pool, hold)
+    return with_held_blocks(pool, blocks) if HELD_BLOCKS in body else pool
+
+
+def _parse_held_block(text: str) -> HeldBlock:
+    node, _, block = text.rpartition("=")
+    if not node or len(node.encode()) > NAME_BYTES_MAX:
+        raise ValueError(f"{text!r} is not a node name with its block, such as node-1=10.42.0.0/27")
+    return HeldBlock(node, *parse_range(block))
 
 
 def _protect_hold(current: Pool, wanted: Pool | None) -> None:

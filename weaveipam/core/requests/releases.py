@@ -40,14 +40,15 @@ class Releases:
 
     def release(self, request_id: int, request: Release, now: float) -> list[Step]:
         """Release the addresses of a key, or one address."""
-        if (why := self._names.recall.why_unreleased(request, self._is_lost)) is not None:
-            return [Reply(request_id, Refusal(Reason.NOT_READY, why))]
         steps: list[Step] = []
-        existing = None
         if request.key is not None:
             for waiting in self._waiting.of_key(request.network, request.key):
                 refusal = Refusal(Reason.CONFLICT, "the key was released while it waited")
                 steps += self._replies.refuse(waiting, refusal)
+        if (why := self._names.recall.why_unreleased(request, self._is_lost)) is not None:
+            return [*steps, Reply(request_id, Refusal(Reason.NOT_READY, why))]
+        existing = None
+        if request.key is not None:
             existing = self._local.leases.get(request.network, request.key)
             others = (
                 None

@@ -29,8 +29,9 @@ class DecisionFollower:
         """Store the birth of a cluster, take part in its decisions, and own a share of its addresses."""
         born = Persist((Born(birth),), (), Durability.HOST)
         write = combine(born, *self._begin(birth, (), now))
-        if self.recovered:
-            return [write, *self._manager.restore(birth, birth.pools, self.recovered, now)]
+        recovered, self.recovered = self.recovered, ()
+        if recovered:
+            return [write, *self._manager.restore(birth, birth.pools, recovered, now)]
         return [write, *self._local.join_cluster(birth)]
 
     def restore(self, birth: ClusterGenesis, records: Sequence[Record], now: float) -> list[Step]:

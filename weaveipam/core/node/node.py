@@ -82,7 +82,7 @@ from weaveipam.core.protocol.messages.remote import RemoteMessage
 from weaveipam.core.protocol.messages.transfer import Grant, TransferMessage
 from weaveipam.core.protocol.messages.voting import Prepare
 from weaveipam.core.protocol.records import Born, Identity, Leased, Record
-from weaveipam.core.protocol.requests import Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Release
 from weaveipam.core.protocol.requests.conflicts import Check, ReportVanished, ResolveConflict
 from weaveipam.core.protocol.requests.history import HistoryRead, ReadHistory
@@ -269,6 +269,9 @@ class Node:
         match request:
             case Allocate() | ChangePool() | ChangeNetwork() | GetPools():
                 steps = self._catch_up.answer(request_id, request, now)
+            case Release() | Collect() if self._follower.recovered:
+                detail = "the recovered allocations are loaded when the daemon has joined. Try again."
+                steps = [Reply(request_id, Refusal(Reason.NOT_READY, detail))]
             case Release():
                 steps = [*self._catch_up.release(request), *self._manager.release(request_id, request, now)]
             case Collect():

@@ -379,3 +379,11 @@ def test_a_restore_holds_addresses_beside_a_daemon_of_0_4(make_hosts: MakeHosts,
     assert 0 == forks.run("--socket", a.socket, *restore).returncode
     assert ("10.40.0.1", "10.40.0.2") == (b.held()["vm"], old.held()["vm"])
     assert [[], []] == [each["hold"] for each in a.ask("GET", "/v1/pools")]
+
+    # It ignores the blocks that are held for nodes, and still takes part in later decisions.
+    hold = {"hold": ["10.42.0.130"], "held_blocks": ["a=10.42.0.128/27"]}
+    a.ask("POST", "/v1/pools", {"name": "split", "ranges": ["10.42.0.0/24"], "per_node": ["/27"], **hold})
+    old.wait(lambda: "split" in old.pools(), "sure of the pool")
+    assert "10.42.0.131" == a.allocate("in-block", pools=["split"])
+    old.ask("PATCH", "/v1/pools/split", {"manual": True})
+    assert old.allocate("in-block", pools=["split"]).startswith("10.42.0.")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from simulations.simulator.clients import Habits
+
 if TYPE_CHECKING:
     from simulations.simulator.simulated import SimulatedStage
 
@@ -21,7 +23,7 @@ def play(stage: SimulatedStage) -> None:
     stage.trouble.wait_for_members()
     records.allocate("repeated", "ordinary", host)
     records.allocate("released", "ordinary", host)
-    records.allocate("cluster-wide", "cluster", host)
+    stage.clients.load(Habits(adds_per_s=1.0, hold_s=3.0))
     records.recover()
     records.lose_host(host)
     records.remove_host(host)

@@ -16,6 +16,7 @@ from cni.plugin import Plugin
 from cni.podobjects import PodObjects
 from cni.vanished import INTERVAL_S, Vanished
 from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.keys import CNI
 from weaveipam.core.protocol.requests import Answer, Ask, Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, GetAllocations, Release, Released
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
@@ -94,8 +95,6 @@ async def _watch(
 
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 """Random for each boot (random(4)), and the same in every container of a host."""
-PREFIX = "cni/"
-"""Prefix of the keys of all attachments."""
 
 
 def this_boot(path: Path = BOOT_ID) -> str:
@@ -140,7 +139,7 @@ class Boots:
         async with self._beginning:
             if self._begun:
                 return
-            answer = await self._ask(Collect(PREFIX, (), network=None, boot=self._boot))
+            answer = await self._ask(Collect(CNI, (), network=None, boot=self._boot))
             if not isinstance(answer, Released):
                 return  # the next call tries again
             self._begun = True
@@ -152,4 +151,4 @@ class Boots:
         """Records this boot for pods that were imported since `begin`, so that a reboot releases them too."""
         await self.begin()
         if self._boot:
-            await self._ask(Collect(PREFIX, (), network=None, boot=self._boot))
+            await self._ask(Collect(CNI, (), network=None, boot=self._boot))

@@ -14,15 +14,13 @@ from weaveipam.cli.common import Failure, Refused, ask
 from weaveipam.cli.output import StepCounter, Table, emit
 from weaveipam.cli.records.listing import ready_status
 from weaveipam.client.blocking import path_of, query_of
+from weaveipam.core.protocol.keys import CNI
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.entries import Address, Attachment, Findings, ImportClaim, claims_of
 from weaveipam.integrations.migration.range_index import Ranges
 
 COLUMNS = "address key reason detail where"
 POOL_COLUMNS = "name ranges outcome detail? network?"
-
-PREFIX = "cni/"
-"""Prefix of the keys of pods."""
 
 
 class Outcome(StrEnum):
@@ -165,7 +163,7 @@ class Claimer:
             return Obstacle("invalid", f"it is in pool {pool}")
         if address in self._excluded.get(pool, ()):
             return Obstacle("invalid", f"it is never allocated in pool {pool}")
-        if key.startswith(PREFIX) and address in self._gateways.get(pool, ()):
+        if key.startswith(CNI) and address in self._gateways.get(pool, ()):
             return Obstacle("invalid", f"it is the gateway of pool {pool}. Restart the pod")
         if pool in self._disabled:
             return Obstacle("invalid", f"pool {pool} is disabled")

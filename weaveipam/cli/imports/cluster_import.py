@@ -8,10 +8,11 @@ from typing import Any
 
 from ring.address import format_address, parse_address
 from weaveipam.cli.common import ask, ask_entries, ask_members, note
-from weaveipam.cli.imports.addresses import PREFIX, ImportOptions, Outcome, claim_all, show
+from weaveipam.cli.imports.addresses import ImportOptions, Outcome, claim_all, show
 from weaveipam.cli.imports.pod_pools import AGREED_S, PoolAdopter
 from weaveipam.client.blocking import path_of, query_of
 from weaveipam.config.pool_settings import name_problem
+from weaveipam.core.protocol.keys import CNI
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
@@ -97,7 +98,7 @@ def _create_networks(found: SourceCluster, options: ImportOptions) -> dict[str, 
     if not missing:
         return networks
     keys = (allocation["key"] for allocation in _list_allocations(DEFAULT_NETWORK))
-    in_default = {found.cni_networks.get(key.split("/")[1]) for key in keys if key.startswith(PREFIX)}
+    in_default = {found.cni_networks.get(key.split("/")[1]) for key in keys if key.startswith(CNI)}
     for name in sorted(missing):
         if name in in_default:  # a new network would assign these addresses a second time
             note(f"network_name {name} stays in network {DEFAULT_NETWORK}, where its pods have addresses")

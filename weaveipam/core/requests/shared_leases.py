@@ -18,7 +18,6 @@ from collections.abc import Collection, Iterable
 from ring.ring import Peer
 from weaveipam.core.protocol.effects import Durability, Persist, Reply, Step
 from weaveipam.core.protocol.keys import kept_key, shared_key
-from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.requests.explain import text_of, why_unused
@@ -50,7 +49,7 @@ def attach(leases: Leases, allocation: Allocation, request: Allocate) -> Persist
     leases.remove(allocation)
     labelled = allocation._replace(labels=request.labels)
     leases.add(labelled, request.boot or boot, tuple(dict.fromkeys((*before, request.key))))
-    return Persist((_record(leases, labelled),), (), Durability.HOST)
+    return Persist((leases.record_of(labelled),), (), Durability.HOST)
 
 
 def detach(leases: Leases, allocation: Allocation, gone: Collection[str]) -> Persist | None:
@@ -60,7 +59,7 @@ def detach(leases: Leases, allocation: Allocation, gone: Collection[str]) -> Per
     if not left or left == before:
         return None
     leases.share(allocation, left)
-    return Persist((_record(leases, allocation),), (), Durability.HOST)
+    return Persist((leases.record_of(allocation),), (), Durability.HOST)
 
 
 def has_others(leases: Leases, allocation: Allocation, request: Allocate) -> bool:
@@ -82,11 +81,6 @@ def collected(leases: Leases, request: Collect) -> tuple[tuple[Allocation, ...],
         elif not allocation.waits:
             unused.append(allocation)
     return tuple(unused), steps
-
-
-def _record(leases: Leases, allocation: Allocation) -> Leased:
-    place = (allocation.network, allocation.key)
-    return Leased(allocation, leases.boots.get(place, ""), leases.containers.get(place, ()))
 
 
 def join(

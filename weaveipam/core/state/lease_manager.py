@@ -240,10 +240,7 @@ class LeaseManager:
     def save_marks(self) -> list[Persist]:
         """The write for the marks that have changed. A lost mark only makes an old disk look newer."""
         leases = self._local.leases
-        marked = tuple(
-            Leased(lease, leases.boots.get((lease.network, lease.key), ""), (), leases.marks.of(lease))
-            for lease in leases.marks.take_unsaved()
-        )
+        marked = tuple(map(leases.record_of, leases.marks.take_unsaved()))
         return [Persist(marked, (), Durability.PROCESS)] if marked else []
 
 

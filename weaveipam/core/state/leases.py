@@ -15,6 +15,7 @@ from ring.address import Range, meeting, union
 from weaveipam.core.protocol.decisions import RingRanges
 from weaveipam.core.protocol.keys import GATEWAY
 from weaveipam.core.protocol.messages.voting import AddressUse
+from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.requests.history import Ending, Transition
 from weaveipam.core.protocol.values import Allocation, Loan, RingId, by_ring
 from weaveipam.core.state.expiry import Expirations
@@ -64,6 +65,12 @@ class Leases:
         """The allocation of a key, or the shared one of a container's key."""
         by_key = self._by_key.get(network, {})
         return by_key.get(key) or by_key.get(self._shared.get((network, key), ""))
+
+    def record_of(self, allocation: Allocation) -> Leased:
+        """The record that stores an allocation that is here, with its boot, containers and replica mark."""
+        key = allocation.network, allocation.key
+        boot, containers = self.boots.get(key, ""), self.containers.get(key, ())
+        return Leased(allocation, boot, containers, self.marks.of(allocation))
 
     def has_any(self, ring: RingId) -> bool:
         """Whether an address of a ring is allocated here."""

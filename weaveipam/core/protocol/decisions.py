@@ -101,6 +101,24 @@ class NameRecord:
         return self.address.size == 1 and inside(self.ring.family, (self.address,))
 
 
+@dataclass(frozen=True, slots=True)
+class RecordPage:
+    """One page of the records that a member stores. The first three fields are as in `Promise`."""
+
+    names: tuple[NameRecord, ...]
+    ended: tuple[NameRecord, ...]
+    listed: int
+    is_cut: bool
+    """Whether more records may follow, under later addresses."""
+
+    @property
+    def continues_after(self) -> tuple[RingId, Range] | None:
+        """The place after which the next page starts; None if this page is the last one."""
+        if not self.is_cut:
+            return None
+        return max((record.place for record in (*self.names, *self.ended)), default=None)
+
+
 class Absence(NamedTuple):
     """The mark of a member that is down. Whoever knows of it transfers no addresses to that member."""
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
-from itertools import chain
 from random import Random
 
 from ring.address import Range
@@ -83,15 +82,17 @@ class RecordFetch:
             return ()
         if not self._is_brief:
             source.pages.append(NameList(page.names, page.ended, page.listed))
-        places = [record.place for record in chain(page.names, page.ended)]
-        source.rest = _after(source.rest, max(places)) if page.is_cut and places else source.rest[RANGES_MAX:]
+        last = page.continues_after
+        source.rest = source.rest[RANGES_MAX:] if last is None else ranges_after(source.rest, last)
         source.request = self._rng.getrandbits(63)
         if not source.rest:
             self.answers[member] = self._sources.pop(member).pages
         return page.names
 
 
-def _after(ranges: list[tuple[RingId, Range]], place: tuple[RingId, Range]) -> list[tuple[RingId, Range]]:
+def ranges_after(
+    ranges: list[tuple[RingId, Range]], place: tuple[RingId, Range]
+) -> list[tuple[RingId, Range]]:
     """The parts of sorted ranges that follow an address."""
     ring, address = place
     index = bisect_right(ranges, (ring, address.start), key=lambda each: (each[0], each[1].start))

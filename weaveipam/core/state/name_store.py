@@ -20,9 +20,9 @@ from typing import NamedTuple, TypeAlias
 
 from ring.address import Range
 from ring.ring import Token
-from weaveipam.core.protocol.decisions import NameRecord
+from weaveipam.core.protocol.decisions import NameRecord, RecordPage
 from weaveipam.core.protocol.effects import Durability, Persist
-from weaveipam.core.protocol.messages.names import NameAction, NameEntry, NameReply, RecordPage, RecordQuery
+from weaveipam.core.protocol.messages.names import NameAction, NameEntry, NameReply, RecordQuery
 from weaveipam.core.protocol.records import EndedName, NamesListed, Record, RecordKey, StoredName
 from weaveipam.core.protocol.values import NAMES, RingId
 from weaveipam.core.rules import RULES, Rules

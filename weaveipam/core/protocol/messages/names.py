@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Annotated, TypeAlias
 
-from weaveipam.core.protocol.decisions import NameRecord, RingRanges
+from weaveipam.core.protocol.decisions import NameRecord, RecordPage, RingRanges
 from weaveipam.core.protocol.marks import Since
 from weaveipam.core.protocol.values import Allocation
 
@@ -47,17 +47,6 @@ class RecordQuery:
     """Whether to leave out the ends, and the allocations in the records."""
     origin: str = ""
     """Only the records with this `origin`. Empty: all."""
-
-
-@dataclass(frozen=True, slots=True)
-class RecordPage:
-    """Answers `RecordQuery`. The first three fields are as in `Promise`."""
-
-    names: tuple[NameRecord, ...]
-    ended: tuple[NameRecord, ...]
-    listed: int
-    is_cut: bool
-    """Whether the spans may have more, under later addresses."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,6 +24,7 @@ from typing import TypeAlias
 from ring.address import Family, Range
 from ring.ring import Peer
 from weaveipam.core.gossip.members import Members
+from weaveipam.core.protocol.decisions import RecordPage
 from weaveipam.core.protocol.effects import Notify, Reply, SendMessage, Step
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.remote import RemoteAnswer, RemoteMessage, RemoteRequest
@@ -46,7 +47,6 @@ from weaveipam.core.protocol.requests.remote import (
     MemberRequest,
     QuickRequest,
     Refused,
-    Replicas,
     SilentMember,
 )
 from weaveipam.core.protocol.values import NAMES, Endpoint, MemberState
@@ -409,7 +409,7 @@ class RemoteRequests:
         answer = next(step.answer for step in steps if isinstance(step, Reply) and step.request_id == HERE)
         others = [step for step in steps if not (isinstance(step, Reply) and step.request_id == HERE)]
         match answer:
-            case Allocations() | Released() | MemberReport() | Replicas():
+            case Allocations() | Released() | MemberReport() | RecordPage():
                 return others, answer
             case Refusal(reason, detail):
                 return others, Refused(reason.value, detail)
@@ -433,7 +433,7 @@ def _message(number: int, content: MemberReply) -> RemoteAnswer:
             return RemoteAnswer(number, report=content)
         case History():
             return RemoteAnswer(number, history=content)
-        case Replicas():
+        case RecordPage():
             return RemoteAnswer(number, replicas=content)
         case ClaimResults():
             return RemoteAnswer(number, claims=content)

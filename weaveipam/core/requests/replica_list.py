@@ -2,30 +2,26 @@
 
 from __future__ import annotations
 
-from heapq import nsmallest
-
-from weaveipam.core.protocol.decisions import NameRecord
-from weaveipam.core.protocol.requests.remote import GetReplicas, Replicas
+from weaveipam.core.protocol.decisions import RecordPage, RingRanges
+from weaveipam.core.protocol.messages.names import RecordQuery
+from weaveipam.core.protocol.requests.remote import GetReplicas
+from weaveipam.core.protocol.values import by_ring
+from weaveipam.core.requests.record_fetch import ranges_after
 from weaveipam.core.state.local_state import LocalState
 
 PAGE = 1000
-"""Places in one response. Each page takes time linear in all records, so pages are large."""
+"""Places in one response."""
 
 
-def list_replicas(local: LocalState, query: GetReplicas) -> Replicas:
+def list_replicas(local: LocalState, query: GetReplicas) -> RecordPage:
     """One page of the records and ends whose addresses the named member holds."""
-
-    def is_wanted(record: NameRecord) -> bool:
-        holder = local.holder_at(record.ring, record.address.start)
-        return holder is not None and holder.name == query.node
-
-    names, ended, listed = local.names.snapshot()
-    later = (record for record in (*names, *ended) if query.after is None or record.place > query.after)
-    places = nsmallest(PAGE, {record.place for record in later if is_wanted(record)})
-    page = frozenset(places)
-    return Replicas(
-        tuple(record for record in names if record.place in page),
-        tuple(record for record in ended if record.place in page),
-        listed,
-        places[-1] if len(places) == PAGE else None,
-    )
+    held = [
+        (ring, run.range)
+        for ring in sorted(local.rings.all())
+        for run in local.rings[ring]
+        if local.current_holder(run).name == query.node
+    ]
+    if held and query.after is not None:
+        held = ranges_after(held, query.after)
+    spans = tuple(RingRanges(ring, tuple(ranges)) for ring, ranges in by_ring(held).items())
+    return local.names.page(RecordQuery(spans, is_brief=False), PAGE)

@@ -12,6 +12,7 @@ from aiohttp import web
 from ring.ring import Peer
 from weaveipam.client import answers
 from weaveipam.config.file_formats import parse_body
+from weaveipam.core.protocol.decisions import RecordPage
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
 from weaveipam.core.protocol.requests.remote import (
@@ -20,7 +21,6 @@ from weaveipam.core.protocol.requests.remote import (
     Claims,
     GetReplicas,
     MemberAnswers,
-    Replicas,
 )
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.rules import RULES
@@ -90,12 +90,12 @@ async def _quorum_lists(ask: Ask, node: str, wait_s: float) -> Sequence[NameList
 
 async def _list_at(ask: Ask, holder: Peer, node: str, wait_s: float) -> NameList | None:
     """All pages of one holder; None if it does not respond, or runs an earlier release."""
-    pages: list[Replicas] = []
-    while not pages or pages[-1].last is not None:
-        query = GetReplicas(node, pages[-1].last if pages else None)
+    pages: list[RecordPage] = []
+    while not pages or pages[-1].continues_after is not None:
+        query = GetReplicas(node, pages[-1].continues_after if pages else None)
         replies = await ask(AskMembers(query, (holder.name,), wait_s))
         reply = replies.answers[0] if isinstance(replies, MemberAnswers) and replies.answers else None
-        if reply is None or reply.peer != holder or not isinstance(reply.answer, Replicas):
+        if reply is None or reply.peer != holder or not isinstance(reply.answer, RecordPage):
             return None
         pages.append(reply.answer)
     return NameList(

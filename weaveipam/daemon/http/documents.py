@@ -20,6 +20,7 @@ from weaveipam.config.pool_holds import hold_of
 from weaveipam.config.pool_printer import attributes_table, pool_table
 from weaveipam.config.range_drafts import written_of
 from weaveipam.core.protocol.abilities import Abilities, abilities_in
+from weaveipam.core.protocol.decisions import RecordPage
 from weaveipam.core.protocol.name_pools import is_automatic
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocated, Allocations, LookupResult, Released
@@ -40,7 +41,7 @@ from weaveipam.core.protocol.requests.pools import (
     PoolList,
     PoolUse,
 )
-from weaveipam.core.protocol.requests.remote import ClaimResults, MemberAnswers, MemberReport, Replicas
+from weaveipam.core.protocol.requests.remote import ClaimResults, MemberAnswers, MemberReport
 from weaveipam.core.protocol.requests.routing import MemberAddresses, RoutingView
 from weaveipam.core.protocol.requests.settings import Keyring
 from weaveipam.core.protocol.requests.status import (
@@ -121,7 +122,7 @@ def answer_document(answer: Answer, at: datetime | None = None) -> Document:  # 
             return _departure(answer)
         case RoutingView():
             return without_version(_routing_view(answer))
-        case MemberAnswers() | MemberReport() | History() | ServicePools() | Replicas() | ClaimResults():
+        case MemberAnswers() | MemberReport() | History() | ServicePools() | RecordPage() | ClaimResults():
             raise AssertionError("no route returns it as it is: `api.cluster` writes the answers of members")
         case Forming():
             names = [other.peer.name for other in answer.answered]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TypeAlias
 
+from weaveipam.core.protocol.decisions import RecordPage
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
 from weaveipam.core.protocol.requests.history import GetHistory, History
 from weaveipam.core.protocol.requests.remote import (
@@ -14,7 +15,6 @@ from weaveipam.core.protocol.requests.remote import (
     GetReport,
     MemberReport,
     Refused,
-    Replicas,
 )
 
 
@@ -47,7 +47,7 @@ class RemoteAnswer:
     released: Released | None = None
     report: MemberReport | None = None
     history: History | None = None
-    replicas: Replicas | None = None
+    replicas: RecordPage | None = None
     claims: ClaimResults | None = None
 
 

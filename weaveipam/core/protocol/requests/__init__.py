@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TypeAlias
 
+from weaveipam.core.protocol.decisions import RecordPage
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.refusals import Reason as Reason
 from weaveipam.core.protocol.requests import (
@@ -104,7 +105,7 @@ Answer: TypeAlias = (
     | status.Forming
     | remote.MemberAnswers
     | remote.MemberReport
-    | remote.Replicas
+    | RecordPage
     | remote.ClaimResults
     | history.History
 )

@@ -8,7 +8,7 @@ from typing import Annotated, TypeAlias
 from ring.address import Family, Range
 from ring.limits import Between, Count
 from ring.ring import Peer
-from weaveipam.core.protocol.decisions import NameRecord
+from weaveipam.core.protocol.decisions import RecordPage
 from weaveipam.core.protocol.marks import Sentence, Since
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
 from weaveipam.core.protocol.requests.conflicts import Problem
@@ -80,22 +80,11 @@ class MemberReport:
 
 @dataclass(frozen=True, slots=True)
 class GetReplicas:
-    """Asks an elector or a standby for the records that it stores of another member."""
+    """Asks an elector or a standby for the records that it stores of another member, as a `RecordPage`."""
 
     node: str
     after: tuple[RingId, Range] | None = None
-    """`Replicas.last` of the previous page."""
-
-
-@dataclass(frozen=True, slots=True)
-class Replicas:
-    """Answers `GetReplicas`. The first three fields are as in `Promise`."""
-
-    names: tuple[NameRecord, ...]
-    ended: tuple[NameRecord, ...]
-    listed: int
-    last: tuple[RingId, Range] | None
-    """The last place of this page, if more may follow."""
+    """`RecordPage.continues_after` of the previous page."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +129,9 @@ QuickRequest: TypeAlias = GetAllocations | Release | GetReport | GetReplicas
 """Requests of members that a node answers from its memory."""
 MemberRequest: TypeAlias = QuickRequest | GetHistory | Claims
 """The requests that one member can send to another one."""
-MemberReply: TypeAlias = "Allocations | Released | MemberReport | History | Replicas | ClaimResults | Refused"
+MemberReply: TypeAlias = (
+    "Allocations | Released | MemberReport | History | RecordPage | ClaimResults | Refused"
+)
 """The answers to a `MemberRequest`."""
 
 

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from ring.ring import Peer
 from support.cluster import Cluster, pool
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.effects import Send
@@ -130,6 +131,20 @@ def test_electors_that_did_not_store_replicas_are_reported() -> None:
     lose(it, "d", "a")
 
     assert ("a", "d (removed while half or more of the electors ran 0.3.0)") in losses(it)
+
+
+@pytest.mark.slow
+def test_an_identity_that_did_not_replicate_is_reported_after_gossip_has_forgotten_it() -> None:
+    """The daemon is no elector, and its host returns with a new disk long before the removal."""
+    it = formed("abc", "defghi", outdated="i")
+    it.outdated = ""
+    it.lose_disk("i")
+    it.start("i")
+    it.run(60)
+    it.answer("a", RemovePeers(("i",)))
+    it.run(20)
+
+    assert ("a", f"{Peer('i', 1)} (ran 0.3.0, which does not replicate durable allocations)") in losses(it)
 
 
 def test_an_upgraded_daemon_is_no_loss() -> None:

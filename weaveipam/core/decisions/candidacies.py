@@ -35,6 +35,8 @@ class Candidacies:
         self.leaves_cluster = False
         """Whether this daemon is leaving the cluster. The node sets it."""
         self._heard: dict[Peer, Candidacy] = {}
+        self.forgotten_outdated: set[Peer] = set()
+        """COMPAT(0.3.0, running): the owners of addresses that ran 0.3.0 until gossip forgot them."""
         self._told: Candidacy | None = None
         self._was_special = False
         """Whether this process has ever told anything but the default."""
@@ -117,11 +119,13 @@ class Candidacies:
     def forget_gone(self) -> None:
         """Forget the identities that gossip has forgotten, unless they are electors."""
         electors = self._acceptor.state.electors
-        self._heard = {
-            member: candidacy
-            for member, candidacy in self._heard.items()
-            if member in electors or as_identity(member, self._neighbours) is not None
-        }
+        for member in self._heard.keys() - electors:
+            if as_identity(member, self._neighbours) is not None:
+                continue
+            candidacy = self._heard.pop(member)
+            if not candidacy.obeys_absences:
+                self.forgotten_outdated.add(member)
+        self.forgotten_outdated.intersection_update(self._local.rings.owners)
 
     def _to(self, members: Iterable[Peer], message: Candidacy | CandidacyQuery) -> list[SendMessage]:
         found = (as_identity(member, self._neighbours) for member in members if member != self._acceptor.me)

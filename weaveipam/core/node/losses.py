@@ -65,6 +65,7 @@ class LossWatch:
             return []
         known = self._decisions.candidacies.known(now)
         outdated = {peer for peer, candidacy in known.items() if not _replicates(candidacy)}
+        outdated |= self._decisions.candidacies.forgotten_outdated.difference(known)
         shared_cause = self._shared_cause(before, after, known, outdated)
         losses = []
         for peer in sorted(gone):

@@ -7,14 +7,15 @@ from dataclasses import replace
 import pytest
 
 from ring.ring import Peer
-from support.cluster import Cluster, pool
+from support.cluster import Cluster, messages, pool
 from weaveipam.core.protocol import codec
-from weaveipam.core.protocol.effects import Send
+from weaveipam.core.protocol.effects import Notify, Send
 from weaveipam.core.protocol.messages import Message
-from weaveipam.core.protocol.messages.voting import Candidacy, Promise
+from weaveipam.core.protocol.messages.voting import Candidacy, Decided, Promise
 from weaveipam.core.protocol.notifications import Loss
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
 from weaveipam.core.protocol.requests.membership import GetDecisionProgress, Leave, RemovePeers
+from weaveipam.core.protocol.values import Endpoint
 
 VM = Allocate("vm", durable=True)
 WITH_ELECTORS = "removed with half or more of the electors"
@@ -177,6 +178,28 @@ def test_a_removal_before_replication_began_is_reported() -> None:
     lose(it, "c", "a")
 
     assert losses(it) == [(name, "c (removed before the cluster began to replicate)") for name in "ab"]
+
+
+def test_a_removal_is_reported_if_it_is_the_first_input_after_a_restart() -> None:
+    """The driver submits the packets that have arrived before it fires the first timer."""
+    it = formed("abc")
+    it.upgrade_from_0_1()
+    it.crash("c")
+    it.run(10)
+    it.lose(Decided)
+    it.ask("a", RemovePeers(("c",)))
+    for _ in range(10_000):
+        if losses(it):
+            break
+        it.run(0.0005)
+    decided = [
+        send for _, send in it.sent if send.target.host == "b" and Decided in map(type, messages(send))
+    ]
+    it.start("b")
+
+    effects = it.running("b").receive(decided[-1].packet, Endpoint("a", 1), it.now)
+
+    assert Notify(Loss("records-may-be-lost", "c (removed before the cluster began to replicate)")) in effects
 
 
 def test_a_stateful_pod_that_moves_after_a_removal_is_no_loss() -> None:

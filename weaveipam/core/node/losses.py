@@ -32,7 +32,11 @@ class LossWatch:
         self._local = local
         self._neighbours = neighbours
         self._config: ClusterConfig | None = None
-        """The decisions that are examined. None before the first input."""
+        """The decisions that are examined. None until the node is restored or has joined a cluster."""
+
+    def restore(self) -> None:
+        """Start from the stored decisions, because the first input can already bring a removal."""
+        self._config = self._decisions.acceptor.state.config
 
     def follow(self, now: float) -> list[Notify]:
         """A notification for each loss since the last call."""

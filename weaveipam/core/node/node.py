@@ -218,6 +218,7 @@ class Node:
         if born is not None:
             node._restored = node._follower.restore(born.birth, records, now)
             node._joiner.restore(born.birth, now)
+            node._losses.restore()
         else:
             node._follower.recovered = [record for record in records if isinstance(record, Leased)]
         node._local.leases.transitions = []  # the stored allocations began earlier

@@ -19,7 +19,7 @@ from simulations.simulator.machine import Machine
 from simulations.simulator.network import Quality
 from simulations.simulator.operators import change_pools, use_new_pools
 from simulations.simulator.outages import fail_zones, late_return, long_absence, names_come_and_go
-from simulations.simulator.recoveries import salvage
+from simulations.simulator.recoveries import is_witnessed, salvage
 from simulations.simulator.restores import restore_elector
 from simulations.simulator.scaling import scale_down
 from simulations.simulator.spot_nodes import park_node
@@ -27,7 +27,6 @@ from simulations.simulator.trouble import Restorable, Trouble
 from simulations.simulator.upgrades import change_releases
 from simulations.simulator.world import World
 from weaveipam.core.protocol.keyring import Key, KeyRing
-from weaveipam.core.protocol.records import RollbackMark
 from weaveipam.core.protocol.requests.settings import GetKeyring, Keyring, SetProfile
 
 WITNESSES_MIN = 2
@@ -463,15 +462,6 @@ def _slow_disk(trouble: Trouble, rng: Random) -> str:
     return f"{slowness:g} times as slow as usual"
 
 
-def _is_witnessed(world: World, machine: Machine) -> bool:
-    """Whether other running daemons know everything that a daemon allocated to its clients."""
-    key = RollbackMark(machine.life, 0).record_key
-    mine = machine.disk.snapshot().records.get(key)
-    others = [other for other in world.running() if other is not machine]
-    knowing = sum(other.disk.snapshot().records.get(key) == mine for other in others)
-    return not machine.unmarked and knowing >= WITNESSES_MIN
-
-
 def _roll_back(trouble: Trouble, rng: Random) -> str:
     mean_s, old_s = rng.choice((5.0, 15.0)), rng.choice((1.0, 5.0))
     world = trouble.world
@@ -486,7 +476,7 @@ def _roll_back(trouble: Trouble, rng: Random) -> str:
     def restore(machine: Machine, then: Restorable) -> None:
         if trouble.over or machine.name in trouble.gone:
             return
-        if world.network.is_cut or not machine.running or not _is_witnessed(world, machine):
+        if world.network.is_cut or not machine.running or not is_witnessed(world, machine, WITNESSES_MIN):
             world.timeline.after(AGAIN_S, restore, machine, then)
         else:
             trouble.calm_until = world.now + CALM_S

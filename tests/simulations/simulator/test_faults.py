@@ -136,7 +136,7 @@ def shows(name: str, outcome: Outcome) -> bool:
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("name", sorted({*REACHED, *MARKED} - {"roll-back"}))
+@pytest.mark.parametrize("name", sorted({*REACHED, *MARKED}))
 def test_a_fault_alone_shows(name: str) -> None:
     """The run holds, and one of the first runs with the fault reaches its landmarks."""
     for seed in drawn_by(name):

@@ -187,11 +187,14 @@ class Removal:
         match answer:
             case DecisionProgress():
                 self._read(answer)
+            case Refusal(cause=Cause.UNKNOWN_MEMBER) if answer.subject in (*self._names, *self._earlier):
+                # The error names one unknown member. A person deletes it from the command, and tries again.
+                self.told = answer.detail
+                self._not_known([answer.subject])
+                self._world.timeline.after(REPEAT_S / 10, self.ask)
+                return
             case Refusal():
                 self.told = answer.detail
-                if answer.cause is Cause.UNKNOWN_MEMBER:
-                    named = (*self._names, *sorted(self._earlier))
-                    self._not_known([name for name in named if name == answer.subject])
                 self._turn(1.0)
             case _:
                 self._turn(TURN)

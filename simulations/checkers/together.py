@@ -24,6 +24,7 @@ from simulations.checkers.pools import Pools
 from simulations.checkers.progress import Progress
 from simulations.checkers.records import Records
 from simulations.checkers.replicas import Replicas
+from simulations.checkers.resilience import Resilience
 from simulations.checkers.sequential import Sequential
 from simulations.checkers.terms import Terms
 from simulations.checkers.uniqueness import Uniqueness
@@ -61,6 +62,7 @@ def all_checkers(cooldown_s: float) -> list[Checker]:
         Liveness(),
         Majority(),
         Progress(),
+        Resilience(),
     ]
 
 

@@ -347,6 +347,19 @@ class Observed:
 
 
 @dataclass(frozen=True, slots=True)
+class Quiet:
+    """The running daemons have a quorum, and have had time to adapt to the members that are down."""
+
+    when: float
+    electors: tuple[Peer, ...]
+    live: frozenset[Peer]
+    new_electors: int
+    """The number of electors that a new cluster of the live members would have."""
+    unmarked: frozenset[Peer]
+    """The members that are down, and neither removed nor marked as absent."""
+
+
+@dataclass(frozen=True, slots=True)
 class Changing:
     """
     An operator asked a daemon to change a pool.
@@ -427,6 +440,7 @@ Fact: TypeAlias = (
     | Down
     | Condemned
     | Removed
+    | Quiet
     | Changing
     | Changed
     | Connected

@@ -24,6 +24,7 @@ from simulations.simulator.inspections import Inspectors
 from simulations.simulator.machine import Machine, NodeError
 from simulations.simulator.outcome import Outcome, percentiles
 from simulations.simulator.plan import SWARM, Plan
+from simulations.simulator.quiet import let_adapt
 from simulations.simulator.releases import RELEASES
 from simulations.simulator.removal import Attendant
 from simulations.simulator.scaling import rely_on
@@ -282,6 +283,7 @@ def _live(
     help_without_majority(trouble, remove_all)
     Attendant(trouble, Random(f"{seed}/attendant")).look()
     stage.judge()
+    let_adapt(stage)
     _try_out(stage, seed, drawn)
     return strengths
 

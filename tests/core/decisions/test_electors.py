@@ -78,10 +78,14 @@ def test_a_retired_member_counts_as_leaving() -> None:
         ("abcde", "abcdef", "de", "abcdf"),
         ("abc", "abcde", "a", "bcd"),  # four members that answer need only three electors
         ("abc", "abcdef", "a", "bcdef"),
+        ("abcde", "abcde", "c", "abcde"),
+        ("abcd", "abcd", "c", "abd"),  # with c, the loss of a would leave no quorum
+        ("abcde", "abcde", "bc", "ade"),
+        ("abcdefg", "abcdefg", "abc", "adefg"),
     ],
 )
 def test_electors_that_are_away_are_chosen_last(current: str, members: str, away: str, chosen: str) -> None:
-    """The number of electors does not shrink for that."""
+    """They stay only where the live members tolerate as many failures with them as without them."""
     assert chosen == choose(current, members, away=away)
 
 

@@ -460,11 +460,11 @@ class Proposal:
         return freeable(self.ignored, self.quorum - self._unreserved, self.state.config, rings, rules)
 
     def _next_absences(self, rules: Rules) -> tuple[Absence, ...] | None:
-        """The marks after this decision; None if a member may run a release that does not know them."""
+        """The marks after this decision; None if a member runs a release that does not know them."""
         config, silent = self.state.config, self.quorum - self.promised
         if self.ignores_absences or self.request.ends_absences:
             return None
-        known = (self.candidacies.get(member, Candidacy()) for member in silent)
+        known = (self.candidacies[member] for member in silent.intersection(self.candidacies))
         if config.absent is None and not all(candidacy.obeys_absences for candidacy in known):
             return None
         return next_absences(config, self.number + self._skips(rules), silent, self.request.marks)

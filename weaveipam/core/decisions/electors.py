@@ -44,7 +44,8 @@ def next_electors(
         answering: The members that take part in it.
         candidacies: The last candidacy of each member. Any of them may be missing.
         retired: Members that count as leaving.
-        away: Electors that have long been silent. They stay only if no other member can take their place.
+        away: Electors that have long been silent. They stay only if no other member can take their place,
+            and the others tolerate as many failures as they would without them.
     """
     known = {**candidacies}
     for member in retired:
@@ -99,7 +100,9 @@ def _choose(
     steady = field.pick(count, remaining.intersection(field.members))
     chosen = min(steady, field.pick_anew(), key=field.flaws)
     if len(chosen) == len(field.members):
-        chosen |= set(sorted(remaining - answering - leaving)[: max(0, len(remaining) - len(chosen))])
+        # An unreachable elector may return, but it stays only if it does not enlarge the quorum.
+        most = min(len(remaining), max(TOLERANT_MIN, len(chosen) | 1))
+        chosen |= set(sorted(remaining - answering - leaving)[: max(0, most - len(chosen))])
     return tuple(sorted(chosen))
 
 

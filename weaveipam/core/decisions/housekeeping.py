@@ -174,14 +174,17 @@ class Housekeeping:
         return bool(self.to_mark(now)) or (bool(config.closed) and self._attendance.can_free())
 
     def to_mark(self, now: float) -> frozenset[Peer]:
-        """The members that the next decision should mark as absent. Empty while a member may run 0.3.0."""
+        """The members that the next decision should mark as absent. Empty while a member runs 0.3.0."""
         state = self._acceptor.state
         overdue = self.absences.overdue.difference(state.config.absent_since)
         overdue = frozenset(member for member in overdue if not self._attendance.is_present(member))
         if not overdue or state.config.absent is not None:
             return overdue - state.config.former_peers
-        obeying = {member for member, told in self._candidacies.known(now).items() if told.obeys_absences}
-        return overdue if obeying >= state.roster | state.electors | overdue else frozenset()
+        known, members = self._candidacies.known(now), state.roster | state.electors | overdue
+        # An unreachable member whose release is unknown counts as supported, or it could never be marked.
+        is_unasked = any(map(self._attendance.is_present, members.difference(known)))
+        is_outdated = any(not known[member].obeys_absences for member in members.intersection(known))
+        return frozenset() if is_unasked or is_outdated else overdue
 
     def restart_count(self) -> None:
         """Reset the count of looks at an unfinished ballot. Call it when its proposer is heard."""

@@ -331,12 +331,10 @@ class World:
         """Send an operator's change of a pool to a running daemon and state the facts of it."""
         number = self.next_request()
         self.hear(Changing(self.now, number, request.name, request.wanted, _only_adds(request)))
-        # A daemon that is cut off compares with the pools that it knows, so its response confirms nothing.
-        may_be_stale = self.network.is_cut and request.base == request.wanted
 
         def heard(answered: Answered | None) -> None:
             match None if answered is None else answered.answer:
-                case PoolChanged(pool) if not may_be_stale:
+                case PoolChanged(pool):
                     self.hear(Changed(self.now, number, pool))
                 case Refusal(reason, detail):
                     self.hear(Refused(self.now, number, str(reason), detail))

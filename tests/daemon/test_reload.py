@@ -194,7 +194,7 @@ async def test_a_new_pool_brings_its_network_along(place: Place) -> None:
     assert isinstance(done, Reloaded)
     assert (PoolOutcome("p", "unchanged"), PoolOutcome("q", "created")) == done.pools
     asked = [request for request in place.node.asked if isinstance(request, ChangeNetwork | ChangePool)]
-    assert ["red", "q"] == [request.name for request in asked]
+    assert ["p", "red", "q"] == [request.name for request in asked]  # the first one only confirms p
 
 
 @pytest.mark.parametrize(("last", "decisions"), [("r", [3, 1]), ("no", [1, 1, 1])])
@@ -275,6 +275,24 @@ async def test_a_change_by_a_command_outlives_a_reload(place: Place) -> None:
     place.node.refuses = False
     await place.reloader.reload()
     assert parse_pool({**P, **by_hand}) == place.node.pools["p"]
+
+
+async def test_only_an_edited_pool_needs_a_quorum_to_be_unchanged(tmp_path: Path) -> None:
+    """The daemon's pool may be stale, so an edit that matches it is no proof, however often it is applied."""
+    place = Place(tmp_path, pool=[P])
+    place.node.pools["p"], place.node.refuses = parse_pool(P), True
+
+    async def outcome() -> str:
+        done = await place.reloader.reload()
+        assert isinstance(done, Reloaded)
+        return done.pools[0].outcome
+
+    assert await outcome() == "unchanged"
+    place.said["pool"] = [{**P, "disabled": True}]
+    place.node.pools["p"] = parse_pool(place.said["pool"][0])
+    assert [await outcome(), await outcome()] == ["refused", "refused"]
+    place.node.refuses = False
+    assert await outcome() == "unchanged"
 
 
 async def test_a_pool_that_cannot_be_merged_is_refused(place: Place) -> None:

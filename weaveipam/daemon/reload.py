@@ -84,6 +84,8 @@ class Reloader:
         self._editor = editor
         self._report = report
         self._turn = asyncio.Lock()
+        self._edited: set[str] = set()
+        """The pools that were edited in the file, and that no reload has applied or confirmed since."""
 
     async def pools_in_force(self) -> tuple[Pool, ...] | None:
         """The pools of the cluster but automatic ones, sorted by name; None while there is no cluster."""
@@ -155,13 +157,17 @@ class Reloader:
         if "init" in todo.applied:
             await self._ask(SetInit(read.init.seeds, read.init.consensus))
         before, after = self.running, applied_to(self.running, read, taken)
+        if in_force is not None and read.options["pool"].source not in {"flag", "environment"}:
+            known = {pool.name: pool for pool in before.pools}
+            self._edited |= {pool.name for pool in read.pools if pool != known.get(pool.name)}
         # Stored now, so that a pool removed from the file is still known as removed if this reload is
         # cancelled or refused.
         self.running = with_former(after, before, [pool.name for pool in read.pools])
         self.restart = todo.restart
         self.on_change(self.running)
-        done = Reloaded(applied, todo.restart, await self._change_pools(todo, wait_s))
+        done = Reloaded(applied, todo.restart, await self._change_pools(todo, in_force or (), wait_s))
         refused = [pool.name for pool in done.pools if pool.outcome == "refused"]
+        self._edited.intersection_update(refused)
         self.running = with_former(after, before, refused)
         self._tell(done)
         return done
@@ -176,11 +182,13 @@ class Reloader:
             raise ConfigError(after.detail)
         return ("keyring",) if _ids(before) != _ids(after) else ()
 
-    async def _change_pools(self, todo: ReloadPlan, wait_s: float) -> tuple[PoolOutcome, ...]:
+    async def _change_pools(
+        self, todo: ReloadPlan, in_force: Sequence[Pool], wait_s: float
+    ) -> tuple[PoolOutcome, ...]:
         clock = asyncio.get_running_loop().time
         deadline = clock() + wait_s
-        outcomes = [*todo.others]
-        steps = todo.steps
+        outcomes = await self._confirmed(todo.others, in_force, wait_s)
+        steps, wait_s = todo.steps, max(0.0, deadline - clock())
         fresh = [*takewhile(lambda step: step.base is None, steps)]
         if len(fresh) > 1 and not isinstance(await self._create(fresh, wait_s), Refusal):
             outcomes += [PoolOutcome(step.wanted.name, "created") for step in fresh]
@@ -194,6 +202,27 @@ class Reloader:
                 break
             outcomes.append(await self._change_pool(step, left_s))
         return _sorted(outcomes)
+
+    async def _confirmed(
+        self, outcomes: Sequence[PoolOutcome], in_force: Sequence[Pool], wait_s: float
+    ) -> list[PoolOutcome]:
+        """
+        The outcomes, after a quorum has confirmed the edited pools that seem to need no change.
+
+        This daemon may have missed a decision. A file that was not edited needs no quorum.
+        """
+        doubtful = self._edited.intersection(each.name for each in outcomes if each.outcome == "unchanged")
+        pools = [pool for pool in in_force if pool.name in doubtful]
+        if not pools:
+            return list(outcomes)
+        first, *others = pools
+        answer = await self._ask(ChangePool(first.name, first, first, wait_s=wait_s, beside=tuple(others)))
+        if not isinstance(answer, Refusal):
+            return list(outcomes)
+        why = f"{answer.reason.value}: {answer.detail}"
+        return [
+            PoolOutcome(each.name, "refused", why) if each.name in doubtful else each for each in outcomes
+        ]
 
     async def _change_pool(self, step: PoolStep, wait_s: float) -> PoolOutcome:
         """

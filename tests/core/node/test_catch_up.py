@@ -177,3 +177,29 @@ def test_a_request_that_has_ended_allocates_nothing_later(*, cancels: bool) -> N
 
     assert cancels != (number in it.answers)
     assert Reason.NOT_FOUND is it.answer("c", Lookup(key="k")).reason
+
+
+@pytest.mark.parametrize("wait_s", [0.0, 5.0])
+@pytest.mark.parametrize("behind", "cd")
+def test_a_change_that_seems_made_needs_a_quorum(behind: str, wait_s: float) -> None:
+    """The daemon has missed the creation of a pool, so it sees nothing to delete."""
+    it = formed()
+    decide_without(it, behind, CREATE)
+    it.cut = {behind}
+
+    answer = it.answer(behind, ChangePool("q", None, None, wait_s=wait_s))
+
+    assert isinstance(answer, Refusal)
+    assert answer.reason is Reason.NOT_READY
+    assert "no response from a" in answer.detail
+
+
+@pytest.mark.parametrize("wait_s", [0.0, 5.0])
+def test_a_quorum_confirms_a_repeated_change(wait_s: float) -> None:
+    """It takes one round trip, even if one elector is down."""
+    it = formed()
+    it.answer("d", CREATE)
+    it.crash("a")
+
+    assert it.answer("d", replace(CREATE, wait_s=wait_s), 0.5) == it.answer("b", CREATE, 0.5)
+    assert isinstance(it.answer("d", replace(CREATE, wait_s=wait_s), 0.5), PoolChanged)

@@ -26,6 +26,7 @@ from simulations.simulator.outcome import Outcome
 from simulations.simulator.plan import SWARM, Plan
 from simulations.simulator.run import run
 from support.mutation import Mutation
+from weaveipam.core.decisions import electors
 from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.ballot import Proposal
 from weaveipam.core.decisions.electors import _choose
@@ -43,6 +44,7 @@ from weaveipam.core.requests.nameless_records import NamelessRecords
 from weaveipam.core.requests.pool_choice import _meant_by_ranges, _without_restricted
 from weaveipam.core.requests.replication import Replication
 from weaveipam.core.requests.stale_records import StaleRecords
+from weaveipam.core.rules import Rules
 from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.expiry import Expirations
 from weaveipam.core.state.grants import Grants
@@ -298,6 +300,32 @@ DEFECTS = (
         seed=3,
         nodes=2,
         faults=("remove",),
+    ),
+    defect(
+        "absent-member-served",
+        "A daemon transfers addresses to a member that is marked as absent, and a removal takes them too.",
+        Mutation(Rules.may_transfer_to, "peer not in absent", "True"),
+        caught_by="ownership",
+        seed=1,
+        nodes=4,
+        faults=("parked",),
+    ),
+    defect(
+        "unreachable-electors-stay",
+        "Electors that are down stay, although the others then tolerate fewer failures.",
+        Mutation(electors._choose, "len(chosen) | 1", "len(remaining)"),
+        caught_by="resilience",
+        seed=1,
+        nodes=5,
+        faults=("off",),
+    ),
+    defect(
+        "stale-change-confirmed",
+        "An isolated daemon confirms a change that its own outdated pools already have.",
+        Mutation(CatchUp._end, "held.is_success and not is_current", "False"),
+        caught_by="pools",
+        seed=1,
+        faults=("pools", "partition"),
     ),
     defect(
         "moving-name-not-protected",

@@ -427,6 +427,8 @@ class Acceptor:
         """That of `state`."""
         self._heard: dict[Peer, float] = {}
         """When each member was last heard."""
+        self.proposed: ClusterConfig | None = None
+        """The result of the last decision that a ballot of this member has made."""
 
     def restore(self, birth: ClusterGenesis, records: Sequence[Record]) -> None:
         """Load the state from the records of the store."""
@@ -480,7 +482,10 @@ class Acceptor:
         """Apply the decision that this member has accepted, with its effects on rings, in one write."""
         vote = self.state.vote
         assert vote is not None, "only an accepted decision can be complete"
-        return self._apply(self.state.complete(), vote.command.statements, vote.command.removes, now)
+        state = self.state.complete()
+        if vote.ballot.proposer == self.me:
+            self.proposed = state.config
+        return self._apply(state, vote.command.statements, vote.command.removes, now)
 
     def adopt(self, config: ClusterConfig, now: float) -> list[Step]:
         """As `complete`, for the result of decisions that another member has sent."""

@@ -6,6 +6,9 @@ refuses a request that may wait, it asks the electors for the number of their la
 them has accepted each decision that a client was told of. If the daemon is behind, it gets their
 configuration and tries the request again. If too few electors answer, the refusal stands after a moment.
 
+A change that seems to be made already waits in the same way, because a missed decision may have undone it.
+It succeeds only if a majority answers.
+
 The question is `Decided` with a number that no cluster reaches, followed by a `PresenceQuery`. Every release
 answers both in one packet: the first with its own number, and the second with the number of the question.
 Since wire version 4 a `ConfigSum` follows, which also tells of a decision that the elector has only accepted.
@@ -27,7 +30,8 @@ from weaveipam.core.protocol.messages.identity import PresenceQuery, PresenceRep
 from weaveipam.core.protocol.messages.voting import ConfigSum, Decided
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release
-from weaveipam.core.protocol.requests.pools import Change, GetPools
+from weaveipam.core.protocol.requests.pools import Change, GetPools, NetworkChanged, PoolChanged
+from weaveipam.core.protocol.wording import listed
 from weaveipam.core.requests.resolve import why_malformed
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.local_state import LocalState
@@ -42,6 +46,11 @@ _FINAL = frozenset((Reason.NOT_READY, Reason.OVERLOADED, Reason.IN_USE, Reason.N
 """Refusals of an allocation that do not follow from the pools."""
 _BEHIND = Refusal(
     Reason.NOT_READY, "this daemon has not received the last changes of pools yet. Try again in a moment."
+)
+
+_UNCONFIRMED = (
+    "not confirmed: this daemon sees nothing to change, but it may have missed a decision, and no quorum of "
+    "the electors has responded{silent}. Repeat the command when a quorum is reachable"
 )
 
 RetryableRequest: TypeAlias = Allocate | Change | GetPools
@@ -65,6 +74,11 @@ class _Held:
     """The last decision that each elector had accepted when it answered."""
     decided: int = 0
     """The last decision that any of them knew to be complete."""
+
+    @property
+    def is_success(self) -> bool:
+        """Whether the answer so far would tell the client that its change is made."""
+        return isinstance(self.answer, PoolChanged | NetworkChanged)
 
 
 class CatchUp:
@@ -93,7 +107,7 @@ class CatchUp:
         self._attempt = attempt
         self._held: dict[int, _Held] = {}
         self._watched: dict[int, _Held] = {}
-        """Allocations that wait for addresses, and may be refused later."""
+        """Allocations that wait for addresses, and changes that wait for a decision."""
         self._question = process >> 2
         """The number of the last question."""
         self._due_at = math.inf
@@ -108,14 +122,22 @@ class CatchUp:
         is_allocated = (
             type(last) is Reply and last.request_id == request_id and type(last.answer) is Allocated
         )
-        if is_allocated or request.wait_s <= 0:  # the quick way out for most requests
-            return steps
+        if is_allocated or (request.wait_s <= 0 and not isinstance(request, Change)):
+            return steps  # the quick way out for most requests
         return self._review(request_id, _Held(request, now + request.wait_s), steps)
 
     def takes(self, reply: Reply) -> bool:
-        """Whether a reply is the late refusal of an allocation, and has to wait. No client must get it."""
+        """Whether a late reply has to wait for the electors. Then no client must get it."""
         held = self._watched.pop(reply.request_id, None)
-        return held is not None and self._holds(reply.request_id, held, reply.answer)
+        if held is None:
+            return False
+        if isinstance(held.request, Change):
+            # A ballot of this member has heard a quorum, but another member's decision may be outdated.
+            config = self._acceptor.state.config
+            is_own = config is self._acceptor.proposed and config is not held.config
+            if is_own or isinstance(reply.answer, Refusal):
+                return False
+        return self._holds(reply.request_id, held, reply.answer)
 
     def cancel(self, request_id: int) -> None:
         """Forget a request, as its client has gone."""
@@ -141,9 +163,16 @@ class CatchUp:
         for request_id in request_ids:
             held = self._held.get(request_id)
             if held is not None and held.answer is not None:
-                steps.append(Reply(request_id, held.answer))
+                is_current = held.config is self._acceptor.state.config and self._is_current(held)
+                is_unconfirmed = held.is_success and not is_current
+                steps.append(Reply(request_id, self._unconfirmed(held) if is_unconfirmed else held.answer))
             self.cancel(request_id)
         return steps
+
+    def _unconfirmed(self, held: _Held) -> Refusal:
+        silent = [peer.name for peer in self._acceptor.state.config.electors if peer not in held.accepted]
+        detail = _UNCONFIRMED.format(silent=f" (no response from {listed(silent)})" if silent else "")
+        return Refusal(Reason.NOT_READY, detail)
 
     def _review(self, request_id: int, held: _Held, steps: list[Step]) -> list[Step]:
         """The steps of an attempt, without its reply if that has to wait."""
@@ -151,7 +180,8 @@ class CatchUp:
             if isinstance(step, Reply) and step.request_id == request_id:
                 is_held = self._holds(request_id, held, step.answer)
                 return [other for other in steps if other is not step] if is_held else steps
-        if isinstance(held.request, Allocate):  # the ballot of a change shows by itself who is behind
+        if not isinstance(held.request, GetPools):
+            held.answer, held.config = None, self._acceptor.state.config
             self._watched[request_id] = held
         return steps
 
@@ -163,10 +193,11 @@ class CatchUp:
         ):
             return False
         held.needs_vote = isinstance(held.request, Change) and not readiness.voting
-        is_full = len(self._held) >= self._local.settings.pending_max
-        if not readiness.serving or is_full or self._is_current(held):
-            return False
         held.answer, held.config = answer, self._acceptor.state.config
+        is_full = len(self._held) >= self._local.settings.pending_max
+        may_wait = readiness.serving and not is_full and held.request.wait_s > 0
+        if not (may_wait or held.is_success) or self._is_current(held):
+            return False
         self._held[request_id], self._due_at = held, -math.inf
         return True
 
@@ -239,6 +270,8 @@ class CatchUp:
 
     def _until(self, held: _Held) -> float:
         """When a request ends its wait. It uses all its time only if that is sure to help."""
+        if held.is_success:
+            return max(held.deadline, held.patient_until)
         helps = held.needs_vote or held.decided > self._acceptor.state.config.number
         return held.deadline if helps else min(held.deadline, held.patient_until)
 

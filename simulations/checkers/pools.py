@@ -2,6 +2,7 @@
 Checks that pools are what operators were told, and that no key holds an address outside of all pools.
 
 A confirmed change is made, a refused one is not, and one whose daemon stopped before it answered may be made.
+A request that changes nothing is confirmed only if the pool can have had that definition meanwhile.
 Of concurrent changes of one pool, any may be the last.  If a majority of the electors is lost, so may be
 every daemon that knew the latest definitions: then a pool may have any definition that was ever
 requested.  The daemons create pools for names without being asked.
@@ -53,6 +54,8 @@ class Pools:
         self._began = False
         """Whether the initial pools are known; before that, no address can be outside of them."""
         self._open: dict[int, _Change] = {}
+        self._repeats: dict[int, tuple[Changing, list[Pool | None]]] = {}
+        """The open requests that change nothing, each with the definitions that its pool may have had."""
         self._certain: dict[str, tuple[Pool | None, ...]] = {}
         """What each pool may have been when its last change was confirmed; None: it did not exist."""
         self._since: dict[str, list[_Change]] = {}
@@ -78,6 +81,8 @@ class Pools:
                 self._domains = domains_of(fact.pools)
             case Changing():
                 self._ask(fact)
+            case Changed() | Refused() | Vanished() if fact.request in self._repeats:
+                yield from self._end_repeat(fact)
             case Changed():
                 yield from self._confirm(fact)
             case Refused() if fact.request in self._open:
@@ -92,6 +97,12 @@ class Pools:
                 pass
 
     def _ask(self, asked: Changing) -> None:
+        if asked.is_repeat:
+            self._repeats[asked.request] = asked, list(self._possible(asked.name))
+            return
+        for repeat, definitions in self._repeats.values():
+            if repeat.name == asked.name:
+                definitions.append(asked.wanted)
         change = _Change(asked)
         others = self._since.setdefault(asked.name, [])
         for other in others:
@@ -101,6 +112,11 @@ class Pools:
         self._open[asked.request] = change
         self._wanted.setdefault(asked.name, []).append(asked.wanted)
         self._look_again()
+
+    def _end_repeat(self, answer: Changed | Refused | Vanished) -> Iterator[str]:
+        asked, definitions = self._repeats.pop(answer.request)
+        if isinstance(answer, Changed) and asked.wanted not in (*definitions, *self._possible(asked.name)):
+            yield f"an operator was told that pool {asked.name} is {asked.wanted}, but that is outdated"
 
     def _confirm(self, told: Changed) -> Iterator[str]:
         change = self._open.pop(told.request)

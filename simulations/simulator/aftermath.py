@@ -23,7 +23,7 @@ from simulations.simulator.pool_changes import new_pool
 from simulations.simulator.simulated import SimulatedStage
 from weaveipam.core.protocol.requests import Answer
 from weaveipam.core.protocol.requests.allocation import Want
-from weaveipam.core.protocol.requests.pools import PoolChanged
+from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
 from weaveipam.core.state.settings import AllocationSettings
 
 LAST_RANGES = ("10.60.0.0/26", "10.60.1.0/26")
@@ -89,6 +89,24 @@ def use_new_pool(stage: SimulatedStage, rng: Random) -> None:
     stage.wait(lambda: not waiting and not busy.paused, decision_s(0.0))
     stage.run(BUSY_S)
     world.hear(Reachable(world.now, holds=False))
+
+
+def ask_outdated(stage: SimulatedStage, rng: Random) -> None:
+    """Create a pool while one daemon is partitioned, and ask that daemon to delete the pool."""
+    world, trouble = stage.world, stage.trouble
+    if len(world.running()) < len(ZONES):
+        return
+    outdated, *others = rng.sample(world.running(), len(world.running()))
+    names, waiting = [machine.name for machine in others], trouble.changing
+    world.network.cut([outdated.name], names)
+    world.network.cut(names, [outdated.name])
+    for machine, change in (
+        (others[0], new_pool(world, "missed", "10.66.0.0/28")),
+        (outdated, ChangePool("missed", None, None, wait_s=BUSY_S)),
+    ):
+        trouble.change_pool(machine, change)
+        stage.wait(lambda: trouble.changing <= waiting, 2 * decision_s(0.0))
+    stage.settle()
 
 
 def compete(stage: SimulatedStage, rng: Random) -> None:
@@ -179,6 +197,7 @@ def _propose(stage: SimulatedStage, prefix: str, octet: int, round_trip_s: float
 
 TRIALS: dict[str, Callable[[SimulatedStage, Random], None]] = {
     "new-pools": use_new_pool,
+    "pools": ask_outdated,
     "far": compete,
     "zones": lose_zone,
     "scale-down": shrink_and_grow,

@@ -375,6 +375,8 @@ class Changing:
     """The new definition of the pool; None: delete the pool of that name."""
     only_adds: bool = False
     """Whether it creates a pool that is not nested, or only adds ranges to one."""
+    is_repeat: bool = False
+    """Whether the operator believes that the pool is `wanted` already. Such a request changes nothing."""
 
 
 @dataclass(frozen=True, slots=True)

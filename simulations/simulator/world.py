@@ -330,7 +330,8 @@ class World:
     def change(self, machine: Machine, request: ChangePool, then: Heard) -> None:
         """Send an operator's change of a pool to a running daemon and state the facts of it."""
         number = self.next_request()
-        self.hear(Changing(self.now, number, request.name, request.wanted, _only_adds(request)))
+        is_repeat = request.base == request.wanted
+        self.hear(Changing(self.now, number, request.name, request.wanted, _only_adds(request), is_repeat))
 
         def heard(answered: Answered | None) -> None:
             match None if answered is None else answered.answer:

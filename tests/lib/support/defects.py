@@ -315,7 +315,7 @@ DEFECTS = (
         "Electors that are down stay, although the others then tolerate fewer failures.",
         Mutation(electors._choose, "len(chosen) | 1", "len(remaining)"),
         caught_by="resilience",
-        seed=1,
+        seed=4,
         nodes=5,
         faults=("off",),
     ),
@@ -325,7 +325,7 @@ DEFECTS = (
         Mutation(CatchUp._end, "held.is_success and not is_current", "False"),
         caught_by="pools",
         seed=1,
-        faults=("pools", "partition"),
+        faults=("pools",),
     ),
     defect(
         "moving-name-not-protected",

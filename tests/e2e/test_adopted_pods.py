@@ -34,7 +34,7 @@ TUNNEL = {"a": "10.244.1.0", "b": "10.244.1.16"}
 FOREIGN = {"a": "10.244.1.9", "b": "10.244.1.25"}
 """An address of each host's block that a new pod on the other host gets."""
 CLEAN = ("link delete vxlan.calico", "route flush type blackhole")
-"""Removes what Calico leaves behind, as docs/migration.md says."""
+"""Removes what Calico leaves behind, as docs/migration/calico.md says."""
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""The live migration of docs/migration.md works on real kubelets, from a VXLAN network like Flannel's."""
+"""The live migration of docs/migration/live.md works on real kubelets, from a VXLAN network like Flannel's."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ pytestmark = [
 
 OLD, NEW = "10.244.", "10.48."
 OLD_RANGE = f"{OLD}0.0/16"
-STEPS = sections(ROOT / "docs" / "migration.md")
+STEPS = sections(ROOT / "docs" / "migration" / "live.md")
 WEB_SERVERS = PODS.replace('[sleep, "9999"]', '[sh, -c, "echo hello > index.html; exec httpd -f"]')
 
 

@@ -56,6 +56,11 @@ SWITCHES = {
     **{f"--set=distribution={name}": [f"presets/{name}"] for name in DISTRIBUTIONS},
     "--set=podNetwork.ownKeys=true": ["kubernetes", "presets/keys"],
     "--set=podNetwork.migration=true,podNetwork.ranges={10.32.0.0/13}": ["kubernetes", "presets/migration"],
+    "--set=podNetwork.migration=true,podNetwork.ranges={10.32.0.0/13},networkPolicy.enabled=true": [
+        "kubernetes",
+        "presets/network-policy",
+        "presets/migration",
+    ],
     "--set=networkPolicy.enabled=true": ["kubernetes", "presets/network-policy"],
     "--set=services.enabled=true": ["kubernetes", "services"],
     "--set=services.enabled=true,services.groups=true": [
@@ -608,6 +613,15 @@ def test_the_enforcer_only_filters() -> None:
     assert ["/run/xtables.lock"] == [volume["hostPath"]["path"] for volume in pod["volumes"]]
     assert "b" == pod["nodeSelector"]["a"]
     assert ENFORCER == objects["DaemonSet", "weaveipam"]["metadata"]["annotations"][ENFORCED_BY]
+
+
+def test_the_enforcer_runs_only_on_switched_nodes_during_a_migration() -> None:
+    """On other nodes it would accept packets before the old network's policies see them."""
+    values = "--set=networkPolicy.enabled=true,podNetwork.ranges={10.48.0.0/16},podNetwork.migration="
+    during, after = (pods(template(values + value))[ENFORCER]["spec"] for value in ("true", "false"))
+
+    assert {**after["nodeSelector"], "weaveipam.io/pod-network": "true"} == during["nodeSelector"]
+    assert "weaveipam.io/pod-network" not in after["nodeSelector"]
 
 
 def test_the_enforcer_follows_its_values() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -14,10 +15,11 @@ from support.manager import managing
 from support.patience import PATIENCE_S
 from weaveipam.controller import network_policies
 from weaveipam.daemon.findings import Finding
-from weaveipam.daemon.kubernetes.check.objects import policy_findings
+from weaveipam.daemon.kubernetes.check.enforcement import policy_findings
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.client import DAEMON_SETS, EVENTS, Client
-from weaveipam.kube.policies import DAEMON_SET, ENFORCED_BY, ENFORCER, POLICIES, are_ignored
+from weaveipam.kube.client import DAEMON_SETS, EVENTS, NODES, Client
+from weaveipam.kube.migration import LABEL
+from weaveipam.kube.policies import DAEMON_SET, ENFORCED_BY, ENFORCER, POLICIES, read_enforcement
 
 NAMES = {"first", "second"}
 
@@ -61,7 +63,7 @@ async def test_policies_are_reported_until_a_program_enforces_them(
             for value, is_ignored in (("kube-router", False), (None, True)):
                 change = {"metadata": {"annotations": {ENFORCED_BY: value}}}
                 await admin.patch(DAEMON_SETS, DAEMON_SET, change, NAMESPACE)
-                assert await are_ignored(client, NAMESPACE) is is_ignored
+                assert (await read_enforcement(client, NAMESPACE)).is_missing is is_ignored
                 assert bool(await found()) is is_ignored
 
         change = {"metadata": {"annotations": {ENFORCED_BY: ENFORCER}}}
@@ -78,3 +80,45 @@ async def test_policies_are_reported_until_a_program_enforces_them(
             await admin.delete(DAEMON_SETS, name, NAMESPACE)
         for name in NAMES:
             await admin.delete(POLICIES, name, "default")
+
+
+@pytest.mark.slow
+async def test_findings_during_a_migration(any_kubeconfig: Path) -> None:
+    """Flannel's dormant policies wait for the end, and kube-router belongs on switched nodes only."""
+    access = from_kubeconfig([any_kubeconfig])
+    async with Client(access) as admin, asyncio.timeout(PATIENCE_S):
+        token = await install(admin, {"a": "192.0.2.1"})
+        own = replace(access, certificate=None, key=None, token=token, namespace=NAMESPACE, _tls=None)
+
+        async def found() -> str:
+            async with Client(own) as node:
+                return " ".join(finding.detail for finding in await policy_findings(node))
+
+        async def patch_pods(name: str, spec: dict[str, object]) -> None:
+            await admin.patch(DAEMON_SETS, name, {"spec": {"template": {"spec": spec}}}, NAMESPACE)
+
+        routes = {"name": "routes", "image": "weaveipam", "args": ["--migration-labels=file"]}
+        await patch_pods(DAEMON_SET, {"containers": [routes], "initContainers": None})
+        await admin.create(POLICIES, {"metadata": {"name": "old"}, "spec": {"podSelector": {}}}, "default")
+        flannel = {"flannel.alpha.coreos.com/backend-type": "vxlan"}
+        await admin.create(NODES, {"metadata": {"name": "old", "annotations": flannel}})
+        assert await found() == ""
+        canal = {"projectcalico.org/IPv4Address": "192.0.2.1/24"}
+        await admin.patch(NODES, "old", {"metadata": {"annotations": canal}})
+        assert "now if the old pod network enforces policies" in await found()
+
+        change = {"metadata": {"annotations": {ENFORCED_BY: ENFORCER}}}
+        await admin.patch(DAEMON_SETS, DAEMON_SET, change, NAMESPACE)
+        await admin.patch(DAEMON_SETS, DAEMON_SET, {"status": {"numberReady": 5}}, NAMESPACE, part="status")
+        await apply(admin, DEPLOY / "presets" / "network-policy" / "kube-router.yaml")
+        assert "also runs on unswitched nodes" in await found()
+        await patch_pods(ENFORCER, {"nodeSelector": {LABEL: "true"}})
+        assert await found() == ""
+        status = {"desiredNumberScheduled": 2, "numberReady": 1}
+        await admin.patch(DAEMON_SETS, ENFORCER, {"status": status}, NAMESPACE, part="status")
+        assert "not ready on 1 of the nodes" in await found()
+
+        for name in (DAEMON_SET, ENFORCER):
+            await admin.delete(DAEMON_SETS, name, NAMESPACE)
+        await admin.delete(POLICIES, "old", "default")
+        await admin.delete(NODES, "old")

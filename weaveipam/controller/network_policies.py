@@ -8,18 +8,26 @@ from weaveipam.controller.manager import Controller, Manager
 from weaveipam.kube.events import REPEAT_S, Event
 from weaveipam.kube.informer import Key, Source
 from weaveipam.kube.objects import only_identity
-from weaveipam.kube.policies import POLICIES, advice, are_ignored
+from weaveipam.kube.policies import POLICIES, advice, read_enforcement
 from weaveipam.kube.workqueue import DONE, Result
 
 
 def register(manager: Manager) -> None:
     """Adds the controller."""
-    manager.add_while("policies", partial(are_ignored, manager.client, manager.namespace), _setup)
+    manager.add_while("policies", partial(_find_advice, manager), _setup)
 
 
-async def _setup(controller: Controller, _are_ignored: bool) -> None:
+async def _find_advice(manager: Manager) -> str | None:
+    """The advice for the events. None if policies are enforced."""
+    enforcement = await read_enforcement(manager.client, manager.namespace)
+    if not enforcement.is_missing:
+        return None
+    return advice(manager.namespace, migrating=enforcement.is_migrating)
+
+
+async def _setup(controller: Controller, steps: str) -> None:
     manager, policies = controller.manager, controller.informer(Source(POLICIES, only_identity))
-    message = f"this policy has no effect, because no enforcer is enabled. {advice(manager.namespace)}"
+    message = f"this policy has no effect, because no enforcer is enabled. {steps}"
 
     async def reconcile(key: Key) -> Result:
         if key not in policies.objects:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from typing import NamedTuple
 
-from weaveipam.kube.client import DAEMON_SETS, Client, Kind, NotFoundError
-from weaveipam.kube.objects import only_identity
+from weaveipam.kube.client import DAEMON_SETS, Client, Kind, NotFoundError, Object
+from weaveipam.kube.migration import is_migrating, is_switched
 
 POLICIES = Kind("networkpolicies", "networking.k8s.io", name="NetworkPolicy")
 DAEMON_SET = "weaveipam"
@@ -15,36 +15,43 @@ ENFORCER = "weaveipam-network-policy"
 """The DaemonSet of deploy/presets/network-policy, which also sets the annotation to this name."""
 
 
-def advice(namespace: str) -> str:
+class Enforcement(NamedTuple):
+    """How policies are enforced. The default means that there is nothing to report."""
+
+    is_missing: bool = False
+    """Whether weaveipam is installed, and no program enforces policies."""
+    is_ours: bool = False
+    """Whether `ENFORCER` is enabled."""
+    is_migrating: bool = False
+    """Whether a live migration is in progress."""
+    ready_daemons: int = 0
+
+
+async def read_enforcement(client: Client, namespace: str) -> Enforcement:
+    """Reads the DaemonSet of the daemons in a namespace. Raises as `Client`."""
+    try:
+        daemons = await client.get(DAEMON_SETS, DAEMON_SET, namespace)
+    except NotFoundError:
+        return Enforcement()
+    enforcer = (daemons["metadata"].get("annotations") or {}).get(ENFORCED_BY)
+    migrating = is_migrating(daemons["spec"]["template"]["spec"])
+    return Enforcement(not enforcer, enforcer == ENFORCER, migrating, daemons["status"]["numberReady"])
+
+
+def advice(namespace: str, *, migrating: bool) -> str:
     """The steps that end the warnings. `namespace` is that of the DaemonSet."""
+    when = ""
+    if migrating:
+        when = (
+            " now if the old pod network enforces policies. If it does not, as with Flannel, finish the "
+            "migration first, because policies deny clients on the other network"
+        )
     return (
-        "Set the Helm value networkPolicy.enabled=true. If another program enforces them, run: "
+        f"Set the Helm value networkPolicy.enabled=true{when}. If another program enforces them, run: "
         f"kubectl -n {namespace} annotate daemonset {DAEMON_SET} {ENFORCED_BY}=PROGRAM"
     )
 
 
-async def are_ignored(client: Client, namespace: str) -> bool:
-    """Whether weaveipam is installed in a namespace, and no program enforces policies. Raises as `Client`."""
-    try:
-        about = (await client.get(DAEMON_SETS, DAEMON_SET, namespace))["metadata"]
-    except NotFoundError:
-        return False
-    return not (about.get("annotations") or {}).get(ENFORCED_BY)
-
-
-async def count_unprotected_nodes(client: Client, namespace: str) -> int:
-    """If `ENFORCER` is enabled, how many fewer of its pods are ready than daemons. Raises as `Client`."""
-    unprotected = 0
-    with suppress(NotFoundError):
-        daemons = await client.get(DAEMON_SETS, DAEMON_SET, namespace)
-        if (daemons["metadata"].get("annotations") or {}).get(ENFORCED_BY) == ENFORCER:
-            unprotected = daemons["status"]["numberReady"]
-            unprotected -= (await client.get(DAEMON_SETS, ENFORCER, namespace))["status"]["numberReady"]
-    return max(0, unprotected)
-
-
-async def count_ignored(client: Client, namespace: str) -> int:
-    """The number of policies without effect, in all namespaces. Raises as `Client`."""
-    if not await are_ignored(client, namespace):
-        return 0
-    return len((await client.listing(POLICIES, keep=only_identity)).items)
+def is_limited_to_switched_nodes(enforcer: Object) -> bool:
+    """Whether the DaemonSet `ENFORCER` selects only the nodes that a migration has switched."""
+    return is_switched(enforcer["spec"]["template"]["spec"].get("nodeSelector") or {})

@@ -47,7 +47,7 @@ podNetwork:
   # Encrypts gossip with the keys in your Secret weaveipam-keys. If false, the daemons generate a key.
   ownKeys: false
   # Live migration from Flannel, Calico or Weave Net: both networks run, and new pods use weaveipam only on
-  # nodes with the label weaveipam.io/pod-network=true. Follow docs/migration.md.
+  # nodes with the label weaveipam.io/pod-network=true. Follow docs/migration/live.md.
   migration: false
 
 # Host ports on each node. Weave Net uses 6781 to 6784. Choose the ports at install time, because nodes with

@@ -1,10 +1,15 @@
 {{- /* deploy/presets/network-policy. daemons.yaml applies its patch of the DaemonSet weaveipam. */}}
 {{- include "weaveipam.applyDefaults" . }}
+{{- $patches := list (include "weaveipam.enforcerPatch" .) }}
+{{- if .Values.podNetwork.migration }}
+  {{- /* Limits the enforcer to nodes with the label weaveipam.io/pod-network=true. */}}
+  {{- $patches = append $patches (.Files.Get "manifests/presets/migration/enforcer.yaml") }}
+{{- end }}
 {{- include "weaveipam.render" (dict
   "root" .
   "on" .Values.networkPolicy.enabled
   "files" (list "presets/network-policy/kube-router.yaml")
-  "patches" (list (include "weaveipam.enforcerPatch" .))) }}
+  "patches" $patches) }}
 
 {{- define "weaveipam.enforcerPatch" }}
 {{- $config := include "weaveipam.config" . | fromToml }}

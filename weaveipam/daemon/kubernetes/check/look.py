@@ -10,7 +10,7 @@ from typing import NamedTuple, TypeVar
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import NO_ANSWER, Finding
-from weaveipam.daemon.kubernetes.check import migration, nodes, objects, services
+from weaveipam.daemon.kubernetes.check import enforcement, migration, nodes, objects, services
 from weaveipam.daemon.kubernetes.check.controller import APPLY, ControllerState, read_controller
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.errors import ConfigError
@@ -21,7 +21,7 @@ T = TypeVar("T")
 UNCHECKED = "kubernetes-unchecked"
 KINDS = (
     *(services.CONTROLLER_DOWN, services.PENDING, nodes.DAEMON_MISSING),
-    *(objects.KEY_MISSING, objects.OBJECT_MISSING, objects.NOT_APPLIED, objects.POLICIES, UNCHECKED),
+    *(objects.KEY_MISSING, objects.OBJECT_MISSING, objects.NOT_APPLIED, enforcement.POLICIES, UNCHECKED),
     migration.PENDING,
 )
 """All kinds except `NO_ANSWER`."""
@@ -70,7 +70,7 @@ async def look(
             start(part("the key", objects.key_findings(client, keys), [])),
             start(part("the ConfigMap", objects.cluster_findings(client), [])),
             start(part("pools", objects.pool_findings(client), [])),
-            start(part("policies", objects.policy_findings(client), [])),
+            start(part("policies", enforcement.policy_findings(client), [])),
             start(part("the migration", migration.migration_findings(client, members.pools), [])),
         )
     namespace, works = client.access.namespace, not controller.result().cure

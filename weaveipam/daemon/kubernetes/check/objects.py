@@ -1,11 +1,10 @@
-"""Finds missing objects, and pools and policies without effect. Functions raise as `Client`."""
+"""Finds missing objects, and pools without effect. Functions raise as `Client`."""
 
 from __future__ import annotations
 
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.reading import get_or_none
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
-from weaveipam.kube import policies
 from weaveipam.kube.client import (
     CONFIG_MAPS,
     Client,
@@ -17,7 +16,7 @@ from weaveipam.kube.client import (
 from weaveipam.kube.discovery import APPLIED_POOLS, OBJECT
 from weaveipam.kube.keys import SECRET, DamagedError, KeySecret, Role
 
-KEY_MISSING, OBJECT_MISSING, POLICIES = "key-missing", "cluster-object-missing", "policies-not-enforced"
+KEY_MISSING, OBJECT_MISSING = "key-missing", "cluster-object-missing"
 NOT_APPLIED = "pools-not-applied"
 _EFFECT = "so new nodes cannot join."
 
@@ -62,17 +61,3 @@ async def pool_findings(client: Client) -> list[Finding]:
     cure = "Correct the pools in your values or in config.toml, or remove the obstacle."
     cause = f"The cluster keeps its earlier pools: {'; '.join(problems)}"
     return [Finding(NOT_APPLIED, cure, cause)] if problems else []
-
-
-async def policy_findings(client: Client) -> list[Finding]:
-    """One finding for all policies."""
-    namespace = client.access.namespace
-    if nodes := await policies.count_unprotected_nodes(client, namespace):
-        pods = f"-l app.kubernetes.io/name={policies.ENFORCER}"
-        cure = f"See `kubectl -n {namespace} describe pod {pods}` and `kubectl -n {namespace} logs {pods}`."
-        cause = f"kube-router is not ready on {nodes} of the nodes, so pods there can be unprotected."
-        return [Finding(POLICIES, cure, cause)]
-    found = await policies.count_ignored(client, namespace)
-    what = "1 NetworkPolicy has" if found == 1 else f"{found} NetworkPolicy objects have"
-    cause = f"{what} no effect, because no enforcer is enabled."
-    return [Finding(POLICIES, f"{policies.advice(namespace)}.", cause)] if found else []

@@ -1,0 +1,61 @@
+"""Finds NetworkPolicies that are not enforced. Functions raise as `Client`."""
+
+from __future__ import annotations
+
+from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.kubernetes.check.reading import get_or_none
+from weaveipam.kube import policies
+from weaveipam.kube.client import DAEMON_SETS, NODES, Client, Object
+from weaveipam.kube.objects import only_identity
+
+POLICIES = "policies-not-enforced"
+_FLANNEL, _CALICO = "flannel.alpha.coreos.com/", "projectcalico.org/"
+"""The prefixes of their Node annotations. Canal sets both."""
+
+
+async def policy_findings(client: Client) -> list[Finding]:
+    """One finding for all policies."""
+    namespace = client.access.namespace
+    enforcement = await policies.read_enforcement(client, namespace)
+    if enforcement.is_ours:
+        return await _enforcer_findings(client, enforcement)
+    if not enforcement.is_missing:
+        return []
+    found = len((await client.listing(policies.POLICIES, keep=only_identity)).items)
+    # Flannel never enforced the policies, and it is safe to enable them only after the migration.
+    if not found or (enforcement.is_migrating and await _is_old_network_flannel(client)):
+        return []
+    what = "1 NetworkPolicy has" if found == 1 else f"{found} NetworkPolicy objects have"
+    where = " on switched nodes" if enforcement.is_migrating else ""
+    cure = policies.advice(namespace, migrating=enforcement.is_migrating)
+    return [Finding(POLICIES, f"{cure}.", f"{what} no effect{where}, because no enforcer is enabled.")]
+
+
+async def _enforcer_findings(client: Client, enforcement: policies.Enforcement) -> list[Finding]:
+    namespace = client.access.namespace
+    enforcer = await get_or_none(client, DAEMON_SETS, policies.ENFORCER, namespace)
+    unprotected = enforcement.ready_daemons
+    if enforcer is not None:
+        if policies.is_limited_to_switched_nodes(enforcer) and enforcement.is_migrating:
+            unprotected = enforcer["status"]["desiredNumberScheduled"]
+        elif enforcement.is_migrating:
+            cure = "Upgrade the chart. With Kustomize, list the component migration after network-policy."
+            cause = "kube-router also runs on unswitched nodes, where it bypasses the old network's policies."
+            return [Finding(POLICIES, cure, cause)]
+        unprotected -= enforcer["status"]["numberReady"]
+    if unprotected <= 0:
+        return []
+    pods = f"-l app.kubernetes.io/name={policies.ENFORCER}"
+    cure = f"See `kubectl -n {namespace} describe pod {pods}` and `kubectl -n {namespace} logs {pods}`."
+    cause = f"kube-router is not ready on {unprotected} of the nodes, so pods there can be unprotected."
+    return [Finding(POLICIES, cure, cause)]
+
+
+async def _is_old_network_flannel(client: Client) -> bool:
+    nodes = (await client.listing(NODES, keep=_networks_of)).items
+    return {prefix for node in nodes for prefix in node["networks"]} == {_FLANNEL}
+
+
+def _networks_of(node: Object) -> Object:
+    keys = node["metadata"].get("annotations") or {}
+    return {"networks": [it for it in (_FLANNEL, _CALICO) if any(key.startswith(it) for key in keys)]}

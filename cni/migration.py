@@ -74,6 +74,24 @@ class NetworkSwitch:
             else:
                 self._log.update("migration", None)
 
+    def findings(self) -> list[Report]:
+        """A finding if the old network has no conflist here, which suggests a wrong directory."""
+        try:
+            names = {path.name for path in config_files(self._conf_dir)}
+        except OSError:
+            return []
+        if names - {CONFLIST, FIRST_CONFLIST}:
+            return []
+        why = (
+            "the CNI configuration directory has no file of the old pod network, so the container runtime "
+            "probably reads another directory, and switching this node has no effect. Set the Helm values "
+            "podNetwork.cniConfDir and podNetwork.cniBinDir to the runtime's directories. K3s with its "
+            "built-in Flannel uses /var/lib/rancher/k3s/agent/etc/cni/net.d and "
+            "/var/lib/rancher/k3s/data/cni. If the old network is already removed, set "
+            "podNetwork.migration=false"
+        )
+        return [Report.warning("old-network-not-found", why=why)]
+
     def _poll(self) -> None:
         while True:
             self.apply()

@@ -83,6 +83,15 @@ def test_the_last_conflist_stays(host: Host) -> None:
     assert [FIRST_CONFLIST] == host.label(None)
 
 
+@pytest.mark.parametrize("label", [None, "true"])
+def test_a_directory_without_the_old_network_is_reported(host: Host, label: str | None) -> None:
+    """The runtime then reads another directory, as on K3s."""
+    host.label(label)
+    assert [] == host.switch.findings()
+    (host.conf_dir / OLD).unlink()
+    assert ["old-network-not-found"] == [report.event for report in host.switch.findings()]
+
+
 def test_an_edited_conflist_keeps_its_content(host: Host) -> None:
     """That of an earlier install also keeps its name until the node has the label."""
     (host.conf_dir / CONFLIST).write_text("edited")

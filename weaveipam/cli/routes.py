@@ -132,13 +132,15 @@ def _follow(config: RoutesConfig, conf_dir: Path, place: Place | None, labels: P
     log = PlainLog(log_format_of(config.log_format), Level[config.log_level.upper()], sys.stderr)
     end_with_threads()
     ready: Callable[[int], None] | None = partial(_install, place, conf_dir, log) if place else None
+    checks: list[Callable[[], list[Report]]] = [partial(_cni_findings, config, conf_dir)]
     if ready and labels:
         from cni.migration import NetworkSwitch  # noqa: PLC0415 - only needed here
 
         switch = NetworkSwitch(conf_dir, labels, ready, log)
         switch.start()
         ready = switch.set_ready
-    follower = RoutesLoop(config, log, ready, partial(_cni_findings, config, conf_dir))
+        checks.append(switch.findings)
+    follower = RoutesLoop(config, log, ready, lambda: [report for check in checks for report in check()])
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: follower.end())
     try:

@@ -113,14 +113,15 @@ class Node:
             "--v=2",
         )
 
-    def start_proxy(self) -> None:
-        """Starts kube-proxy, which implements Services, and returns at once."""
+    def start_proxy(self, cluster_cidr: str = "") -> None:
+        """Starts kube-proxy, optionally with a `clusterCIDR`, and returns immediately."""
         self._launch(
             PROXY,
             str(self._programs / PROXY),
             f"--kubeconfig={self._layout.kubeconfig('proxy')}",
             f"--hostname-override={self.name}",
             f"--proxy-mode={self._layout.variant.proxy_mode}",
+            f"--cluster-cidr={cluster_cidr}",
             "--conntrack-max-per-core=0",  # this is the machine's setting, not the node's
         )
 

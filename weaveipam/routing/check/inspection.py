@@ -16,8 +16,10 @@ from weaveipam.routing.check.diagnosis import Duplicate, diagnose, packets
 from weaveipam.routing.check.duplicates import find_duplicates
 from weaveipam.routing.check.facts import read_drops, read_facts
 from weaveipam.routing.check.findings import findings_of
+from weaveipam.routing.check.kube_proxy import kube_proxy_findings, pod_prefixes
 from weaveipam.routing.check.losses import ProbeResult, judge
 from weaveipam.routing.check.nftables import Nftables
+from weaveipam.routing.check.policy_marks import mark_findings
 from weaveipam.routing.check.probe import Prober
 from weaveipam.routing.model import Prefix, View
 from weaveipam.system.log import PlainLog
@@ -109,6 +111,9 @@ class HostInspector:
         facts = replace(facts, gossip_ports=routed.gossip_ports, duplicates=self._duplicates)
         facts = replace(facts, drops=read_drops(self._nftables, packets(facts), afresh=afresh))
         reports = [*diagnose(facts), *self._others()]
+        if self._config.pod_network:
+            reports += kube_proxy_findings(pod_prefixes(routed.view, routed.prefixes))
+            reports += mark_findings(routed.prefixes)
         self._has_tunnel = any(way.is_tunnelled for way in facts.ways)
         self._look_at = time.monotonic() + (LOOK_AGAIN_S if reports else LOOK_S)
         self._tell("host", reports)

@@ -11,7 +11,7 @@ import errno
 import os
 import socket
 import struct
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
@@ -101,6 +101,33 @@ def generation() -> int | None:
         for _, values in connection.ask(_GET_GENERATION, 0, b""):
             return number(values[1])
     return None
+
+
+def chain_rules(version: int, table: str, chain: str) -> Sequence[Sequence[Expression]]:
+    """
+    The rules of a chain in a table of the family `ip` or `ip6`. Empty if the chain does not exist.
+
+    Raises:
+        OSError: as `Nftables.drops`.
+    """
+    with _Connection() as connection:
+        return _Table(connection, _Name(FAMILIES[version], table)).rules(chain)
+
+
+def mapped_chains(version: int, table: str, name: str) -> Generator[str, None, None]:
+    """
+    The chains to which a verdict map leads. Reads only as much of the map as the caller consumes.
+
+    Raises:
+        OSError: the map does not exist, or the kernel has no nftables.
+    """
+    with _Connection() as connection:
+        for _, values in connection.ask(
+            _GET_ELEMENT, FAMILIES[version], _name(1, table) + _name(2, name), _DUMP
+        ):
+            for element in _items(values.get(3, b"")):
+                verdict = attributes(attributes(element.get(2, b""), 0).get(2, b""), 0)
+                yield text(verdict.get(2, b""))
 
 
 def _hook(chain: Mapping[int, bytes]) -> Hook | None:

@@ -73,6 +73,11 @@ def text(value: bytes) -> str:
     return value.rstrip(b"\0").decode(errors="surrogateescape")
 
 
+def data(value: bytes) -> bytes:
+    """The bytes of an attribute that is a constant."""
+    return attributes(value, 0)[1]
+
+
 class _Run:
     """One packet in one rule. Each method for an expression returns whether the rule goes on, or None."""
 
@@ -145,16 +150,16 @@ class _Run:
         source = self._load(values[1], size)
         if source is None or number(values.get(6, b"")):  # not a mask, but a shift
             return self._store(values[2], [None] * size)
-        parts = zip(source, _data(values[4]), _data(values[5]), strict=True)
+        parts = zip(source, data(values[4]), data(values[5]), strict=True)
         return self._store(values[2], [byte & mask ^ flip for byte, mask, flip in parts])
 
     def _compare(self, values: Mapping[int, bytes]) -> bool | None:
-        wanted = _data(values[3])
+        wanted = data(values[3])
         found = self._load(values[1], len(wanted))
         return None if found is None else bool(_COMPARISONS[number(values[2])](found, wanted))
 
     def _range(self, values: Mapping[int, bytes]) -> bool | None:
-        first, last = _data(values[3]), _data(values[4])
+        first, last = data(values[3]), data(values[4])
         found = self._load(values[1], len(first))
         return None if found is None else (first <= found <= last) != bool(number(values[2]))
 
@@ -173,7 +178,7 @@ class _Run:
 
     def _immediate(self, values: Mapping[int, bytes]) -> bool:
         if number(values[1]):
-            return self._store(values[1], _data(values[2]))
+            return self._store(values[1], data(values[2]))
         verdict = attributes(attributes(values[2], 0)[2], 0)
         action = _ACTIONS.get(number(verdict[1]))
         if action is not None:
@@ -199,7 +204,3 @@ def _offset(register: bytes) -> int:
     if index < _FIRST_SHORT_REGISTER:
         return index * _REGISTER_BYTES
     return _REGISTER_BYTES + 4 * (index - _FIRST_SHORT_REGISTER)
-
-
-def _data(value: bytes) -> bytes:
-    return attributes(value, 0)[1]

@@ -1,19 +1,26 @@
-"""The live migration of docs/migration/live.md works on real kubelets, from a VXLAN network like Flannel's."""
+"""The guide docs/migration/live.md works on real kubelets, from a VXLAN network like Flannel's."""
 
 from __future__ import annotations
 
 import json
 import os
+import select
 import shutil
+import socket
 from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import partial
+from ipaddress import ip_address, ip_network
 from pathlib import Path
 
 import pytest
+import yaml
 
 from simulations.testbeds.kubernetes import looking, probing, undisturbed, workload
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
+from simulations.testbeds.kubernetes.entering import in_network
 from simulations.testbeds.kubernetes.layout import node_address
-from simulations.testbeds.kubernetes.node import Node
+from simulations.testbeds.kubernetes.node import PROXY, Node
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import PODS, WEAVEIPAM, User, sections
 from support.management import until
@@ -28,10 +35,40 @@ pytestmark = [
     pytest.mark.usefixtures("kubernetes_machine"),
 ]
 
-OLD, NEW = "10.244.", "10.48."
+OLD, NEW = "10.244.", "10.245."
 OLD_RANGE = f"{OLD}0.0/16"
 STEPS = sections(ROOT / "docs" / "migration" / "live.md")
 WEB_SERVERS = PODS.replace('[sleep, "9999"]', '[sh, -c, "echo hello > index.html; exec httpd -f"]')
+SOURCE_PORT = 81
+KUBEADM = f"""
+apiVersion: v1
+kind: ConfigMap
+metadata: {{name: kube-proxy, namespace: kube-system}}
+data:
+  config.conf: |
+    clusterCIDR: {OLD_RANGE}
+    mode: iptables
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {{name: kube-proxy, namespace: kube-system}}
+spec:
+  selector: {{matchLabels: {{app: kube-proxy}}}}
+  template:
+    metadata: {{labels: {{app: kube-proxy}}}}
+    spec:
+      nodeSelector: {{no-such-label: "true"}}
+      containers: [{{name: kube-proxy, image: kube-proxy}}]
+"""
+"""The objects that the guide changes. The testbed runs kube-proxy itself, so the DaemonSet has no pods."""
+DORMANT_POLICY = """
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: pods}
+spec:
+  podSelector: {}
+  ingress: [{from: [{podSelector: {}}]}]
+"""
 
 
 @pytest.fixture
@@ -89,6 +126,13 @@ def follow(user: User, section: str, node: Node) -> None:
     user.run(f"NODE={node.name}\n{commands}")
 
 
+def restart_proxy(user: User, node: Node) -> None:
+    """Starts kube-proxy with the `clusterCIDR` of its ConfigMap, as kubeadm's DaemonSet would."""
+    config = user.run(r"kubectl -n kube-system get configmap kube-proxy -o 'jsonpath={.data.config\.conf}'")
+    node.kill(PROXY)
+    node.start_proxy(yaml.safe_load(config)["clusterCIDR"])
+
+
 def reboot(user: User, node: Node) -> None:
     """Reboots and uncordons a node. The old network starts first, and rewrites its conflist."""
     before, keys = user.pods()[node.name], looking.allocated(node).values()
@@ -96,10 +140,10 @@ def reboot(user: User, node: Node) -> None:
     node.boot()
     start_old_network(node)
     node.start_kubelet()
-    node.start_proxy()
-    user.run(f"kubectl uncordon {node.name}")
+    restart_proxy(user, node)
+    follow(user, "Reboot or add a node", node)
+    assert "proto 87" in shell(node, "ip route")
     until(lambda: user.pods()[node.name] != before)
-    user.repeat(f"node {node.number} grep -q '\"ready\":.true' /run/weaveipam/routes.json")
     for key in keys:  # a real reboot releases them, but these nodes all keep the machine's boot ID
         looking.ask(node, f"/v1/allocations/{key}", "DELETE")
 
@@ -126,6 +170,38 @@ def assert_traffic(user: User, *networks: list[str]) -> None:
         assert {} == probing.unreachable(namespace, [other.address for other in pods], 10)
         for address in (*servers.values(), *[service] * 8):
             assert probing.fetch(namespace, address, 80, 10) is None, (pod, address)
+    assert_sources(user, service)
+
+
+def assert_sources(user: User, service: str) -> None:
+    """
+    Through the Service, servers see the addresses that an enforced policy would need.
+
+    On the same network this is the client pod. Otherwise it is in the guide's `ipBlock` for the pod CIDRs.
+    """
+    pods, nodes = looking.pods(user.cluster), {node.name: node for node in user.nodes}
+    namespaces = {pod.address: looking.network_namespace(nodes[pod.node], pod) for pod in pods}
+    with ExitStack() as stack:
+        listeners = [
+            stack.enter_context(in_network(namespace, partial(socket.create_server, (address, SOURCE_PORT))))
+            for address, namespace in namespaces.items()
+        ]
+        for client in [*namespaces] * 8:
+            with in_network(
+                namespaces[client], partial(socket.create_connection, (service, SOURCE_PORT), 10)
+            ):
+                (listener,), _, _ = select.select(listeners, [], [], 10)
+                connection, (source, _) = listener.accept()
+                connection.close()
+            server = listener.getsockname()[0]
+            assert ip_address(source) in ip_network(f"{OLD}0.0/15"), (client, server)
+            if server != client and server.startswith(OLD) == client.startswith(OLD):
+                assert client == source, server
+
+
+def finding_kinds(node: Node) -> list[str]:
+    """The kinds of the problems that `check` reports on a node."""
+    return [problem["kind"] for problem in looking.ask(node, "/v1/check")]
 
 
 def assert_remaining(user: User, text: str) -> None:
@@ -143,8 +219,11 @@ def test_old_and_new_pods_reach_each_other_at_every_step(user: User) -> None:
     first, second = user.nodes
     for node in user.nodes:
         start_old_network(node)
-    user.run(f"kubectl apply -f - <<'END'\n{WEB_SERVERS}\nEND")
-    user.run("kubectl create service clusterip pods --tcp=80")
+    user.run("kubectl annotate node --all flannel.alpha.coreos.com/backend-type=vxlan")
+    user.run(f"kubectl apply -f - <<'END'\n{WEB_SERVERS}---{KUBEADM}---{DORMANT_POLICY}END")
+    user.run(f"kubectl create service clusterip pods --tcp=80,{SOURCE_PORT}")
+    for node in user.nodes:
+        restart_proxy(user, node)
     user.pods()
 
     with undisturbed.pinging(user.cluster, looking.pods(user.cluster), print):
@@ -153,6 +232,11 @@ def test_old_and_new_pods_reach_each_other_at_every_step(user: User) -> None:
         assert "10-flannel.conflist\n" == shell(second, "ls /etc/cni/net.d")
         assert "" == shell(second, "ss -Htuln 'sport >= 6781 and sport <= 6784'")
         assert_traffic(user, [OLD], [OLD])
+        until(lambda: "kube-proxy-masquerades-pods" in finding_kinds(first))
+        follow(user, "Configure kube-proxy", first)
+        for node in user.nodes:
+            restart_proxy(user, node)
+            user.repeat(f"node {node.number} iptables-save -t nat | grep -F '! -s {OLD}0.0/15'")
         assert_remaining(user, "2 nodes (node-1, node-2) and 2 pods (default/pods-")
 
         follow(user, "Switch a node", second)
@@ -188,4 +272,6 @@ def test_old_and_new_pods_reach_each_other_at_every_step(user: User) -> None:
         add_pod(user, "last", first)
         assert_traffic(user, [NEW, NEW], [NEW])
     assert "00-weaveipam.conflist\n" == shell(first, "ls /etc/cni/net.d")
+    until(lambda: finding_kinds(first) == ["policies-not-enforced"])
+    user.run("kubectl delete networkpolicy pods")
     user.repeat(f"{WEAVEIPAM} check --all")

@@ -32,6 +32,11 @@ async def migration_findings(client: Client, pools: Collection[Pool]) -> list[Fi
     if not nodes and not pods:
         return []
     cure = f"Keep the old network running. Drain each remaining node, label it {LABEL}=true, and reboot it."
+    if not nodes:
+        cure = (
+            "Keep the old network running, and recreate the remaining pods. If they get old addresses again, "
+            "set podNetwork.cniConfDir and podNetwork.cniBinDir to the container runtime's directories."
+        )
     cause = f"Still on the old network: {_counted(nodes, 'node')} and {_counted(pods, 'pod')}."
     return [Finding(PENDING, cure, cause)]
 

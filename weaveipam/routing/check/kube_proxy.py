@@ -1,0 +1,158 @@
+"""
+Finds out whether kube-proxy masquerades the connections of our pods to Services.
+
+kube-proxy masquerades clients of a cluster IP that its `detectLocalMode` does not recognize as pods. The
+setting is read from kube-proxy's rules, because each distribution stores the configuration elsewhere, and
+because only the rules show whether kube-proxy was restarted after a change.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import closing, suppress
+from ipaddress import ip_address, ip_network
+from typing import TypeAlias
+
+from weaveipam.core.protocol.reports import Report
+from weaveipam.core.protocol.wording import listed
+from weaveipam.routing.chains import POD_DEVICES
+from weaveipam.routing.check.nftables import chain_rules, mapped_chains
+from weaveipam.routing.check.nftables_rules import Expression, data, number, text
+from weaveipam.routing.iptables import Iptables, IptablesError, in_use
+from weaveipam.routing.model import Prefix, View
+from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.pod_links import pod_device, read_parts
+from weaveipam.routing.services.addresses import read_all
+
+Detector: TypeAlias = Prefix | str
+"""How kube-proxy recognizes pods: by a CIDR, or by an interface name. A name that ends in `+` is a prefix."""
+
+_MASQUERADE = re.compile(r"! -([si]) (\S+) .*-j KUBE-MARK-MASQ$", re.MULTILINE)
+_SERVICE_CHAIN = re.compile(r"-j (KUBE-SV[CL]-\w+)$", re.MULTILINE)
+_TABLE = "kube-proxy"
+_NOT_EQUAL, _NETWORK_HEADER = 1, 1
+_INTERFACE_INDEX, _INTERFACE_NAME = 4, 6
+_SOURCE_OFFSET = {4: 12, 6: 8}
+_ADDRESS_BYTES = {4: 4, 6: 16}
+
+
+def pod_prefixes(view: View, routed: Sequence[Prefix]) -> list[Prefix]:
+    """The routed ranges that pods use. A manual pool may serve other clients, so it needs a local pod."""
+    manual = {prefix for pool in view.pools if pool.manual for prefix in pool.prefixes}.intersection(routed)
+    if not manual:
+        return list(routed)
+    with Netlink() as netlink:
+        pods = [part.address for part in read_parts(netlink) if part.is_route and pod_device(part.device)]
+    return [prefix for prefix in routed if prefix not in manual or any(pod in prefix for pod in pods)]
+
+
+def kube_proxy_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:
+    """One finding for each family in which kube-proxy does not recognize the pods of these ranges."""
+    for version in sorted({prefix.version for prefix in prefixes}):
+        pods = [prefix for prefix in prefixes if prefix.version == version]
+        detector = read_detector(version)
+        if detector is None:
+            continue
+        if isinstance(detector, str):
+            missed = [] if _is_pod_interface(detector, pods) else pods
+            sign = f"on the interface {detector.replace('+', '*')}"
+        else:
+            missed = [prefix for prefix in pods if prefix[0] not in detector or prefix[-1] not in detector]
+            sign = f"from {detector}"
+        if missed:
+            yield Report.warning("kube-proxy-masquerades-pods", why=_explain(sign, missed, pods))
+
+
+def _explain(sign: str, missed: Sequence[Prefix], pods: Sequence[Prefix]) -> str:
+    covering = pods[0]
+    while not all(prefix[0] in covering and prefix[-1] in covering for prefix in pods):
+        covering = covering.supernet()
+    return (
+        f"kube-proxy treats only traffic {sign} as pod traffic, so it masquerades connections from "
+        f"{listed([str(prefix) for prefix in missed])} to Services. Servers see a node as the client, and "
+        "NetworkPolicies deny allowed pods. Set kube-proxy's detectLocalMode to ClusterCIDR, and its "
+        f"clusterCIDR to a CIDR that contains {covering} but no node address. During a migration, it must "
+        "also contain the old pod CIDR. With kubeadm: kubectl -n kube-system edit configmap kube-proxy && "
+        "kubectl -n kube-system rollout restart daemonset kube-proxy. With K3s or RKE2, restart each node's "
+        "service with --kube-proxy-arg=cluster-cidr=CIDR"
+    )
+
+
+def _is_pod_interface(pattern: str, pods: Sequence[Prefix]) -> bool:
+    """Whether the pattern matches our veth devices, or a bridge with an address in the pod ranges."""
+    stem = pattern.removesuffix("+")
+    if pattern != stem and POD_DEVICES.startswith(stem):
+        return True
+    names = dict(socket.if_nameindex())
+    with Netlink() as netlink:
+        own = read_all(netlink).own
+    gateways = {names.get(it.device, "") for it in own if any(it.interface.ip in prefix for prefix in pods)}
+    return any(name == stem or (pattern != stem and name.startswith(stem)) for name in gateways)
+
+
+def read_detector(version: int) -> Detector | None:
+    """The detector for an IP version, in any proxy mode. None if there is none, or it cannot be read."""
+    for iptables in in_use():
+        with suppress(IptablesError):
+            if detector := _read_iptables(iptables, version):
+                return detector
+    with suppress(OSError):
+        return _read_nftables(version)
+    return None
+
+
+def _read_iptables(iptables: Iptables, version: int) -> Detector | None:
+    """IPVS mode has one rule in KUBE-SERVICES. iptables mode repeats it in the chain of each Service."""
+    rules = iptables.run(version, ["-t", "nat", "-S", "KUBE-SERVICES"]) or ""
+    if service := _SERVICE_CHAIN.search(rules):
+        rules = iptables.run(version, ["-t", "nat", "-S", service[1]]) or ""
+    match = _MASQUERADE.search(rules)
+    if match is None:
+        return None
+    return ip_network(match[2]) if match[1] == "s" else match[2]
+
+
+def _read_nftables(version: int) -> Detector | None:
+    """Newer releases have one rule in `services`. Older ones repeat it in the chain of each Service."""
+    if detector := _find_in_chain(version, "services"):
+        return detector
+    with closing(mapped_chains(version, _TABLE, "service-ips")) as chains:
+        service = next((chain for chain in chains if chain.startswith("service-")), None)
+    return _find_in_chain(version, service) if service else None
+
+
+def _find_in_chain(version: int, chain: str) -> Detector | None:
+    for rule in chain_rules(version, _TABLE, chain):
+        if detector := _parse_rule(version, rule):
+            return detector
+    return None
+
+
+def _parse_rule(version: int, rule: Sequence[Expression]) -> Detector | None:
+    """The value in a rule's `saddr !=` or `iif !=` match."""
+    load, mask = Expression("", {}), b""
+    for expression in rule:
+        name, values = expression
+        if name == "bitwise":
+            mask = data(values[4])
+        elif name != "cmp":
+            load, mask = expression, b""
+        elif number(values[2]) == _NOT_EQUAL:
+            return _parse_match(version, load, mask, data(values[3]))
+    return None
+
+
+def _parse_match(version: int, load: Expression, mask: bytes, value: bytes) -> Detector | None:
+    """The detector in a comparison. A prefix of whole bytes has a shorter value instead of a mask."""
+    key = number(load.values.get(2, b""))
+    if (load.name, key) == ("payload", _NETWORK_HEADER) and number(load.values[3]) == _SOURCE_OFFSET[version]:
+        length = int.from_bytes(mask).bit_count() if mask else 8 * len(value)
+        return ip_network((ip_address(value.ljust(_ADDRESS_BYTES[version], b"\0")), length))
+    if (load.name, key) == ("meta", _INTERFACE_NAME):
+        return text(value) if value.endswith(b"\0") else f"{text(value)}+"
+    if (load.name, key) == ("meta", _INTERFACE_INDEX):
+        return socket.if_indextoname(int.from_bytes(value, sys.byteorder))
+    return None

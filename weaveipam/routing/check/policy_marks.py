@@ -1,0 +1,61 @@
+"""
+Finds out whether Calico's packet mark makes kube-router allow traffic that a NetworkPolicy denies.
+
+Calico ends its forward chain with a rule that sets its accept mark on every packet. In iptables mode,
+kube-router has decided by then. In nftables mode Calico has its own table, which can run first.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from weaveipam.core.protocol.reports import Report
+from weaveipam.routing.check.nftables import chain_rules
+from weaveipam.routing.check.nftables_rules import Expression, data, number
+from weaveipam.routing.iptables import IptablesError, in_use
+from weaveipam.routing.model import Prefix
+
+_ALLOWED = 0x10000
+"""kube-router rejects a pod's packets unless they have this mark. It is also Calico's default accept mark."""
+_FREE_BITS = 0x7FFC0000
+"""Calico's default mask without the two bits that kube-router uses. It also fits the CRD's int32."""
+_META_MARK, _BITWISE_XOR = 3, 5
+
+
+def mark_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:
+    """A finding if kube-router and Calico use the same mark in a family of these pod ranges."""
+    versions = {prefix.version for prefix in prefixes}
+    if any(_calico_sets_mark(version) and _has_kube_router(version) for version in versions):
+        why = (
+            f"Calico's nftables rules set the packet mark {_ALLOWED:#x}, which kube-router reads as allowed, "
+            "so NetworkPolicies may not protect the pods on this node. Move Calico to other bits: kubectl "
+            "patch felixconfigurations.crd.projectcalico.org default --type merge -p "
+            f'\'{{"spec":{{"nftablesMarkMask":{_FREE_BITS}}}}}\'. If Calico is uninstalled, reboot the node'
+        )
+        yield Report.warning("policy-mark-conflict", why=why)
+
+
+def _calico_sets_mark(version: int) -> bool:
+    with suppress(OSError):
+        return any(_added_mark(rule) & _ALLOWED for rule in chain_rules(version, "calico", "filter-FORWARD"))
+    return False
+
+
+def _added_mark(rule: Sequence[Expression]) -> int:
+    """The bits that a rule `meta mark set mark or BITS` sets. 0 for other rules."""
+    parts = [part for part in rule if part.name != "counter"]
+    if [part.name for part in parts] != ["meta", "bitwise", "meta"]:
+        return 0
+    if number(parts[2].values[2]) != _META_MARK or _BITWISE_XOR not in parts[1].values:
+        return 0
+    return int.from_bytes(data(parts[1].values[_BITWISE_XOR]), sys.byteorder)
+
+
+def _has_kube_router(version: int) -> bool:
+    for iptables in in_use():
+        with suppress(IptablesError):
+            if "-j KUBE-ROUTER-FORWARD" in (iptables.run(version, ["-S", "FORWARD"]) or ""):
+                return True
+    return False

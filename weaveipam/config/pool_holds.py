@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from itertools import pairwise
 
 from ring.address import Family, Range, format_range, meeting, subtract, union
 from weaveipam.config.range_drafts import compact, written_of
@@ -11,6 +12,9 @@ from weaveipam.core.protocol.holds import held_in
 from weaveipam.core.protocol.values import HeldBlock, Pool, PoolRange
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.node_blocks import block_size
+
+RANGES_MAX = 5000
+"""Ranges that a restore adds to the hold of one pool. Beyond that, it includes larger gaps."""
 
 
 def hold_of(pool: Pool) -> list[tuple[Family, Range]]:
@@ -60,6 +64,18 @@ def why_hold_is_lost(current: Pool, wanted: Pool | None) -> str:
         f"pool {current.name} holds {listed(lost)} for a backup. "
         f"Finish the restore, or abandon it: weaveipam pool change {current.name} --clear hold"
     )
+
+
+def ranges_per_part(pool: Pool) -> int:
+    """The share of `RANGES_MAX` for each range of a pool."""
+    return max(1, RANGES_MAX // len(pool.ranges))
+
+
+def join_ranges(ranges: Sequence[Range], gap_max: int, count_max: int) -> tuple[Range, ...]:
+    """Joins sorted ranges across gaps of up to `gap_max`, and larger ones until `count_max` remain."""
+    gaps = sorted((Range(a.stop, b.start) for a, b in pairwise(ranges)), key=lambda gap: gap.size)
+    excess = len(ranges) - count_max
+    return union((*ranges, *(gap for rank, gap in enumerate(gaps) if rank < excess or gap.size <= gap_max)))
 
 
 def _with_held(part: PoolRange, held: tuple[Range, ...]) -> PoolRange:

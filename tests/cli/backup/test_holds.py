@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ring.address import Family, Range, parse_address
-from weaveipam.cli.backup.holds import RANGES_MAX, Addresses, narrowed_hold, widened_hold
-from weaveipam.config.pool_holds import hold_of, with_hold
+from weaveipam.cli.backup.holds import Addresses, narrowed_hold, widened_hold
+from weaveipam.config.pool_holds import RANGES_MAX, hold_of, with_hold
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import Pool, RingId

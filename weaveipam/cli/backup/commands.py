@@ -12,12 +12,13 @@ import click
 
 from ring.address import format_range
 from weaveipam.cli.backup.collect import collect_backup
-from weaveipam.cli.backup.file import FILE_BYTES_MAX, FORMAT, Backup, decode_backup, encode_backup
+from weaveipam.cli.backup.file import FILE_BYTES_MAX, Backup, decode_backup, encode_backup
 from weaveipam.cli.backup.restore import Restoration, restore_backup
 from weaveipam.cli.common import Failure, common, failing_on, filled, note, require_daemon, until_agreed
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.records.listing import ready_status
 from weaveipam.cli.records.results import Outcome, Result
+from weaveipam.config.backup_format import FORMAT
 from weaveipam.config.pool_holds import hold_of
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import listed

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from weaveipam.config.backup_format import FORMAT, VERSION
 from weaveipam.integrations.migration.allocation_records import (
     AllocationRecord,
     decode_json,
@@ -15,9 +16,6 @@ from weaveipam.integrations.migration.allocation_records import (
 )
 from weaveipam.integrations.migration.entries import FormatError
 
-FORMAT = "weaveipam-backup"
-VERSION = 1
-"""Increase it only for a change that readers of the current version must not ignore."""
 FILE_BYTES_MAX = 64 << 20
 """The largest backup: about 400,000 allocations. A restore has to keep all of them in memory."""
 

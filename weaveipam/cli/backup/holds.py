@@ -9,18 +9,16 @@ restore needs no other state.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import pairwise
 
 from ring.address import Family, Range, meeting, subtract, union
 from weaveipam.cli.records.prefetch import DENSITY_MIN
+from weaveipam.config.pool_holds import join_ranges, ranges_per_part
 from weaveipam.core.protocol.holds import held_in
 from weaveipam.core.protocol.values import Pool, RingId, by_ring
 from weaveipam.integrations.migration.allocation_records import AllocationRecord
 
 GAP_MAX = round(1 / DENSITY_MIN)
 """Gaps of up to this many addresses are held too, so that daemons can transfer whole blocks."""
-RANGES_MAX = 5000
-"""Ranges that a restore adds to the hold of one pool. Beyond that, it includes larger gaps."""
 
 
 class Addresses:
@@ -44,7 +42,9 @@ def widened_hold(pool: Pool, missing: Addresses, inner: Sequence[Range]) -> Iter
     # Nodes avoid blocks that are entirely reserved, so gaps would change which node gets which block.
     gap_max = 0 if pool.per_node else GAP_MAX
     for part in pool.ranges:
-        wanted = _joined(missing.within(pool.network, part.family, part.range), gap_max, _share(pool))
+        wanted = join_ranges(
+            missing.within(pool.network, part.family, part.range), gap_max, ranges_per_part(pool)
+        )
         yield from ((part.family, each) for each in union((*held_in(part), *wanted, *inner)))
 
 
@@ -58,16 +58,5 @@ def narrowed_hold(
         pieces = union((*part.reserved, *part.excluded))
         found = (backup.within(pool.network, part.family, piece) for piece in pieces)
         spans = union((*(Range(each[0].start, each[-1].stop) for each in found if each), *inner))
-        kept = _joined(missing.within(pool.network, part.family, part.range), 0, _share(pool))
+        kept = join_ranges(missing.within(pool.network, part.family, part.range), 0, ranges_per_part(pool))
         yield from ((part.family, each) for each in subtract(held, subtract(spans, kept)))
-
-
-def _share(pool: Pool) -> int:
-    return max(1, RANGES_MAX // len(pool.ranges))
-
-
-def _joined(ranges: Sequence[Range], gap_max: int, count_max: int) -> tuple[Range, ...]:
-    """Joins sorted ranges across gaps of up to `gap_max`, and larger ones until `count_max` remain."""
-    gaps = sorted((Range(a.stop, b.start) for a, b in pairwise(ranges)), key=lambda gap: gap.size)
-    excess = len(ranges) - count_max
-    return union((*ranges, *(gap for rank, gap in enumerate(gaps) if rank < excess or gap.size <= gap_max)))

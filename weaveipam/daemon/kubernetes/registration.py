@@ -1,37 +1,59 @@
 """
-Lets a new daemon record on which Node it runs, in the controller's ConfigMap `weaveipam-nodes`.
+Lets a daemon record on which Node it runs, in the controller's ConfigMap `weaveipam-nodes`.
 
 The controller only removes daemons that it knows to run on a Node. Without this record, a node that appears
-and vanishes while no controller is running would look like a host outside Kubernetes.
+and vanishes before a controller has bound it would look like a host outside Kubernetes. A daemon writes the
+record whenever its Node or its identity is new. A removed node that returns gets both, one after the other.
 """
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
+from ring.ring import Peer
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.status import Forming, GetForming
 from weaveipam.core.retry import Retry
-from weaveipam.daemon.kubernetes.formation import PAUSE_S, REVIEW_S
+from weaveipam.daemon.kubernetes.formation import CHECK_S, PAUSE_S, REVIEW_S
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import CONFIG_MAPS, NODES, ApiError, Client, ForbiddenError, NotFoundError
 from weaveipam.kube.discovery import NODE_BINDINGS, REGISTERED
 
 
-async def register_node(client: Client, name: str, ask: Ask) -> None:
-    """Writes the record, and retries while the API server is unreachable."""
+async def keep_registered(client: Client, last_uid: str, ask: Ask) -> None:
+    """
+    Runs until it is cancelled.
+
+    Args:
+        client: Connected to the API server.
+        last_uid: The UID that the Node had at the previous start; empty if there was none.
+        ask: Sends requests to the node.
+    """
+    poll, me = Retry(PAUSE_S, CHECK_S), None
+    while True:
+        if isinstance(node := await ask(GetForming()), Forming) and node.peer != me:
+            me = node.peer
+            await register_node(client, me, last_uid)
+        last_uid = ""  # it only applies to the identity with which the daemon has started
+        await asyncio.sleep(poll.pause_s)
+        poll.slow_down()
+
+
+async def register_node(client: Client, me: Peer, known_uid: str) -> None:
+    """Writes the record unless the Node has `known_uid`. Retries while the API server is unreachable."""
     retry = Retry(PAUSE_S, REVIEW_S)
     while True:
-        try:
-            uid = (await client.get(NODES, name))["metadata"]["uid"]
-            if isinstance(node := await ask(GetForming()), Forming):
-                change = {"data": {REGISTERED + uid: str(node.peer)}}
-                await client.patch(CONFIG_MAPS, NODE_BINDINGS, change, client.access.namespace)
+        with suppress(ApiError, ConfigError):  # other tasks report an unreachable API server
+            try:
+                uid = (await client.get(NODES, me.name))["metadata"]["uid"]
+                if uid != known_uid:
+                    change = {"data": {REGISTERED + uid: str(me)}}
+                    await client.patch(CONFIG_MAPS, NODE_BINDINGS, change, client.access.namespace)
+            except (ForbiddenError, NotFoundError):
+                if retry.pause_s >= REVIEW_S:
+                    return  # no controller runs, or, COMPAT(0.3.0, running), the role lacks the permission
+            else:
                 return
-        except (ForbiddenError, NotFoundError):
-            if retry.pause_s >= REVIEW_S:
-                return  # no controller runs, or, COMPAT(0.3.0, running), the role lacks the permission
-        except (ApiError, ConfigError):
-            pass  # other tasks report an unreachable API server
         await asyncio.sleep(retry.pause_s)
         retry.slow_down()

@@ -21,7 +21,7 @@ from weaveipam.daemon.kubernetes.node_address import addresses_in_pools
 from weaveipam.daemon.kubernetes.node_events import tell_why_waiting
 from weaveipam.daemon.kubernetes.node_watch import NodeWatch, stored_node_uid
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
-from weaveipam.daemon.kubernetes.registration import register_node
+from weaveipam.daemon.kubernetes.registration import keep_registered
 from weaveipam.daemon.kubernetes.service_pledge import ServicePledge
 from weaveipam.daemon.kubernetes.services.calico import detections
 from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
@@ -71,7 +71,7 @@ async def start_kubernetes(
         return KubernetesParts()
     client = await stack.enter_async_context(Client(from_pod(os.environ)))
     node = NodeWatch(client, config.name, config.data_dir, ask, report)
-    is_new = not stored_node_uid(config.data_dir)
+    last_uid = stored_node_uid(config.data_dir)
     pods = PodCache(client, config.name, report)
     services = ElectionLoop(
         client,
@@ -101,7 +101,7 @@ async def start_kubernetes(
         return {
             **({"keys of kubernetes": keys.follow(client, ask)} if keys else {}),
             "bootstrap": Bootstrap(client, config, ask, report, lambda: reloader.running.join).run(keys),
-            **({"registration": register_node(client, config.name, ask)} if is_new else {}),
+            "registration": keep_registered(client, last_uid, ask),
             "node": node.run(),
             "service pledge": pledge.run(),
             "node events": tell_why_waiting(client, config.name, ask),

@@ -160,7 +160,10 @@ def _about_hosts(host: Host, names: Sequence[str], *, has_controller: bool) -> t
     if_off = f"Only if {hosts} {'is' if is_one else 'are'} permanently down"
     if host in {Host.NO_NODE, Host.OUT_OF_SERVICE}:
         cure = f"{look} {if_off}, run {remove}."
-        cure += " The controller does this automatically after a minute or two." if has_controller else ""
+        if has_controller:
+            cure += (
+                " The controller does this after a minute or two only if it has seen the daemon on a Node."
+            )
         state = f"{nodes_are} {'gone' if host is Host.NO_NODE else 'out of service'}"
     elif host is Host.SILENT:
         taint = f"`kubectl taint node {words} {OUT_OF_SERVICE}=nodeshutdown:NoExecute`"

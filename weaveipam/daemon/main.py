@@ -11,7 +11,7 @@ import signal
 import sys
 import time
 import traceback
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -66,6 +66,8 @@ from weaveipam.daemon.metrics import Metrics, counts_of
 from weaveipam.daemon.network_check import Inspector
 from weaveipam.daemon.notify import Notifier
 from weaveipam.daemon.paging import ask_in_pages
+from weaveipam.daemon.previous_cluster.export import export_allocations
+from weaveipam.daemon.previous_cluster.guard import Guard
 from weaveipam.daemon.reload import Reloader, report_warnings
 from weaveipam.daemon.restored import renewed
 from weaveipam.daemon.store import STORE_NAME, Opened, Store
@@ -138,7 +140,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
             return
         config, read, opened, me = _identified(opened, config, read, lock, reporter)
         keys = SharedKeys(config, opened.records, reporter) if config.kubernetes and not keyring else None
-        inspector, claims = Inspector(config.socket), ClaimWorker()
+        inspector, claims, guard = Inspector(config.socket), ClaimWorker(), Guard(config.data_dir)
         inbox, warn = Inbox(), partial(_warn_of_name, reporter)
         transport = await Transport.open(config.bind, inbox.deliver, missing=True, on_unresolved=warn)
         stack.push_async_callback(transport.close)
@@ -152,12 +154,12 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
             settings = with_stored_node(reloader.running.settings(advertised.endpoint), config.data_dir)
             return _node(identity.peer, settings, restart.keyring, records, loop.time())
 
-        settings = with_stored_node(config.settings(advertised.endpoint), config.data_dir)
+        settings = guard.with_holds(with_stored_node(config.settings(advertised.endpoint), config.data_dir))
         ring = ring if keys is None else keys.first_ring()
         node = _node(me, settings, ring, opened.records, loop.time())
         history = stack.enter_context(contextlib.closing(Historian(config, reporter)))
         driver = Driver(node, opened.store, transport, reporter, inbox, rebuild, history)
-        driver.on_notification = partial(_dispatch, notifier, reporter, inspector, keys, claims)
+        driver.on_notification = partial(_dispatch, notifier, reporter, inspector, keys, claims, guard)
         reporter(Report.info("starting", identity=str(me), endpoint=str(advertised.endpoint)))
         _warn_of_open_packets(ring, reporter)
         ask = partial(ask_in_pages, driver.ask)
@@ -179,10 +181,11 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         beside = {
             "reload": _reload_on_signal(reloader, reload_signal),
             "claims": claims.run(metrics.ask),
+            "previous cluster": guard.run(ask),
             "watchdog": notifier.feed_watchdog(),
             **kubernetes.tasks(),
             "addresses": follow(advertised, transport, driver.ask, reporter),
-            "inspector": inspector.run(ask, partial(_findings, stored, kubernetes.findings, polls.netbox)),
+            "inspector": inspector.run(ask, partial(_findings, stored, guard, kubernetes, polls.netbox)),
         }
         await _until_stopped(driving, stop_signal, beside)
         _announce_stop(notifier, reporter)
@@ -233,6 +236,7 @@ async def _open_store(
         return None
     if reason := checking.result():
         opened.store.close()
+        export_allocations(config, opened.records)
         _set_state_aside(config, reason, reporter)
         return await _open_store(stack, config, findings, reporter, stop_signal)
     run_beside(stack, check.while_serving(stop_signal.set), "leftover state")
@@ -278,10 +282,10 @@ def _long_polls(driver: Driver, kubernetes: KubernetesParts) -> LongPolls:
 
 
 def _findings(
-    stored: Findings, of_kubernetes: Callable[[], Iterable[Problem]], netbox: NetBoxReport
+    stored: Findings, guard: Guard, kubernetes: KubernetesParts, netbox: NetBoxReport
 ) -> list[Problem]:
     """The problems of this node that only the daemon can see, and not its state machine."""
-    return [*of_kubernetes(), *netbox.problems(), *stored.problems()]
+    return [*kubernetes.findings(), *netbox.problems(), *stored.problems(), *guard.problems()]
 
 
 def _check_pools(config: Config, records: Sequence[Record], reporter: Reporter) -> None:
@@ -394,14 +398,17 @@ def _dispatch(
     inspector: Inspector,
     keys: SharedKeys | None,
     claims: ClaimWorker,
+    guard: Guard,
     news: Notification,
 ) -> None:
     """Passes a notification of the node to the part that it concerns."""
     match news:
         case Ready():
             notifier.status("ready")
+            guard.wake()
         case DecisionsApplied():
             reporter.recent.add_decision(news)
+            guard.wake()
         case InspectionWanted():
             inspector.want(news.inspection)
         case ClaimsWanted():

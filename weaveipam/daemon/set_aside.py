@@ -11,6 +11,7 @@ from __future__ import annotations
 import itertools
 from pathlib import Path
 
+from cni import lastroutes
 from weaveipam.daemon import history
 from weaveipam.daemon.keyring import COPY_NAME
 from weaveipam.daemon.kubernetes.bootstrap import PEERS_NAME
@@ -27,7 +28,7 @@ REQUESTED = f"the data directory contains the directory {SET_ASIDE_NAME}"
 """The reason for the move if `is_requested`."""
 
 _STATE = (
-    *(f"{STORE_NAME}*", f"{history.FILE_NAME}*", RESTORED_NAME, TOKENS_NAME),
+    *(f"{STORE_NAME}*", f"{history.FILE_NAME}*", RESTORED_NAME, TOKENS_NAME, lastroutes.NAME),
     *(COPY_NAME, PEERS_NAME, ORIGIN_NAME, UID_NAME, LABELS_NAME, POD_CIDRS_NAME, cache.FILE_NAME),
 )
 """Glob patterns. Other files stay, because operators keep key files and certificates in this directory."""

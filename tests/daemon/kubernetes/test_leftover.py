@@ -40,11 +40,13 @@ class Host:
         self.admin, self.access, self.data_dir = admin, access, data_dir
         self.reports = asyncio.Queue[Report]()
 
-    def start(self, *, name: str = "n1", is_cut_off: bool = False) -> LeftoverCheck:
+    def start(self, *, name: str = "n1", owner: str = "n1", is_cut_off: bool = False) -> LeftoverCheck:
         """The check of a daemon that starts now."""
         access = replace(self.access, server="https://127.0.0.1:1") if is_cut_off else self.access
         config = Config(name=name, data_dir=self.data_dir)
-        check = LeftoverCheck(config, (Identity(ME, None), Born(BIRTH)), access, self.reports.put_nowait)
+        check = LeftoverCheck(
+            config, (Identity(Peer(owner, 1), None), Born(BIRTH)), access, self.reports.put_nowait
+        )
         check.patience_s = 0
         return check
 
@@ -81,9 +83,29 @@ async def test_state_of_another_kubernetes_cluster_is_never_used(host: Host) -> 
     assert f"belongs to cluster {OURS}" in await host.start().before_serving()
 
 
-async def test_the_first_reused_host_continues_its_cluster(host: Host) -> None:
-    """It writes the ConfigMap before it serves. Its next restart does not need the API server."""
+async def test_a_rebuilt_cluster_does_not_resume_the_previous_one(host: Host) -> None:
+    """The ConfigMap stays empty, so that a new cluster is formed. The UID of the Node is enough evidence."""
+    await host.set_entry()
+    (host.data_dir / UID_NAME).write_text("another node")
+    assert "ran in another Kubernetes cluster" in await host.start().before_serving()
+
     write_origin(host.data_dir, ELSEWHERE)
+    assert "ran in another Kubernetes cluster" in await host.start().before_serving()
+    assert not (await host.admin.get(CONFIG_MAPS, OBJECT, NAMESPACE)).get("data")
+
+
+async def test_a_reinstallation_in_a_new_namespace_keeps_the_state(host: Host) -> None:
+    """Pods still run on the Node, which shows that this is the same Kubernetes cluster."""
+    node = await host.admin.create(NODES, {"metadata": {"name": "n2"}})
+    (host.data_dir / UID_NAME).write_text(node["metadata"]["uid"])
+    write_origin(host.data_dir, ELSEWHERE._replace(node=node["metadata"]["uid"]))
+    await host.set_entry()
+
+    assert "" == await host.start(name="n2", owner="n2").before_serving()
+
+
+async def test_state_of_unknown_origin_continues_its_cluster(host: Host) -> None:
+    """It writes the ConfigMap before it serves. Its next restart does not need the API server."""
     await host.set_entry()
 
     assert "" == await host.start().before_serving()

@@ -27,6 +27,7 @@ from weaveipam.daemon.kubernetes.leftover_rules import Action, Evidence, Verdict
 from weaveipam.daemon.kubernetes.node_watch import stored_node_uid
 from weaveipam.daemon.kubernetes.origin import Origin, origin_of_pod, read_origin, write_origin
 from weaveipam.daemon.kubernetes.waiting_reasons import advise_on_differing
+from weaveipam.daemon.previous_cluster.export import export_allocations
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import NAMESPACES, NODES, ApiError, Client, NotFoundError
@@ -52,6 +53,7 @@ class LeftoverCheck:
     ) -> None:
         self.patience_s = UNKNOWN_ORIGIN_S
         self._name, self._data_dir = config.name, config.data_dir
+        self._config, self._records = config, records
         self._access = access
         self._report = report
         identity = identity_record(records)
@@ -84,6 +86,7 @@ class LeftoverCheck:
         if self._is_verified:
             return
         if reason := await self._verify(REVIEW_S, math.inf, lambda _: None):
+            export_allocations(self._config, self._records)
             set_aside.request(self._data_dir)
             detail = f"{reason}. The daemon exits, and sets the state aside when it restarts"
             self._report(Report.error("cluster-differs", detail=detail))
@@ -122,9 +125,10 @@ class LeftoverCheck:
         entry = await discovery.read_entry()
         kubernetes = (await client.get(NAMESPACES, namespace))["metadata"]["uid"]
         recorded, is_restart = self._recorded or Origin(), self._has_same_token()
-        is_same = recorded.kubernetes == kubernetes
+        # The Node counts too, because a reinstallation may have recreated the namespace.
+        is_same = recorded.kubernetes == kubernetes or (is_restart and not recorded.kubernetes)
+        is_same = is_same or await self._has_same_node(client)
         if not recorded.kubernetes:
-            is_same = is_restart or await self._has_same_node(client)
             is_restart = is_same
         evidence = Evidence(
             name=self._name,
@@ -132,6 +136,8 @@ class LeftoverCheck:
             entry=entry,
             is_restart=is_restart and is_same,
             is_same_kubernetes=is_same,
+            has_moved=not is_same and bool(recorded.kubernetes or self._node_uid),
+            joins_outside=_joins_outside(self._config),
             ready_daemons=0 if is_same else await discovery.count_ready_agents(),
         )
         verdict = judge(evidence)
@@ -161,3 +167,10 @@ class LeftoverCheck:
             f"that the state in {self._data_dir} belongs to this cluster: {reason}"
         )
         self._report(Report.warning("state-unverified", detail=detail))
+
+
+def _joins_outside(config: Config) -> bool:
+    """Whether the operator has told the daemon to join a cluster, and has not said how to form one."""
+    init = config.options.get("init")
+    is_directed = bool(config.join) or (init is not None and init.source != "default")
+    return is_directed and not (config.init.seeds or config.init.consensus)

@@ -8,9 +8,9 @@ running pods. So the state is only set aside with evidence that no restore can p
 - The state was last used in another Kubernetes cluster.
 - The ConfigMap says that the state's cluster has ended, and names its successor.
 
-If the ConfigMap names no cluster and no daemon is ready, the first host with state continues its cluster,
-because machines outside Kubernetes may still use its allocations. It writes the ConfigMap before it serves,
-so hosts of two different clusters cannot both do that.
+So a rebuilt Kubernetes cluster starts a new cluster with the pools of its own configuration. State without
+such evidence continues its cluster if the ConfigMap names none and no daemon is ready. Its daemon writes the
+ConfigMap before it serves, so hosts of two different clusters cannot both do that.
 """
 
 from __future__ import annotations
@@ -55,7 +55,11 @@ class Evidence:
     is_restart: bool
     """Whether the state was last used with the same ServiceAccount and the same Node object."""
     is_same_kubernetes: bool
-    """Whether the state was last used in this Kubernetes cluster."""
+    """Whether the state is known to have been used last in this Kubernetes cluster."""
+    has_moved: bool = False
+    """Whether it is known to come from another one. Both are false if its origin was never recorded."""
+    joins_outside: bool = False
+    """Whether the daemon is configured to join hosts outside Kubernetes, whose cluster survives a rebuild."""
     ready_daemons: int = 0
 
 
@@ -88,6 +92,9 @@ def _judge_unnamed_cluster(evidence: Evidence) -> Verdict:
         return Verdict(Action.KEEP)
     if entry is None:
         return Verdict(Action.WAIT, "the ConfigMap is missing. Apply the manifest of weaveipam again")
+    if evidence.has_moved and not evidence.joins_outside:
+        moved = f"the state belongs to cluster {evidence.cluster}, which ran in another Kubernetes cluster"
+        return Verdict(Action.SET_ASIDE, moved)
     # A founder without an incarnation was chosen by an operator, and has not started to form a cluster.
     founder, has_started, _ = entry.founder.partition("#")
     if has_started and founder != evidence.name:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 from pathlib import Path
 from urllib.parse import quote
@@ -12,11 +13,13 @@ import pytest
 from simulations.testbeds.kubernetes import installing, workload
 from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.looking import allocated, ask, objects, pods
-from simulations.testbeds.kubernetes.node import Node
+from simulations.testbeds.kubernetes.node import KUBELET, PROXY, Node
 from simulations.testbeds.kubernetes.steps import kubectl, until
 
 MANIFESTS = Path(__file__).resolve().parents[4] / "deploy" / "kubernetes"
 PODS_PER_NODE = 3
+OLD_CIDR, NEW_CIDR = "10.32.0.0/13", "10.52.0.0/16"
+OLD_PREFIX = re.compile(r"\b10\.3[2-9]\.\d+\.\d+")
 
 
 def data_of(node: Node) -> Path:
@@ -51,14 +54,59 @@ def wait_pods(cluster: Cluster, node: Node) -> None:
     assert addresses_on(cluster, node) <= allocated(node).keys()
 
 
+def kill_containers(node: Node, *filters: str) -> None:
+    """Kills the containers of a node that match the filters of `ctr`."""
+    ctr = [str(node.directory / "bin" / "ctr"), "--namespace=k8s.io"]
+    for container in node.run([*ctr, "containers", "list", "--quiet", *filters]).stdout.split():
+        node.run([*ctr, "tasks", "kill", "--signal=KILL", container])
+
+
+def kernel_state(node: Node) -> str:
+    """The routes and addresses of a node."""
+    return "".join(node.run(["ip", "-4", what]).stdout for what in ("route", "address"))
+
+
 def rebuild(cluster: Cluster) -> None:
-    """Replaces the control plane by an empty one. The certificate authority and the nodes' disks stay."""
-    for node in cluster.nodes:
+    """
+    Replaces the control plane by an empty one. The certificate authority and the nodes' disks stay.
+
+    The first node is not rebooted, so it keeps its routes and its tunnel, as after `kubeadm reset`.
+    """
+    first, *others = cluster.nodes
+    first.kill(KUBELET)
+    first.kill(PROXY)
+    kill_containers(first)
+    for node in others:
         node.halt()
     cluster.control.stop()
     shutil.rmtree(cluster.layout.directory / "etcd")
     cluster.control.start()
     cluster.control.wait_ready()
+
+
+def install_with_new_cidr(cluster: Cluster, first: Node, directory: Path) -> None:
+    """Installs weaveipam on the first node. Nothing of the previous CIDR remains in its kernel."""
+    first.start_kubelet()
+    first.start_proxy()
+    cluster.wait_registered([first.number])
+    manifests = cluster.control.kubectl(["kustomize", str(MANIFESTS)]).stdout
+    (directory / "new.yaml").write_text(manifests.replace(OLD_CIDR, NEW_CIDR))
+    kubectl(cluster, "apply", "--filename", str(directory / "new.yaml"))
+    create_pods(cluster, first)
+    wait_pods(cluster, first)
+    until("the previous routes are gone", lambda: not OLD_PREFIX.search(kernel_state(first)), print)
+
+
+def restore_machine(cluster: Cluster, node: Node, address: str) -> None:
+    """The command that `check` suggests restores the durable allocation of the previous cluster."""
+    (detail,) = (it["detail"] for it in ask(node, "/v1/check") if it["kind"] == "previous-allocations")
+    command = detail.split("`")[1].split()
+    selectors = ("--all-namespaces", f"--field-selector=spec.nodeName={node.name}")
+    names = (pod["metadata"]["name"] for pod in objects(cluster, "pods", *selectors))
+    (daemon,) = (name for name in names if name.startswith("weaveipam-") and "controller" not in name)
+    kubectl(cluster, "--namespace=kube-system", "exec", daemon, "--container=weaveipam", "--", *command)
+    restored = (it["addresses"][0]["address"] for it in ask(node, "/v1/allocations") if it["key"] == "vm")
+    assert [address] == list(restored)
 
 
 def join_reused_host(cluster: Cluster, node: Node) -> None:
@@ -104,10 +152,7 @@ def restart_without_api_server(cluster: Cluster, node: Node) -> None:
     before = allocated(node)
     cluster.control.stop_api_server()
     logs = logs_of(node)
-    ctr = [str(node.directory / "bin" / "ctr"), "--namespace=k8s.io"]
-    named = 'labels."io.kubernetes.container.name"==weaveipam'
-    for container in node.run([*ctr, "containers", "list", "--quiet", named]).stdout.split():
-        node.run([*ctr, "tasks", "kill", "--signal=KILL", container])
+    kill_containers(node, 'labels."io.kubernetes.container.name"==weaveipam')
     until("the container has restarted", lambda: logs_of(node) - logs, print)
     until("the daemon allocates", lambda: ask(node, "/v1/allocations", "POST", {"key": "cut-off"}), print)
     assert before == allocated(node)
@@ -118,7 +163,7 @@ def restart_without_api_server(cluster: Cluster, node: Node) -> None:
 @pytest.mark.root
 @pytest.mark.timeout(900)
 @pytest.mark.usefixtures("kubernetes_machine")
-def test_reused_and_cloned_hosts_join_as_new_nodes() -> None:
+def test_reused_and_cloned_hosts_join_as_new_nodes(tmp_path: Path) -> None:
     """No pod gets an address from leftover state, and an ordinary restart still needs no API server."""
     if not MANIFESTS.exists():
         pytest.skip("the manifests are not here")
@@ -128,13 +173,11 @@ def test_reused_and_cloned_hosts_join_as_new_nodes() -> None:
         installing.install(cluster, MANIFESTS)
         first, reused = cluster.nodes
         earlier = ask(reused, "/v1/status")["cluster_id"]
+        machine = {"key": "vm", "durable": True}
+        address = ask(reused, "/v1/allocations", "POST", machine)["addresses"][0]["address"]
+        until("the first node has a tunnel", lambda: OLD_PREFIX.search(kernel_state(first)), print)
         rebuild(cluster)
-        (data_of(first) / "set-aside").mkdir()
-        cluster.resume(first)
-        cluster.wait_registered([first.number])
-        kubectl(cluster, "apply", "--kustomize", str(MANIFESTS))
-        create_pods(cluster, first)
-        wait_pods(cluster, first)
+        install_with_new_cidr(cluster, first, tmp_path)
 
         join_reused_host(cluster, reused)
         wait_pods(cluster, join_clone(cluster, first))
@@ -143,7 +186,9 @@ def test_reused_and_cloned_hosts_join_as_new_nodes() -> None:
         assert earlier != present
         assert len({pod.address for pod in pods(cluster)}) == 3 * PODS_PER_NODE
         assert all((data_of(node) / "set-aside-1" / "weaveipam.db").exists() for node in cluster.nodes)
+        assert all(pod.address.startswith("10.52.") for pod in pods(cluster))
         audit_addresses(first, reused)
+        restore_machine(cluster, reused, address)
         restart_without_api_server(cluster, reused)
     finally:
         cluster.stop()

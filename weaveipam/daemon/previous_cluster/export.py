@@ -1,0 +1,143 @@
+"""Writes the durable allocations of a store to a file that `weaveipam backup restore` reads."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Any
+
+from ring.ring import Peer, Ring
+from weaveipam import __version__
+from weaveipam.config.backup_format import FORMAT, VERSION
+from weaveipam.config.config import Config
+from weaveipam.config.pool_printer import pool_table
+from weaveipam.core.protocol import keys
+from weaveipam.core.protocol.codec import cluster_id
+from weaveipam.core.protocol.records import Born, ConfigRecord, Leased, Owned, PendingGrant, Record
+from weaveipam.core.protocol.values import (
+    NAME_CHARACTERS_MAX,
+    OF_SERVICES,
+    STATEFUL_POD_LABEL,
+    Allocation,
+    Pool,
+    by_ring,
+)
+from weaveipam.core.state.name_store import NameStore
+from weaveipam.daemon.http.documents import allocation_document, time_text
+from weaveipam.daemon.identity import identity_record
+from weaveipam.errors import StorageError
+from weaveipam.system import files
+
+PREFIX, SUFFIX = "previous-cluster-", ".json"
+"""The name of the file has the cluster ID between these."""
+_RENAMED = "-previous"
+
+
+def export_allocations(config: Config, records: Sequence[Record]) -> None:
+    """
+    Writes the file to the data directory, unless the store has no allocation that a machine may still use.
+
+    Raises:
+        StorageError: the file cannot be written.
+    """
+    if (backup := build_backup(records, config.pools, int(time.time()))) is None:
+        return
+    path = config.data_dir / f"{PREFIX}{backup['cluster_id']}{SUFFIX}"
+    try:
+        files.replace(path, json.dumps(backup).encode() + b"\n", 0o600)
+    except OSError as error:
+        raise StorageError(
+            f"cannot save the durable allocations of the previous cluster to {path} ({error.strerror}). "
+            f"Make sure that {config.data_dir} is writable and has free space"
+        ) from error
+
+
+def build_backup(records: Sequence[Record], configured: Sequence[Pool], now_s: int) -> dict[str, Any] | None:
+    """
+    Returns the content of the file, or None if it would have no allocations.
+
+    Args:
+        records: All records of the store.
+        configured: The pools of the new installation, which a restore must not change.
+        now_s: Seconds since 1970.
+    """
+    birth = next((record.birth for record in records if isinstance(record, Born)), None)
+    if birth is None:
+        return None
+    stored = (record.config.pools for record in records if isinstance(record, ConfigRecord))
+    previous = next(stored, birth.pools)
+    # Later entries are more reliable, so they replace earlier ones that have the same addresses.
+    latest = {(it.network, it.given): (it, node) for it, node in _list_allocations(records)}
+    kept = [(durable, node) for it, node in latest.values() if (durable := _surviving_part(it))]
+    if not kept:
+        return None
+    used = {address.pool for allocation, _ in kept for address in allocation.given}
+    pools = (_fit_pool(pool, configured) for pool in previous if pool.name in used)
+    return {
+        "format": FORMAT,
+        "version": VERSION,
+        "created": time_text(now_s),
+        "cluster_id": cluster_id(birth).hex(),
+        "release": __version__,
+        "networks": sorted({allocation.network for allocation, _ in kept}),
+        "pools": [pool_table(pool) for pool in pools if pool is not None],
+        "allocations": [_document(allocation, node) for allocation, node in kept],
+    }
+
+
+def _list_allocations(records: Sequence[Record]) -> Iterator[tuple[Allocation, str]]:
+    """Yields each allocation with the name of its node: first those of other members, then the local ones."""
+    runs = by_ring((record.ring, record.run) for record in records if isinstance(record, Owned))
+    rings = {ring: Ring.of(its_runs) for ring, its_runs in runs.items()}
+    for replica in NameStore.restore(records).all():
+        if replica.kept is not None:
+            run = rings[replica.ring].at(replica.address.start) if replica.ring in rings else None
+            yield replica.kept, replica.origin or (run.owner.name if run else "")
+    for grant in (record for record in records if isinstance(record, PendingGrant)):
+        yield from ((allocation, grant.receiver.name) for allocation in grant.leases)
+    identity = identity_record(records)
+    name = "" if identity is None else identity.peer.name
+    yield from ((record.allocation, name) for record in records if isinstance(record, Leased))
+
+
+def _surviving_part(allocation: Allocation) -> Allocation | None:
+    """Returns what outlives the Kubernetes cluster. Its nodes, pods and Services have ended with it."""
+    is_of_kubernetes = (
+        allocation.key.startswith((keys.NODE, keys.GATEWAY))
+        or allocation.name.startswith(keys.CLAIM)
+        or OF_SERVICES in allocation.labels
+        or STATEFUL_POD_LABEL in dict(allocation.labels)
+    )
+    if is_of_kubernetes or not allocation.given:
+        return None
+    if allocation.durable and not allocation.shared:
+        return allocation
+    return allocation.as_kept() if allocation.name and not allocation.cluster_wide else None
+
+
+def _fit_pool(pool: Pool, configured: Sequence[Pool]) -> Pool | None:
+    """Returns the pool in a form that can exist beside the configured ones; None if they overlap it."""
+    others = [part for other in configured if other.network == pool.network for part in other.ranges]
+    if not pool.kind and any(
+        part.family is other.family and part.range.start < other.range.stop
+        for part in pool.ranges
+        for other in others
+        if other.range.start < part.range.stop
+    ):
+        return None
+    if any(other.name == pool.name and other.ranges != pool.ranges for other in configured):
+        # The pool is manual, so that pods do not get addresses of the previous CIDR again.
+        return replace(pool, name=pool.name[: NAME_CHARACTERS_MAX - len(_RENAMED)] + _RENAMED, manual=True)
+    return pool
+
+
+def _document(allocation: Allocation, node: str) -> dict[str, Any]:
+    full = allocation_document(allocation, node=Peer(node, 0) if node else None)
+    fields = ("key", "network", "name", "cluster_key", "durable", "labels", "ttl", "node")
+    addresses = [{"range": address["range"], "pool": address["pool"]} for address in full["addresses"]]
+    return {
+        **{name: value for name, value in full.items() if name in fields and value},
+        "addresses": addresses,
+    }

@@ -1,0 +1,169 @@
+"""
+Holds the addresses of exported allocations in every pool that contains them, and reports the exports.
+
+Each address is held only once, so that a restore or `pool change --clear hold` ends the hold permanently.
+The file `.EXPORT.held` lists the addresses that have been held.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import TypeAlias
+
+from ring.address import Range, format_range, meeting, parse_range, subtract, union
+from weaveipam.config.pool_holds import hold_of, join_ranges, ranges_per_part, with_hold
+from weaveipam.core.protocol.requests import Ask
+from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, PoolList
+from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.values import Pool, RingId, by_ring
+from weaveipam.core.protocol.wording import listed
+from weaveipam.core.settings import NodeSettings
+from weaveipam.daemon.previous_cluster.export import PREFIX, SUFFIX
+from weaveipam.system import files
+
+KIND = "previous-allocations"
+"""The kind of the finding."""
+RETRY_S = 1.0
+"""Seconds between two attempts while the daemon is not ready, or after a hold was rejected."""
+REVIEW_S = 30.0
+"""Seconds between two comparisons with the pools while no decision is made."""
+
+Addresses: TypeAlias = Mapping[RingId, Sequence[Range]]
+"""Sorted, disjoint ranges."""
+
+
+class Export:
+    """One exported file. If it is unreadable, it has no addresses."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.cluster = path.name.removeprefix(PREFIX).removesuffix(SUFFIX)
+        self._held_path = path.with_name(f".{path.name}.held")
+        entries: list[Sequence[str]] = []
+        self.addresses: Addresses = {}
+        self._held: Addresses = {}
+        with suppress(OSError, ValueError, LookupError, TypeError):
+            for allocation in json.loads(path.read_bytes())["allocations"]:
+                entries += [(allocation["network"], each["range"]) for each in allocation["addresses"]]
+            self.addresses = _parse(entries)
+            self._held = _parse(json.loads(self._held_path.read_bytes()))
+
+    def pending(self) -> Addresses:
+        """Returns the addresses that no pool has held yet."""
+        return {ring: subtract(parts, self._held.get(ring, ())) for ring, parts in self.addresses.items()}
+
+    def note_holds(self, pools: Iterable[Pool]) -> None:
+        """Records which addresses these pools hold. If the disk is full, a restart holds them again."""
+        holds = ((RingId(pool.network, family), held) for pool in pools for family, held in hold_of(pool))
+        found = [(ring, part) for ring, held in holds for part in meeting(self.addresses.get(ring, ()), held)]
+        found += [(ring, part) for ring, parts in self._held.items() for part in parts]
+        if (merged := _merge(found)) == self._held:
+            return
+        self._held = merged
+        entries = [
+            (ring.network, format_range(ring.family, part)) for ring in merged for part in merged[ring]
+        ]
+        with suppress(OSError):
+            files.replace(self._held_path, json.dumps(entries).encode() + b"\n", 0o600)
+
+
+class Guard:
+    """Guards the exports that a data directory contains when the daemon starts, until they are deleted."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._found = [Export(path) for path in sorted(data_dir.glob(f"{PREFIX}*{SUFFIX}"))]
+        self._changed = asyncio.Event()
+
+    def with_holds(self, settings: NodeSettings) -> NodeSettings:
+        """Returns settings with which a new cluster holds the addresses before it serves any client."""
+        pools = settings.pools
+        for export in self._exports():
+            pools = _add_holds(pools, export.pending())
+        return replace(settings, pools=pools)
+
+    def wake(self) -> None:
+        """Tells `run` that the pools may have changed."""
+        self._changed.set()
+
+    async def run(self, ask: Ask) -> None:
+        """Holds the addresses as soon as a pool contains them. Returns when no export is left."""
+        while self._exports():
+            self._changed.clear()
+            is_done = await self._reconcile(ask)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._changed.wait(), REVIEW_S if is_done else RETRY_S)
+
+    def problems(self) -> list[Problem]:
+        """Returns one finding for each export."""
+        return [Problem(KIND, _describe(export)) for export in self._exports()]
+
+    def _exports(self) -> list[Export]:
+        return [export for export in self._found if export.path.exists()]
+
+    async def _reconcile(self, ask: Ask) -> bool:
+        """Returns whether the pools hold all pending addresses that they can."""
+        status = await ask(GetStatus(only_pools=()))
+        if not isinstance(status, Status) or not status.cluster_id:
+            return False
+        is_done = True
+        for export in self._exports():
+            if export.cluster != status.cluster_id:
+                is_done &= await _hold(export, ask)
+                continue
+            with suppress(OSError):  # a clone has joined its original's cluster, which has the allocations
+                export.path.unlink()
+        return is_done
+
+
+async def _hold(export: Export, ask: Ask) -> bool:
+    """Adds the pending addresses of an export to the holds. Returns whether all changes were made."""
+    if not any(export.pending().values()):
+        return True
+    if not isinstance(answer := await ask(GetPools()), PoolList):
+        return False
+    pools = [use.pool for use in answer.pools]
+    wanted = await asyncio.to_thread(_add_holds, pools, export.pending())
+    for current, pool in zip(pools, wanted, strict=True):
+        if pool != current and not isinstance(await ask(ChangePool(pool.name, current, pool)), PoolChanged):
+            return False
+    await asyncio.to_thread(export.note_holds, wanted)
+    return True
+
+
+def _add_holds(pools: Iterable[Pool], addresses: Addresses) -> tuple[Pool, ...]:
+    return tuple(_add_hold(pool, addresses) for pool in pools)
+
+
+def _add_hold(pool: Pool, addresses: Addresses) -> Pool:
+    added = []
+    for part in pool.ranges:
+        inside = meeting(addresses.get(RingId(pool.network, part.family), ()), part.range)
+        added += [(part.family, each) for each in join_ranges(inside, 0, ranges_per_part(pool))]
+    return with_hold(pool, [*hold_of(pool), *added]) if added else pool
+
+
+def _parse(entries: Iterable[Sequence[str]]) -> Addresses:
+    """Converts pairs of a network and a range. Raises ValueError."""
+    parsed = ((network, *parse_range(text)) for network, text in entries)
+    return _merge((RingId(network, family), part) for network, family, part in parsed)
+
+
+def _merge(ranges: Iterable[tuple[RingId, Range]]) -> Addresses:
+    return {ring: union(parts) for ring, parts in by_ring(ranges).items()}
+
+
+def _describe(export: Export) -> str:
+    texts = [format_range(ring.family, part) for ring, parts in export.addresses.items() for part in parts]
+    return (
+        f"this host had durable allocations of the previous cluster {export.cluster}, and machines may still "
+        f"use their addresses ({listed(texts) or 'the file is unreadable'}). To keep them, run "
+        f"`weaveipam backup restore {export.path}` in this node's weaveipam container. To drop them, run "
+        "`weaveipam pool change POOL --clear hold` for each pool that is reported as restore-unfinished. "
+        f"Then clear this finding: move or delete {export.path} on this node"
+    )

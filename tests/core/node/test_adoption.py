@@ -30,7 +30,7 @@ def made(cluster: MakeCluster, make_pool: MakePool) -> Cluster:
     made = cluster()
     made.form("abc", make_pool("p", "10.0.0.0/24"))
     for name, host in made.hosts.items():
-        host.settings = replace(host.settings, allocation=replace(host.settings.allocation, names_per_page=2))
+        host.settings = replace(host.settings, allocation=replace(host.settings.allocation, names_per_page=4))
         made.start(name)
     made.run(5)
     return made

@@ -28,7 +28,7 @@ class Adoption:
 
     def __init__(self, local: LocalState) -> None:
         self._local = local
-        self._size = 2 * local.settings.names_per_page
+        self._size = local.settings.names_per_page
         self._work: Iterator[list[Step]] | None = None
         self._now = 0.0
         self.keys: frozenset[str] = frozenset()

@@ -19,6 +19,7 @@ from weaveipam.core.decisions.ballot import Proposal
 from weaveipam.core.decisions.name_pages import NamePages
 from weaveipam.core.protocol.decisions import Ballot, ClusterConfig, NameRecord
 from weaveipam.core.protocol.effects import Persist, Step
+from weaveipam.core.protocol.fields import encode_ahead
 from weaveipam.core.protocol.messages.voting import Accept, NamePage, Prepare, Promise
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import ListIntake, NameList, NameStore, in_pages
@@ -185,6 +186,8 @@ class NameLists:
                 intake = ListIntake(self._local.names, proposal.number)
                 yield from map(intake.add, in_pages(names, self._size))
                 yield from intake.finish(self._size)
+            assert proposal.command is not None, "it was just chosen"
+            yield from ([] for _ in encode_ahead(proposal.command.kept, MERGED_PAGES * self._size))
 
         lists.is_chosen = True
         lists.pages.work(

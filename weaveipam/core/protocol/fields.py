@@ -9,7 +9,7 @@ Each class becomes the array of its fields, in the order of their definition. Th
 from __future__ import annotations
 
 import operator
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import MISSING, fields, is_dataclass
 from enum import IntEnum
 from functools import cache, lru_cache
@@ -90,7 +90,9 @@ def _codec(hint: Any, where: str, style: Style) -> Codec:
         return _optional(_codec(arguments[0], where, style))
     if get_origin(hint) is tuple:
         if arguments[-1] is Ellipsis:
-            return _bulky(arguments[0]) if Mark.BULKY in marks else _sequence(arguments[0], where, style)
+            return (
+                _bulky(arguments[0]).codec if Mark.BULKY in marks else _sequence(arguments[0], where, style)
+            )
         return _array(
             tuple, [_codec(argument, where, style) for argument in arguments], len(arguments), where
         )
@@ -104,27 +106,41 @@ def _sequence(hint: Any, where: str, style: Style) -> Codec:
     return _runs(where) if hint is Run else _tuple(_codec(hint, where, style), where)
 
 
-@cache
-def _bulky(of: type) -> Codec:
-    """Tuples with `Mark.BULKY`. All such fields share this codec, which remembers the last tuple."""
-    codec = _tuple(codec_of(of, Style(terse=True)), f"a list of {of.__name__}")
-    last: tuple[Any, Any] = (), ()
+class _Bulky:
+    """Converts tuples with `Mark.BULKY`. All such fields share one, which remembers the last tuple."""
 
-    def encode(value: Any) -> Any:
-        nonlocal last
-        known = last  # read once, because the store encodes in another thread
+    def __init__(self, of: type) -> None:
+        self._plain = _tuple(codec_of(of, Style(terse=True)), f"a list of {of.__name__}")
+        self._last: tuple[Any, Any] = (), ()
+        """A tuple and its encoding. Methods read it once, because the store encodes in another thread."""
+        self.codec = self._plain._replace(encode=self._encode, decode=self._decode)
+
+    def _encode(self, value: Any) -> Any:
+        known = self._last
         if known[0] is not value:
-            known = last = value, codec.encode(value)
+            known = self._last = value, self._plain.encode(value)
         return known[1]
 
-    def decode(raw: Any) -> Any:
-        nonlocal last
-        known = last
+    def _decode(self, raw: Any) -> Any:
+        known = self._last
         if known[1] != raw:  # a proposer repeats its request until all have accepted
-            known = last = codec.decode(raw), raw
+            known = self._last = self._plain.decode(raw), raw
         return known[0]
 
-    return codec._replace(encode=encode, decode=decode)
+    def prepare(self, value: tuple[Any, ...], size: int) -> Iterator[None]:
+        raw: list[Any] = []
+        for start in range(0, len(value), size):
+            yield
+            raw += self._plain.encode(value[start : start + size])
+        self._last = value, tuple(raw)
+
+
+_bulky = cache(_Bulky)
+
+
+def encode_ahead(value: tuple[Any, ...], size: int) -> Iterator[None]:
+    """Encode the value of a field with `Mark.BULKY`, `size` entries per step, so that using it is quick."""
+    return _bulky(type(value[0])).prepare(value, size) if size < len(value) <= ENTRIES_MAX else iter(())
 
 
 def _integer(least: int, greatest: int, where: str) -> Codec:

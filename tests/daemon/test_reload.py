@@ -288,8 +288,7 @@ async def test_only_an_edited_pool_needs_a_quorum_to_be_unchanged(tmp_path: Path
         return done.pools[0].outcome
 
     assert await outcome() == "unchanged"
-    place.said["pool"] = [{**P, "disabled": True}]
-    place.node.pools["p"] = parse_pool(place.said["pool"][0])
+    place.said["pool"] = [{**P, "disabled": False}]
     assert [await outcome(), await outcome()] == ["refused", "refused"]
     place.node.refuses = False
     assert await outcome() == "unchanged"

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from weaveipam.cli.common import SECONDS, ask, note
+from weaveipam.cli.common import SECONDS, ask, ask_members, note
 from weaveipam.client.blocking import query_of
 from weaveipam.client.unanswered import name_of
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 NAMED_MAX = 10
 """Most members that a sentence names."""
@@ -24,6 +25,11 @@ def ask_cluster(method: str, path: str, **parameters: str | None) -> Any:
         silent = names_of(document["unanswered"])
         note(f"the result may be incomplete: no response from {silent}")
     return document
+
+
+def require_current_pools(timeout_s: float) -> None:
+    """Lets a quorum confirm that the daemon has missed no change of pools. Raises as `ask` does."""
+    ask_members("POST", "/v1/networks", timeout_s, {"name": DEFAULT_NETWORK})  # it always exists
 
 
 def names_of(unanswered: Sequence[Mapping[str, Any]]) -> str:

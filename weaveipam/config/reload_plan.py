@@ -151,6 +151,12 @@ def applied_to(running: Config, read: Config, keys: Sequence[str]) -> Config:
     return replace(running, options=options, **{name: getattr(read, name) for name in fields})
 
 
+def edited_pools(running: Config, read: Config) -> set[str]:
+    """The pools whose table in the file is new or has changed, even if only by a key with its default."""
+    before = _tables(running)
+    return {name for name, tables in _tables(read).items() if tables[:1] != before.get(name, [])[:1]}
+
+
 def with_former(config: Config, before: Config, names: Collection[str]) -> Config:
     """The configuration, with the earlier tables of pools that are not changed yet."""
     tables, former = _tables(config), _tables(before)

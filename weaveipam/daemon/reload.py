@@ -19,6 +19,7 @@ from weaveipam.config.reload_plan import (
     PoolOutcome,
     ReloadPlan,
     applied_to,
+    edited_pools,
     option_differences,
     plan,
     pool_differences,
@@ -157,9 +158,8 @@ class Reloader:
         if "init" in todo.applied:
             await self._ask(SetInit(read.init.seeds, read.init.consensus))
         before, after = self.running, applied_to(self.running, read, taken)
-        if in_force is not None and read.options["pool"].source not in {"flag", "environment"}:
-            known = {pool.name: pool for pool in before.pools}
-            self._edited |= {pool.name for pool in read.pools if pool != known.get(pool.name)}
+        if in_force is not None:
+            self._edited |= edited_pools(before, read)
         # Stored now, so that a pool removed from the file is still known as removed if this reload is
         # cancelled or refused.
         self.running = with_former(after, before, [pool.name for pool in read.pools])
@@ -211,18 +211,17 @@ class Reloader:
 
         This daemon may have missed a decision. A file that was not edited needs no quorum.
         """
-        doubtful = self._edited.intersection(each.name for each in outcomes if each.outcome == "unchanged")
-        pools = [pool for pool in in_force if pool.name in doubtful]
-        if not pools:
-            return list(outcomes)
-        first, *others = pools
-        answer = await self._ask(ChangePool(first.name, first, first, wait_s=wait_s, beside=tuple(others)))
-        if not isinstance(answer, Refusal):
-            return list(outcomes)
-        why = f"{answer.reason.value}: {answer.detail}"
-        return [
-            PoolOutcome(each.name, "refused", why) if each.name in doubtful else each for each in outcomes
-        ]
+        clock = asyncio.get_running_loop().time
+        deadline, by_name = clock() + wait_s, {each.name: each for each in outcomes}
+        failure: Refusal | None = None
+        for pool in in_force:
+            if pool.name not in self._edited or by_name.get(pool.name) != PoolOutcome(pool.name, "unchanged"):
+                continue
+            repeat = ChangePool(pool.name, pool, pool, wait_s=max(0.0, deadline - clock()))
+            if isinstance(answer := failure or await self._ask(repeat), Refusal):
+                by_name[pool.name] = _refused(pool.name, answer)
+                failure = answer if answer.reason is Reason.NOT_READY else None
+        return list(by_name.values())
 
     async def _change_pool(self, step: PoolStep, wait_s: float) -> PoolOutcome:
         """
@@ -236,7 +235,7 @@ class Reloader:
         else:
             answer = await self._ask(ChangePool(name, step.base, step.wanted, wait_s=wait_s))
         if isinstance(answer, Refusal):
-            return PoolOutcome(name, "refused", f"{answer.reason.value}: {answer.detail}")
+            return _refused(name, answer)
         return PoolOutcome(name, "created" if step.base is None else "changed")
 
     async def _create(self, steps: Sequence[PoolStep], wait_s: float) -> Answer:
@@ -261,6 +260,10 @@ class Reloader:
         )
         fields = tuple((key, ",".join(values)) for key, values in listed if values)
         self._report(Report(Level.INFO, "reloaded", fields))
+
+
+def _refused(name: str, refusal: Refusal) -> PoolOutcome:
+    return PoolOutcome(name, "refused", f"{refusal.reason.value}: {refusal.detail}")
 
 
 def _expected(step: PoolStep) -> PoolOutcome:

@@ -57,3 +57,13 @@ def test_the_hold_of_scattered_addresses_has_a_limited_length() -> None:
 
     assert RANGES_MAX == len(hold_of(pool))
     assert set(hosts) <= held(pool)
+
+
+def test_a_partial_backup_releases_only_its_own_addresses() -> None:
+    """Another node of a rebuilt cluster may hold the address between them."""
+    pool = with_hold(POOL, widened_hold(POOL, addresses([10, 11, 12]), ()))
+
+    pool = with_hold(pool, widened_hold(pool, addresses([10, 12, 14]), (), with_gaps=False))
+    pool = with_hold(pool, narrowed_hold(pool, addresses([10, 12, 14]), addresses([]), (), with_gaps=False))
+
+    assert held(pool) == {11}

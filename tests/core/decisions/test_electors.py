@@ -142,3 +142,10 @@ def test_a_choice_is_final(seed: int) -> None:
     chosen = next_electors(current, frozenset(members), known)
 
     assert chosen == next_electors(frozenset(chosen), frozenset(members), known)
+
+
+def test_a_cordoned_member_replaces_an_unreachable_elector() -> None:
+    """Otherwise the loss of a or b would leave no quorum."""
+    cordoned = {Peer("c", 1): Candidacy(leaving=True, may_stay=True)}
+
+    assert set(next_electors(peers("abe"), peers("abc"), cordoned, away=peers("e"))) == peers("abc")

@@ -41,6 +41,7 @@ def test_only_proof_sets_state_aside(entry: Entry | None, expected: list[Action]
 def test_an_emptied_configmap_is_left_to_running_daemons() -> None:
     """`helm upgrade --force` empties it. A reused host must not write its old cluster there."""
     assert WAIT is judge(replace(UNKNOWN, entry=Entry("1"), ready_daemons=2)).action
+    assert WAIT is judge(replace(MOVED, entry=Entry("1"), ready_daemons=2)).action
 
 
 def test_a_cluster_of_hosts_outside_kubernetes_survives_a_rebuild() -> None:

@@ -19,6 +19,7 @@ pytestmark = [
 ]
 
 PODS = [ip_network("10.32.0.0/13"), ip_network("fd00:32::/64")]
+POD = "ip link add veth0a1b2c3d up type veth peer name pod; ip route add 10.32.0.9 dev veth0a1b2c3d"
 BRIDGE = "ip link add cni0 type bridge"
 GATEWAY = f"{BRIDGE}; ip address add 10.32.0.1/13 dev cni0"
 
@@ -56,7 +57,8 @@ def nftables(match: str, family: str = "ip", chain: str = "service-db") -> str:
 CASES = {
     "no-kube-proxy": ("true", ""),
     "iptables-old": (iptables("! -s 10.244.0.0/16"), "from 10.244.0.0/16"),
-    "iptables-node-cidr": (iptables("! -s 10.32.1.0/24"), "contains 10.32.0.0/13"),
+    "iptables-node-cidr": (f"{POD}; {iptables('! -s 10.32.0.0/24')}", ""),
+    "iptables-other-node-cidr": (f"{POD}; {iptables('! -s 10.32.1.0/24')}", "contains 10.32.0.0/13"),
     "iptables-equal": (iptables("! -s 10.32.0.0/13"), ""),
     "iptables-wider": (iptables("! -s 10.0.0.0/8"), ""),
     "iptables-masquerade-all": (iptables(""), ""),
@@ -95,9 +97,8 @@ def test_a_manual_pool_counts_only_with_a_local_pod(segments: Segments) -> None:
     pool = {"name": "static", "manual": True, "ranges": [{"range": "10.32.0.0/13"}]}
     state = {"version": "1", "name": "a", "state": "ready", "ready": True, "known": True}
     view = read({**state, "unrouted": {}, "pools": [pool], "members": []})
-    pod = "ip link add veth0a1b2c3d up type veth peer name pod; ip route add 10.32.0.9 dev veth0a1b2c3d"
     node = segments.add("a", 0, 1)
 
     assert PODS[1:] == within(node, lambda: pod_prefixes(view, PODS))
-    within(node, lambda: subprocess.run(["sh", "-ec", pod], check=True))
+    within(node, lambda: subprocess.run(["sh", "-ec", POD], check=True))
     assert PODS == within(node, lambda: pod_prefixes(view, PODS))

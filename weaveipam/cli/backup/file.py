@@ -35,6 +35,8 @@ class Backup:
     allocations: Sequence[AllocationRecord]
     from_replicas: Sequence[str] = ()
     """The members that were unreachable, and whose allocations were read from their replicas."""
+    is_partial: bool = False
+    """Whether it has only what one node knew, so that other files may have the addresses in its gaps."""
 
 
 def encode_backup(backup: Backup) -> bytes:
@@ -96,6 +98,7 @@ def decode_backup(content: bytes) -> Backup:
         pools=[_check_pool(table) for table in read_field(document, "pools", list)],
         allocations=read_records(read_field(document, "allocations", list)),
         from_replicas=[*map(str, read_field(document, "from_replicas", list, []))],
+        is_partial=document.get("partial") is True,
     )
 
 

@@ -9,6 +9,7 @@ restore needs no other state.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 
 from ring.address import Family, Range, meeting, subtract, union
 from weaveipam.cli.records.prefetch import DENSITY_MIN
@@ -37,10 +38,12 @@ class Addresses:
         return meeting(self._by_ring.get(RingId(network, family), ()), addresses)
 
 
-def widened_hold(pool: Pool, missing: Addresses, inner: Sequence[Range]) -> Iterator[tuple[Family, Range]]:
+def widened_hold(
+    pool: Pool, missing: Addresses, inner: Sequence[Range], *, with_gaps: bool = True
+) -> Iterator[tuple[Family, Range]]:
     """The hold of a pool while the `missing` addresses are claimed, and its `inner` pools are created."""
     # Nodes avoid blocks that are entirely reserved, so gaps would change which node gets which block.
-    gap_max = 0 if pool.per_node else GAP_MAX
+    gap_max = GAP_MAX if with_gaps and not pool.per_node else 0
     for part in pool.ranges:
         wanted = join_ranges(
             missing.within(pool.network, part.family, part.range), gap_max, ranges_per_part(pool)
@@ -49,7 +52,7 @@ def widened_hold(pool: Pool, missing: Addresses, inner: Sequence[Range]) -> Iter
 
 
 def narrowed_hold(
-    pool: Pool, backup: Addresses, missing: Addresses, inner: Sequence[Range]
+    pool: Pool, backup: Addresses, missing: Addresses, inner: Sequence[Range], *, with_gaps: bool = True
 ) -> Iterator[tuple[Family, Range]]:
     """The hold of a pool without the addresses of a backup, except for the `missing` ones."""
     for part in pool.ranges:
@@ -57,6 +60,8 @@ def narrowed_hold(
             continue
         pieces = union((*part.reserved, *part.excluded))
         found = (backup.within(pool.network, part.family, piece) for piece in pieces)
-        spans = union((*(Range(each[0].start, each[-1].stop) for each in found if each), *inner))
+        if with_gaps:
+            found = ((Range(each[0].start, each[-1].stop),) for each in found if each)
+        spans = union((*chain.from_iterable(found), *inner))
         kept = join_ranges(missing.within(pool.network, part.family, part.range), 0, ranges_per_part(pool))
         yield from ((part.family, each) for each in subtract(held, subtract(spans, kept)))

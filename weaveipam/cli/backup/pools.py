@@ -55,6 +55,8 @@ class PoolRestorer:
         """The pools of the backup that have a kind."""
         self._records: Sequence[AllocationRecord] = ()
         """The allocations of the backup."""
+        self._with_gaps = True
+        """Whether the gaps between the backup's addresses are held and released together with them."""
         self.results: dict[str, Result] = {}
         """The result for each pool of the backup, by name."""
         self.actions: dict[str, str] = {}
@@ -78,11 +80,15 @@ class PoolRestorer:
     def prepare(self, backup: Backup, missing: Addresses) -> None:
         """Holds the `missing` addresses in all pools, and creates or replaces the pools of the backup."""
         definitions, self._records = backup.pools, backup.allocations
+        self._with_gaps = not backup.is_partial
         wanted = [(parse_pool(definition), definition) for definition in definitions]
         for pool in (pool for pool, _ in wanted if pool.kind):
             self._nested.add(pool.ranges[0].family, pool.ranges[0].range, pool)
         for pool in self.pools.listed:  # these come first, because they are serving clients
-            self._set_hold(pool, widened_hold(pool, missing, self._inner(pool, only_missing=True)))
+            self._set_hold(
+                pool,
+                widened_hold(pool, missing, self._inner(pool, only_missing=True), with_gaps=self._with_gaps),
+            )
         progress = StepCounter(f"of {len(definitions)} pools")
         # Replacements can free addresses for new pools, and a nested pool needs its parent.
         for pool, definition in sorted(wanted, key=lambda pair: self._order(pair[0])):
@@ -97,7 +103,12 @@ class PoolRestorer:
         if not self._dry_run:
             self.pools = _read_pools()
         for pool in self.pools.listed:
-            self._set_hold(pool, narrowed_hold(pool, backup, missing, self._inner(pool, only_missing=False)))
+            self._set_hold(
+                pool,
+                narrowed_hold(
+                    pool, backup, missing, self._inner(pool, only_missing=False), with_gaps=self._with_gaps
+                ),
+            )
 
     def _order(self, pool: Pool) -> tuple[bool, int, bool]:
         size = max(part.range.size for part in pool.ranges)
@@ -133,7 +144,9 @@ class PoolRestorer:
             pool = wanted if current is None else replaced(current, body)
         except ValueError as error:
             return Result.failed(Reason.INVALID, "; ".join(str(error).splitlines()))
-        pool = with_hold(pool, widened_hold(pool, missing, self._inner(pool, only_missing=True)))
+        pool = with_hold(
+            pool, widened_hold(pool, missing, self._inner(pool, only_missing=True), with_gaps=self._with_gaps)
+        )
         self._write(current, pool, method, path, body)
         self.actions[name] = "create" if current is None else "replace"
         if differences := _differences(pool, wanted):

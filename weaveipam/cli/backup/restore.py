@@ -17,6 +17,7 @@ from weaveipam.cli.backup.holds import GAP_MAX, Addresses
 from weaveipam.cli.backup.members import Members, read_members
 from weaveipam.cli.backup.node_blocks import Blocks, is_predictable, predict_blocks, read_blocks
 from weaveipam.cli.backup.pools import PoolRestorer
+from weaveipam.cli.cluster_requests import require_current_pools
 from weaveipam.cli.common import note, require_daemon
 from weaveipam.cli.records.claimer import keys_of
 from weaveipam.cli.records.listing import Holders, list_reachable, ready_status
@@ -44,6 +45,8 @@ def restore_backup(
     """
     require_daemon()
     status = ready_status()
+    if replace_pools and not dry_run:
+        require_current_pools(timeout_s)
     members = read_members(status["name"])
     is_rebuilt = status["cluster_id"] != backup.cluster_id
     chosen = [record for record in backup.allocations if not nodes or record.node in nodes]

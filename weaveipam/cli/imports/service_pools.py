@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from ring.address import Family, Range, union
+from weaveipam.cli.cluster_requests import require_current_pools
 from weaveipam.cli.common import Failure, Refused, ask, ask_members
 from weaveipam.cli.imports.addresses import POOL_COLUMNS, Outcome
 from weaveipam.cli.imports.pod_pools import AGREED_S, CREATED, EXISTS
@@ -55,6 +56,8 @@ def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
     Raises:
         Failure: a pool could not be created, or the daemon is not ready.
     """
+    if not dry_run:
+        require_current_pools(AGREED_S)
     present = _Present()
     for found in ask("GET", "/v1/pools"):
         with suppress(ValueError):  # the daemon still refuses a pool that overlaps this one

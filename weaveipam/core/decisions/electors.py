@@ -53,8 +53,10 @@ def next_electors(
     chosen = _choose(current, answering | current, known, away - answering)
     if not RULES.is_majority(chosen, answering):
         chosen = _choose(current, answering, known)
-    if len(chosen) < TOLERANT_MIN and (filled := _with_cordoned(chosen, current, answering, known)):
-        return filled
+    reachable = [member for member in chosen if member in answering or member not in away]
+    for base in (reachable, chosen):  # a cordoned member is a better elector than an unreachable one
+        if len(base) < TOLERANT_MIN and (filled := _with_cordoned(base, current, answering, known)):
+            return filled
     # An even number depends on its first elector. A leaving member helps, if the others can do without it.
     leaving = {member for member in answering.difference(chosen) if known.get(member, _UNKNOWN).leaving}
     if len(chosen) % 2 or not leaving:

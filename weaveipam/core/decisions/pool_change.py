@@ -244,6 +244,6 @@ def _meanwhile(change: ChangePool, current: Pool | None) -> str:
         return f"there is no pool {change.name}. To list the pools: weaveipam pools"
     if is_automatic(current):
         return f"weaveipam uses the name {change.name} itself. Choose another name for the pool."
-    if change.base is None:
+    if change.base is None and change.wanted is not None:
         return f"pool {change.name} already exists. To change it: weaveipam pool change {change.name}"
     return f"somebody else changed pool {change.name} at the same time. Look at it, and repeat your change."

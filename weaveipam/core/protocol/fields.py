@@ -140,7 +140,9 @@ _bulky = cache(_Bulky)
 
 def encode_ahead(value: tuple[Any, ...], size: int) -> Iterator[None]:
     """Encode the value of a field with `Mark.BULKY`, `size` entries per step, so that using it is quick."""
-    return _bulky(type(value[0])).prepare(value, size) if size < len(value) <= ENTRIES_MAX else iter(())
+    if size < len(value) <= ENTRIES_MAX:
+        kind: type = type(value[0])
+        yield from _bulky(kind).prepare(value, size)
 
 
 def _integer(least: int, greatest: int, where: str) -> Codec:

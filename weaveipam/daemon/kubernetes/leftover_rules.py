@@ -92,7 +92,8 @@ def _judge_unnamed_cluster(evidence: Evidence) -> Verdict:
         return Verdict(Action.KEEP)
     if entry is None:
         return Verdict(Action.WAIT, "the ConfigMap is missing. Apply the manifest of weaveipam again")
-    if evidence.has_moved and not evidence.joins_outside:
+    # A recreated namespace looks like another cluster, so ready daemons get the first word.
+    if evidence.has_moved and not evidence.joins_outside and (has_ended or not evidence.ready_daemons):
         moved = f"the state belongs to cluster {evidence.cluster}, which ran in another Kubernetes cluster"
         return Verdict(Action.SET_ASIDE, moved)
     # A founder without an incarnation was chosen by an operator, and has not started to form a cluster.

@@ -73,14 +73,17 @@ def build_backup(records: Sequence[Record], configured: Sequence[Pool], now_s: i
     kept = [(durable, node) for it, node in latest.values() if (durable := _surviving_part(it))]
     if not kept:
         return None
-    used = {address.pool for allocation, _ in kept for address in allocation.given}
-    pools = (_fit_pool(pool, configured) for pool in previous if pool.name in used)
+    names = {address.pool for allocation, _ in kept for address in allocation.given}
+    used = [pool for pool in previous if pool.name in names]
+    needed = (pool for pool in previous if pool.name in names or any(_encloses(pool, it) for it in used))
+    pools = (_fit_pool(pool, configured) for pool in needed)
     return {
         "format": FORMAT,
         "version": VERSION,
         "created": time_text(now_s),
         "cluster_id": cluster_id(birth).hex(),
         "release": __version__,
+        "partial": True,
         "networks": sorted({allocation.network for allocation, _ in kept}),
         "pools": [pool_table(pool) for pool in pools if pool is not None],
         "allocations": [_document(allocation, node) for allocation, node in kept],
@@ -115,6 +118,14 @@ def _surviving_part(allocation: Allocation) -> Allocation | None:
     if allocation.durable and not allocation.shared:
         return allocation
     return allocation.as_kept() if allocation.name and not allocation.cluster_wide else None
+
+
+def _encloses(outer: Pool, inner: Pool) -> bool:
+    """Whether a nested pool lies in another one, without which it cannot be created."""
+    if not (outer.kind and inner.kind) or outer.network != inner.network:
+        return False
+    whole, part = outer.ranges[0], inner.ranges[0]
+    return whole.family is part.family and whole.range.covers(part.range)
 
 
 def _fit_pool(pool: Pool, configured: Sequence[Pool]) -> Pool | None:

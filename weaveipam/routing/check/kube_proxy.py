@@ -22,7 +22,7 @@ from weaveipam.routing.chains import POD_DEVICES
 from weaveipam.routing.check.nftables import chain_rules, mapped_chains
 from weaveipam.routing.check.nftables_rules import Expression, data, number, text
 from weaveipam.routing.iptables import Iptables, IptablesError, in_use
-from weaveipam.routing.model import Prefix, View
+from weaveipam.routing.model import Address, Prefix, View
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.pod_links import pod_device, read_parts
 from weaveipam.routing.services.addresses import read_all
@@ -44,9 +44,20 @@ def pod_prefixes(view: View, routed: Sequence[Prefix]) -> list[Prefix]:
     manual = {prefix for pool in view.pools if pool.manual for prefix in pool.prefixes}.intersection(routed)
     if not manual:
         return list(routed)
-    with Netlink() as netlink:
-        pods = [part.address for part in read_parts(netlink) if part.is_route and pod_device(part.device)]
+    pods = _local_pods()
     return [prefix for prefix in routed if prefix not in manual or any(pod in prefix for pod in pods)]
+
+
+def _local_pods() -> list[Address]:
+    with Netlink() as netlink:
+        return [part.address for part in read_parts(netlink) if part.is_route and pod_device(part.device)]
+
+
+def _is_recognized(prefix: Prefix, detector: Prefix) -> bool:
+    """Whether a CIDR contains a pod range, or, as with `NodeCIDR`, the part that this node's pods use."""
+    if prefix[0] in detector and prefix[-1] in detector:
+        return True
+    return detector[0] in prefix and all(pod in detector for pod in _local_pods() if pod in prefix)
 
 
 def kube_proxy_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:
@@ -60,7 +71,7 @@ def kube_proxy_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:
             missed = [] if _is_pod_interface(detector, pods) else pods
             sign = f"on the interface {detector.replace('+', '*')}"
         else:
-            missed = [prefix for prefix in pods if prefix[0] not in detector or prefix[-1] not in detector]
+            missed = [prefix for prefix in pods if not _is_recognized(prefix, detector)]
             sign = f"from {detector}"
         if missed:
             yield Report.warning("kube-proxy-masquerades-pods", why=_explain(sign, missed, pods))
@@ -70,12 +81,16 @@ def _explain(sign: str, missed: Sequence[Prefix], pods: Sequence[Prefix]) -> str
     covering = pods[0]
     while not all(prefix[0] in covering and prefix[-1] in covering for prefix in pods):
         covering = covering.supernet()
+    otherwise = ""
+    if len(pods) > 1:
+        otherwise = f" If there is no such CIDR, use InterfaceNamePrefix with the prefix {POD_DEVICES}."
     return (
         f"kube-proxy treats only traffic {sign} as pod traffic, so it masquerades connections from "
         f"{listed([str(prefix) for prefix in missed])} to Services. Servers see a node as the client, and "
         "NetworkPolicies deny allowed pods. Set kube-proxy's detectLocalMode to ClusterCIDR, and its "
         f"clusterCIDR to a CIDR that contains {covering} but no node address. During a migration, it must "
-        "also contain the old pod CIDR. With kubeadm: kubectl -n kube-system edit configmap kube-proxy && "
+        f"also contain the old pod CIDR.{otherwise} With kubeadm: "
+        "kubectl -n kube-system edit configmap kube-proxy && "
         "kubectl -n kube-system rollout restart daemonset kube-proxy. With K3s or RKE2, restart each node's "
         "service with --kube-proxy-arg=cluster-cidr=CIDR"
     )

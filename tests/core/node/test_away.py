@@ -535,7 +535,7 @@ def test_a_grant_of_a_closed_member_to_an_absent_one_counts() -> None:
 
 def test_each_member_knows_a_closed_identity() -> None:
     """A repeated removal may name it at any daemon, even if it owns nothing and the two have never met."""
-    it = formed("abcde", pool("p", "10.0.0.0/30"), more="f", previous="e")  # so e is never marked as absent
+    it = formed("abcde", pool("p", "10.0.0.0/30"), more="f", previous="d")  # so nobody is marked as absent
     identity = it.status("f").peer
     switch_off(it, "ef")
     remove(it, "a", "f")
@@ -549,7 +549,7 @@ def test_each_member_knows_a_closed_identity() -> None:
 
 def test_a_daemon_knows_the_identities_that_its_removal_waits_for() -> None:
     """It has learned of one from the electors' rosters alone."""
-    it = formed("abcde", pool("p", "10.0.0.0/30"), more="f")
+    it = formed("abcde", pool("p", "10.0.0.0/30"), more="f", previous="d")  # so nobody is marked as absent
     identity = str(it.status("f").peer)
     it.lose_disk("f")
     restart(it, "f", NOTICED_S)

@@ -553,9 +553,9 @@ def test_a_daemon_knows_the_identities_that_its_removal_waits_for() -> None:
     identity = str(it.status("f").peer)
     it.lose_disk("f")
     restart(it, "f", NOTICED_S)
-    switch_off(it, "e")
     it.add("g", join="a")
     it.run(NOTICED_S)
+    switch_off(it, "e")
     it.ask("g", RemovePeers(("e",)), wait_s=3)
 
     assert identity in progress(it, "g").awaited

@@ -248,3 +248,37 @@ def test_a_list_above_a_header_is_not_a_title() -> None:
 
     assert list("abc") == [entry.holder for entry in found.entries]
     assert ["list:3"] == [fault.where for fault in found.faults]
+
+
+@pytest.mark.parametrize("separator", [",", ";", "\t"])
+@pytest.mark.parametrize("name", ["File server", "Printer #A", '27" monitor', "a, b; c", "10.0.0.1"])
+def test_the_order_of_the_columns_does_not_matter(separator: str, name: str) -> None:
+    """The header's separator splits the rows, so a name can contain blanks and the other separators."""
+    cell = f'"{name}"' if separator in name else name
+    rows = [["Name", "IP"], [cell, "10.0.0.1/24"]]
+    for step in (1, -1):
+        found = read_list("\r\n".join(separator.join(row[::step]) for row in rows).encode(), "list")
+
+        assert ((), [name]) == (found.faults, [entry.holder for entry in found.entries])
+
+
+@pytest.mark.parametrize(
+    "line", ["File server,10.0.0.1", 'File server; "10.0.0.1";', "File server,10.0.0.1 # old"]
+)
+def test_a_name_with_blanks_can_come_first_without_a_header(line: str) -> None:
+    """The separator before the address ends the name."""
+    assert ["File server"] == [entry.holder for entry in read_list(line.encode(), "list").entries]
+
+
+def test_a_fault_quotes_the_cell_in_the_address_column() -> None:
+    """The name in the first column is not blamed for a mistyped address."""
+    (fault,) = read_list(b"Name,IP\nFile server,10.0.0.300", "list").faults
+
+    assert "'10.0.0.300' is not an address" == fault.detail
+
+
+def test_a_name_with_a_line_break_stays_one_cell() -> None:
+    """The second half of the name does not become the key of the address."""
+    found = read_list(b'Name,IP\n"File\nserver",10.0.0.1\nweb,10.0.0.2', "list")
+
+    assert ((), ["File\nserver", "web"]) == (found.faults, [entry.holder for entry in found.entries])

@@ -25,6 +25,8 @@ _FIELDS_MAX = 2
 _LENGTHS = tuple(map(str, range(Family.V6.bits + 1)))
 _CELLS = re.compile(r"""(?:"[^"]*"|[^\s,;"]*)\s*([,;])|"[^"]*"$""")
 """The first cell of a line in a spreadsheet's file, and the separator after it."""
+_OPEN_QUOTE = re.compile(r'(?:^|[,;\t]) *"(?:[^"]|"")*$')
+"""A quoted cell that continues on the next line."""
 _WORDS = re.compile(r'"([^"]+)"(?!\S)|(\S+)')
 _SEPARATOR_LINE = re.compile(r'"?sep=.?"?\s*', re.IGNORECASE)
 """Excel's line about the separator."""
@@ -48,10 +50,17 @@ class _Heading(NamedTuple):
     separator: str
     """Empty: blanks."""
 
-    @property
-    def is_needed(self) -> bool:
-        """Whether the lines below have more than an address and a key, which can be told apart."""
+    def is_needed_for(self, line: str) -> bool:
+        """Whether a row is more than an address and a key on one line, which can be told apart."""
+        if self.separator and _OPEN_QUOTE.search(line):
+            return True
         return len(self.columns.addresses) != 1 or bool(self.columns.ignored)
+
+    @property
+    def is_key_first(self) -> bool:
+        """Whether the key's column comes before all address columns."""
+        key = self.columns.key
+        return key is not None and all(key < index for index in self.columns.addresses)
 
 
 def read_list(text: bytes, name: str) -> Findings:
@@ -86,10 +95,10 @@ def read_list(text: bytes, name: str) -> Findings:
                 _check_title(line)
             elif not entries and (found := _heading(where, line)):
                 heading = found
-            elif heading and heading.is_needed:
+            elif heading and heading.is_needed_for(line):
                 entries += _row(where, heading, line, (following for _, following in lines))
-            elif fields := _fields(line, has_tabs=heading is not None and heading.separator == "\t"):
-                entries += _pair(where, fields)
+            elif fields := _fields(line, heading.separator if heading else ""):
+                entries += _pair(where, fields, is_key_first=heading is not None and heading.is_key_first)
         except ValueError as error:
             faults.append(Fault(where, str(error)))
     if heading and not entries and not faults:  # this may not be a list, but for example JSON on one line
@@ -220,22 +229,43 @@ def _row(where: str, heading: _Heading, line: str, following: Iterator[str]) -> 
     return _entries(where, texts, "" if columns.key is None else values.get(columns.key, ""))
 
 
-def _fields(line: str, *, has_tabs: bool = False) -> list[str]:
-    """The words of a line, without its comment. With `has_tabs`, blanks can be inside a cell."""
-    if has_tabs and "\t" in (text := _without_comment(_TAB_COMMENT.sub("", line), _COMMENT_OF_CELLS)):
-        return list(filter(None, _cells(iter([text]), "\t")))
-    text = _without_comment(line, _COMMENT_OF_WORDS)
-    cells = _CELLS.match(text)
-    if cells is None:
-        return [quoted or plain for quoted, plain in _WORDS.findall(text)]
+def _fields(line: str, separator: str = "") -> list[str]:
+    """
+    Split a line into cells or words, without its comment.
+
+    Args:
+        line: One line of the list.
+        separator: The header's separator. If the line does not contain it, the separator is guessed.
+    """
     text = _without_comment(line, _COMMENT_OF_CELLS)
+    if separator == "\t":
+        tabbed = _without_comment(_TAB_COMMENT.sub("", line), _COMMENT_OF_CELLS)
+        if "\t" in tabbed:
+            return list(filter(None, _cells(iter([tabbed]), "\t")))
+    if separator not in {",", ";"} or separator not in text:
+        words = _without_comment(line, _COMMENT_OF_WORDS)
+        separator = _guess_separator(words)
+        if not separator:
+            return [quoted or plain for quoted, plain in _WORDS.findall(words)]
     try:
-        row = next(csv.reader([text], delimiter=cells[1] or ",", skipinitialspace=True))
+        row = next(csv.reader([text], delimiter=separator, skipinitialspace=True))
     except csv.Error as error:
         raise ValueError(f"the line cannot be read: {error}") from None
     fields = [cell.strip() for cell in row]
     used = [index for index, field in enumerate(fields) if field]
     return fields[used[0] : used[-1] + 1] if used else []
+
+
+def _guess_separator(text: str) -> str:
+    """The comma or semicolon that separates the cells of a line. Empty if blanks separate them."""
+    if cells := _CELLS.match(text):
+        return cells[1] or ","
+    for separator in ",;":
+        # A name with blanks can come first, as in `File server,10.0.0.1`.
+        name, _, address = text.rstrip(separator).rpartition(separator)
+        if name and _is_address(address.strip(' "')) and not _mentions_host(name):
+            return separator
+    return ""
 
 
 def _without_comment(text: str, pattern: re.Pattern[str]) -> str:
@@ -255,15 +285,21 @@ def _is_address(text: str) -> bool:
     return True
 
 
-def _pair(where: str, fields: list[str]) -> list[SourceEntry]:
-    """The addresses of a line with an address and maybe a key, in any order."""
+def _pair(where: str, fields: list[str], *, is_key_first: bool = False) -> list[SourceEntry]:
+    """
+    The addresses of a line with an address and an optional key, in any order.
+
+    If both fields or neither look like an address, `is_key_first` decides which one is the key.
+    """
     if len(fields) > _FIELDS_MAX:
         raise ValueError(
             f"expected an address and maybe a key, found {len(fields)} words; remove the others, "
             f"or {_NAME_COLUMNS}"
         )
-    if fields[1:] and not _is_address(fields[0]) and _is_address(fields[1]):
-        fields.reverse()  # the key came first
+    if fields[1:] and _is_address(fields[0]) != _is_address(fields[1]):
+        is_key_first = _is_address(fields[1])
+    if is_key_first:
+        fields.reverse()
     return _entries(where, fields[:1], fields[1] if fields[1:] else "")
 
 

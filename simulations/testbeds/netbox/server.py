@@ -56,6 +56,8 @@ class NetBoxServer:
         """What `next` begins with, as behind a proxy. None: the true URL."""
         self.has_etags = True
         """False: as before NetBox 4.6."""
+        self.rejects_missing_ids = False
+        """True: as since NetBox 4.7, a bulk update fails if the token cannot see one of its records."""
         self.read_only = False
         self.forbidden: set[tuple[str, str]] = set()
         """Methods and tables for which the token has no permission."""
@@ -201,11 +203,15 @@ class NetBoxServer:
     async def _change_many(self, request: web.Request) -> web.Response:
         table = request.match_info["table"]
         stored = self.database.tables[table]
-        changed = [
-            self.database.changed(table, each["id"], each)
-            for each in await request.json()
-            if each["id"] in stored and self.constraint(stored[each["id"]])
-        ]
+        changed, errors = [], []
+        for each in await request.json():
+            number = each["id"]
+            if number in stored and self.constraint(stored[number]):
+                changed.append(self.database.changed(table, number, each))
+            else:
+                errors.append({"id": number, "errors": {"id": [f"Object with ID {number} does not exist"]}})
+        if errors and self.rejects_missing_ids:
+            raise RefusalError(400, {"detail": f"{len(errors)} objects were not found.", "errors": errors})
         return self._store_all(table, changed, 200)
 
     def _store_all(self, table: str, records: list[Record], status: int) -> web.Response:

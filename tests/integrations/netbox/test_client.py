@@ -96,6 +96,35 @@ async def test_only_safe_requests_are_repeated(server: NetBoxServer, netbox: Net
     assert [method for method, _ in server.requests] == ["GET", "GET", "POST", "POST", "POST"]
 
 
+REQUIRED = {"vrf": ["A value is required."]}
+
+
+@pytest.mark.parametrize(
+    ("body", "reason"),
+    [
+        ({"detail": "No."}, "No"),
+        (REQUIRED, "vrf: A value is required"),
+        ([{}] * 99 + [REQUIRED], "vrf: A value is required"),
+        (
+            {"detail": "50 failed.", "errors": [{"index": n, "errors": REQUIRED} for n in range(50)]},
+            "50 failed; vrf: A value is required",
+        ),
+        ({"detail": "1 failed.", "errors": [{"id": 7, "errors": {"__all__": ["Used."]}}]}, "1 failed; Used"),
+        ({"error": "two\nlines", "exception": "KeyError"}, "error: two lines; exception: KeyError"),
+    ],
+)
+async def test_an_error_has_the_reasons_of_netbox(body: object, reason: str) -> None:
+    """Each reason appears once, wherever the release of NetBox puts it."""
+
+    async def reject(_request: web.BaseRequest) -> web.Response:
+        return web.json_response(body, status=400)
+
+    server = RawTestServer(reject)
+    async with server, aclosing(NetBox(str(server.make_url("")), lambda: TOKEN)) as netbox:
+        with pytest.raises(RejectedError, match=f"status 400: {reason}$"):
+            await netbox.ask("POST", ADDRESSES, body=[])
+
+
 async def test_a_slow_or_wrong_server_is_named(server: NetBoxServer) -> None:
     """A request has a time limit, and a wrong path is no missing record."""
     async with aclosing(NetBox(f"{server.url}/wrong", lambda: TOKEN)) as netbox:

@@ -548,7 +548,9 @@ async def test_an_interrupted_write_leaves_no_staged_record(
     assert offered == []
 
 
-@pytest.mark.parametrize(("number", "advice"), [(64, "NetBox 4.4.9"), (65, "100::/64"), (66, "100::/64")])
+@pytest.mark.parametrize(
+    ("number", "advice"), [(64, "NetBox 4.4.9"), (65, "100::/64"), (66, "100::/64"), (88, "100::/64")]
+)
 async def test_uniqueness_beats_records(
     daemons: list[Daemon], server: NetBoxServer, build: Build, number: int, advice: str
 ) -> None:
@@ -562,7 +564,9 @@ async def test_uniqueness_beats_records(
     allocate(daemons[0], plain, plain)
     server.database.allows_updates_in_ranges = number != 64
     server.forbidden = {("PATCH", ADDRESSES)} if number == 65 else set()
-    server.constraint = lambda record: number != 66 or not record.get("address", "").startswith("100:")
+    if number in {66, 88}:
+        server.constraint = lambda record: not record.get("address", "").startswith("100:")
+    server.rejects_missing_ids = number == 88
     offered = watch_offers(server, daemons[0], parent, name)
     sync = build(mirror=[name, plain])
 

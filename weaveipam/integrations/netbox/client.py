@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
@@ -36,6 +36,8 @@ DETAIL_CHARACTERS = 300
 _FIELDS = "id,address,prefix,start_address,end_address,name,slug,vrf,tenant,status,description,comments"
 _FIELDS += ",assigned_object_id,last_updated,custom_fields,is_pool,mark_utilized,mark_populated"
 """All that we read. NetBox answers faster without the rest."""
+_NOT_FIELDS = frozenset({"detail", "errors", "__all__", "non_field_errors"})
+"""The keys in an error response that are not the name of a record's field."""
 
 
 class DeniedError(ManagerError):
@@ -293,7 +295,23 @@ def _decoded(content: bytes) -> Any:
 
 
 def _detail(body: Any) -> str:
-    """NetBox's own reason after a colon, if it gives one."""
-    if isinstance(body, dict) and isinstance(body.get("detail"), str):
-        return f": {body['detail'][:DETAIL_CHARACTERS].rstrip('.')}"
-    return f": {json.dumps(body, ensure_ascii=False)[:DETAIL_CHARACTERS]}" if body else ""
+    """NetBox's own reasons after a colon. A reason that applies to several records appears once."""
+    reasons = "; ".join(dict.fromkeys(_find_reasons(body)))
+    return f": {reasons[:DETAIL_CHARACTERS]}" if reasons else ""
+
+
+def _find_reasons(body: Any, field: str = "") -> Iterator[str]:
+    """
+    Yield every message in an error response, prefixed with the field that it concerns.
+
+    The shape depends on the request and the release: a `detail`, messages by field, a list of those for a
+    bulk write, or since NetBox 4.7 a summary in `detail` and the messages for each record in `errors`.
+    """
+    if isinstance(body, dict):
+        for key, value in body.items():
+            yield from _find_reasons(value, field if key in _NOT_FIELDS else key)
+    elif isinstance(body, list):
+        for item in body:
+            yield from _find_reasons(item, field)
+    elif isinstance(body, str) and (message := " ".join(body.split()).rstrip(".")):
+        yield f"{field}: {message}" if field else message

@@ -59,7 +59,8 @@ async def create_staged(netbox: NetBox, bodies: Sequence[Record]) -> list[Record
         real = {record["id"]: by_staging[ip_interface(record["address"])]["address"] for record in created}
         return await _move(netbox, real)
     except RejectedError as error:
-        if error.status == HTTPStatus.FORBIDDEN:
+        # Since 4.7, NetBox reports a record that the token may not change as missing.
+        if error.status == HTTPStatus.FORBIDDEN or "id: Object with ID" in str(error):
             advice = f"Let the token add, change and delete IP addresses, including those in {STAGING}"
         elif "inside range" in str(error):
             advice = "Records inside a populated range need NetBox 4.4.9 or later"
@@ -73,7 +74,7 @@ async def _move(netbox: NetBox, addresses: dict[int, str]) -> list[Record]:
     changes = [{"id": number, "address": address} for number, address in addresses.items()]
     try:
         moved: list[Record] = (await netbox.ask("PATCH", ADDRESSES, body=changes)).body
-        if len(moved) < len(changes):  # a bulk request silently skips what the token may not change
+        if len(moved) < len(changes):  # before 4.7, NetBox skips what the token may not change
             raise RejectedError(HTTPStatus.FORBIDDEN, "NetBox did not update a new IP address")  # noqa: TRY301 - the same cleanup applies
     except RejectedError:
         await netbox.ask("DELETE", ADDRESSES, body=[{"id": number} for number in addresses])

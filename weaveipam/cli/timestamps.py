@@ -24,7 +24,8 @@ _FORMATS = tuple(
     )
 )
 _EPOCH = re.compile(r"@?(\d{10})(?:\.\d+|(?:\d{3}){1,3})?", re.ASCII)
-_RANGE = re.compile(r" \d\d?:\d\d-\d")
+_RANGE = re.compile(r" \d\d?:\d\d-\d\d(?!\d)")
+"""`09:00-10:00` and `09:00-10` can be ranges. `09:00-1000` cannot, because its end is written differently."""
 _OFFSETS_H = (-12, 14)
 """The lowest and the highest UTC offset in use."""
 _USE_RANGE = "For a range of times, use --since and --until"

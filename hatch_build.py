@@ -37,7 +37,6 @@ _FLAGS = (
     # Nothing unwinds the stack of this program, and the tables are a sixth of its size.
     *("-fno-unwind-tables", "-fno-asynchronous-unwind-tables"),
 )
-_PATIENCE_S = 10.0
 
 
 class CniProgramHook(BuildHookInterface[Any]):
@@ -165,16 +164,16 @@ def _runs(command: Path | Sequence[str | Path]) -> bool:
     """Whether a command ends well; of the CNI program: whether it answers VERSION, which needs no daemon."""
     words = [command] if isinstance(command, Path) else command
     environ = {**os.environ, "CNI_COMMAND": "VERSION"}
+    # There is no time limit, because a compiler on a slow or busy machine would be taken for a missing one.
     try:
         ran = subprocess.run(  # noqa: S603 - a compiler, or what it made, by an argument list
             words,
             env=environ,
             stdin=subprocess.DEVNULL,
             capture_output=True,
-            timeout=_PATIENCE_S,
             check=False,
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError:
         return False
     return ran.returncode == 0
 

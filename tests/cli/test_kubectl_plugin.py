@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -12,8 +13,17 @@ from pathlib import Path
 import click
 import pytest
 
+from support.management import Kubectl
 from weaveipam.cli import kubectl_plugin
-from weaveipam.cli.kubectl_plugin import WITH_OWN_NODE, WITH_VALUE, parse
+from weaveipam.cli.kubectl_plugin import (
+    COMMANDS_WITH_OPTION,
+    KUBECTL_OPTIONS,
+    KUBECTL_SWITCHES,
+    SHORT_OPTIONS,
+    WITH_VALUE,
+    PluginError,
+    parse,
+)
 from weaveipam.cli.program import COMMANDS, program
 
 KUBECTL = """#!/bin/sh
@@ -42,10 +52,46 @@ def test_the_plugin_knows_the_options_of_the_commands() -> None:
         command = program.get_command(click.Context(program), name)
         assert command is not None
         names = {flag for option in options(command) for flag in option.opts}
-        assert ("--node" in names) == (name in WITH_OWN_NODE), name
-        assert not names & {"--context", "--kubeconfig"}
+        long_names = {SHORT_OPTIONS.get(flag, flag) for flag in names}
+        shared = long_names & {"--node", *KUBECTL_OPTIONS, *KUBECTL_SWITCHES}
+        assert shared == {flag for flag, commands in COMMANDS_WITH_OPTION.items() if name in commands}, name
         if name in {"backup", "support-bundle", "ui"}:
             assert {flag for each in options(command) if not each.is_flag for flag in each.opts} <= WITH_VALUE
+
+
+def test_the_plugin_knows_the_global_options_of_kubectl(tmp_path: Path) -> None:
+    """`kubectl options` prints each option with its default, which tells whether it is Boolean."""
+    listed = Kubectl(tmp_path / "no-cluster")("options")
+    defaults = dict(re.findall(r"^ +(?:-\w, )?(--[\w-]+)=(.*):$", listed, re.MULTILINE))
+    switches = {name for name, default in defaults.items() if default in {"true", "false"}}
+
+    assert switches == KUBECTL_SWITCHES
+    assert defaults.keys() - switches <= KUBECTL_OPTIONS
+    assert dict(re.findall(r"^ +(-\w), (--[\w-]+)=", listed, re.MULTILINE)) == SHORT_OPTIONS
+
+
+@pytest.mark.parametrize(
+    ("typed", "passed"),
+    [
+        *((typed, "--namespace=ipam") for typed in ("-nipam", "-n=ipam", "-n ipam", "--namespace ipam")),
+        ("--as jo --as-group a --as-group=b", "--namespace=kube-system --as=jo --as-group=a --as-group=b"),
+        ("--request-timeout 5s -v6", "--namespace=kube-system --request-timeout=5s --v=6"),
+        ("--warnings-as-errors", "--namespace=kube-system --warnings-as-errors"),
+    ],
+)
+def test_global_options_go_to_kubectl(typed: str, passed: str) -> None:
+    """They work before and after the command, in every spelling that kubectl accepts."""
+    for line in (f"{typed} status", f"status {typed}"):
+        call = parse(line.split())
+
+        assert (["kubectl", *passed.split()], ["status"]) == (call.kubectl(), call.arguments)
+
+
+@pytest.mark.parametrize("line", ["status --as", "--as= status", "-n= status"])
+def test_an_empty_value_is_rejected(line: str) -> None:
+    """An unset shell variable must not make the command run as another user or in another namespace."""
+    with pytest.raises(PluginError, match="needs a value"):
+        parse(line.split())
 
 
 def test_options_after_the_command_belong_to_it_if_it_has_them() -> None:
@@ -56,7 +102,8 @@ def test_options_after_the_command_belong_to_it_if_it_has_them() -> None:
     assert ["-o", "json", "backup", "restore", "--node", "b", "-"] == call.with_stream(-1)[-7:]
     assert ["kubectl", "--namespace=kube-system", "--context=c"] == call.kubectl()
     assert "a" == parse(["status", "--node", "a"]).node
-    assert ["allocations", "--namespace", "shop"] == parse(["allocations", "--namespace", "shop"]).arguments
+    for line in ("allocations --namespace shop", "netbox diff --cluster a", "release --key -s1", "x -- -v1"):
+        assert line.split() == parse(line.split()).arguments
 
 
 @pytest.mark.slow

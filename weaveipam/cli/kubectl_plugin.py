@@ -33,7 +33,11 @@ Options:
                         commands have their own --node.
   --context NAME        The kubeconfig context.
   --kubeconfig FILE     The kubeconfig file.
-  -n, --namespace NAME  The namespace of the daemons, before COMMAND. Default: kube-system.
+  -n, --namespace NAME  The namespace of the daemons. Default: kube-system. Put it before
+                        COMMAND too.
+
+The other global options of kubectl also work, such as --as and --request-timeout.
+To list them: kubectl options
 
 These commands use your workstation:
   ui [--port N]          Open the web UI in your browser.
@@ -45,13 +49,30 @@ All other file names refer to the pod. To pass a local file, use: - < FILE
 To list all commands: kubectl weaveipam help
 """
 EXIT_FAILED, EXIT_USAGE, EXIT_UNREACHABLE, EXIT_INTERRUPTED = 1, 2, 3, 130
-WITH_OWN_NODE = frozenset({"allocations", "backup", "import", "release"})
-"""The commands that have an option `--node` themselves."""
+KUBECTL_OPTIONS = frozenset(
+    {"--kubeconfig", "--kuberc", "--context", "--cluster", "--user", "--namespace", "--cache-dir"}
+    | {"--server", "--proxy-url", "--request-timeout", "--tls-server-name", "--certificate-authority"}
+    | {"--client-certificate", "--client-key", "--token", "--username", "--password"}
+    | {"--as", "--as-group", "--as-uid", "--as-user-extra"}
+    | {"--v", "--vmodule", "--log-flush-frequency", "--profile", "--profile-output"}
+)
+"""The global options of kubectl that take a value."""
+KUBECTL_SWITCHES = frozenset(
+    {"--disable-compression", "--insecure-skip-tls-verify", "--match-server-version", "--warnings-as-errors"}
+)
+"""The Boolean global options of kubectl, which take a value only after `=`."""
+SHORT_OPTIONS = {"-n": "--namespace", "-s": "--server", "-v": "--v"}
+COMMANDS_WITH_OPTION = {
+    "--cluster": {"netbox"},
+    "--namespace": {"allocations", "controller", "fill", "idle-names"},
+    "--node": {"allocations", "backup", "import", "release"},
+}
+"""After these commands, the option belongs to the command instead of kubectl or the plugin."""
 WITH_VALUE = frozenset(
     {"-o", "--output", "--socket", "--bundle", "--host", "--token-file", "--ca-file"}
-    | {"--node", "--timeout", "--config", "--port"}
+    | {"--node", "--timeout", "--config", "--port", "--key"}
 )
-"""The options with a value of the commands that use the workstation."""
+"""Options of weaveipam whose value could be mistaken for a command, a local file or another option."""
 PROBE_S, PROBES_MAX = 5.0, 3
 PROGRAM = ("env", "TMPDIR=/var/lib/weaveipam", "weaveipam")
 """The root file system is read-only, and `check --all` needs temporary files in large clusters."""
@@ -77,7 +98,9 @@ class PluginError(Exception):
 class Invocation:
     """A command line, divided between kubectl and weaveipam."""
 
-    kubectl_options: dict[str, str] = field(default_factory=lambda: {"--namespace": "kube-system"})
+    namespace: str = "kube-system"
+    kubectl_options: list[str] = field(default_factory=list)
+    """The other options for kubectl, as `NAME=VALUE`. Some can be repeated, such as `--as-group`."""
     node: str = ""
     arguments: list[str] = field(default_factory=list)
     """Those for weaveipam."""
@@ -89,9 +112,18 @@ class Invocation:
         """The command, its subcommand and its file."""
         return [self.arguments[index] for index in self.positions]
 
+    def set_option(self, name: str, value: str) -> None:
+        """Records an option of the plugin or of kubectl, by its long name."""
+        if name == "--node":
+            self.node = value
+        elif name == "--namespace":
+            self.namespace = value
+        else:
+            self.kubectl_options.append(f"{name}={value}")
+
     def kubectl(self, *arguments: str) -> list[str]:
         """A command line of kubectl."""
-        return ["kubectl", *(f"{name}={value}" for name, value in self.kubectl_options.items()), *arguments]
+        return ["kubectl", f"--namespace={self.namespace}", *self.kubectl_options, *arguments]
 
     def in_pod(self, pod: str, *command: str, flags: tuple[str, ...] = ()) -> list[str]:
         """The command line that runs a command in the daemon's container."""
@@ -112,24 +144,20 @@ class Pod(NamedTuple):
 
 
 def parse(arguments: list[str]) -> Invocation:
-    """Takes the plugin's options out of a command line. Raises PluginError."""
+    """Takes the options of the plugin and of kubectl out of a command line. Raises PluginError."""
     found, rest = Invocation(), iter(arguments)
     for argument in rest:
-        name, equals, value = argument.partition("=")
+        name, value = _split_option(argument)
         command = next(iter(found.words), None)
-        own = {"--context", "--kubeconfig"}
-        if command is None:
-            own |= {"-n", "--namespace"}
-        if command not in WITH_OWN_NODE:
-            own.add("--node")
-        if name in own:
-            value = value if equals else next(rest, "")
+        is_for_command = command in COMMANDS_WITH_OPTION.get(name, ())
+        if name in KUBECTL_SWITCHES:
+            found.kubectl_options.append(argument)
+        elif (name in KUBECTL_OPTIONS or name == "--node") and not is_for_command:
+            if value is None:
+                value = next(rest, "")
             if not value:
-                raise PluginError(f"{name} needs a value", EXIT_USAGE)
-            if name == "--node":
-                found.node = value
-            else:
-                found.kubectl_options["--namespace" if name == "-n" else name] = value
+                raise PluginError(f"{argument.rstrip('=')} needs a value", EXIT_USAGE)
+            found.set_option(name, value)
         elif argument in WITH_VALUE:
             found.arguments += [argument, next(rest, "")]
         elif argument == "--":
@@ -143,15 +171,23 @@ def parse(arguments: list[str]) -> Invocation:
     return found
 
 
+def _split_option(argument: str) -> tuple[str, str | None]:
+    """The long name of an option, and its value if that is attached, as in `-nNAME` or `--as=NAME`."""
+    short, attached = argument[:2], argument[2:]
+    if short in SHORT_OPTIONS:
+        return SHORT_OPTIONS[short], attached.removeprefix("=") if attached else None
+    name, equals, value = argument.partition("=")
+    return name, value if equals else None
+
+
 def choose_pod(call: Invocation) -> Pod:
     """The pod of `--node`, or the first ready pod that responds. Raises PluginError."""
     pods = _running_pods(call)
     if not pods:
         where = f" on node {call.node}" if call.node else ""
-        namespace = call.kubectl_options["--namespace"]
         raise PluginError(
-            f"no weaveipam daemon is running{where} in namespace {namespace}. To list the pods: "
-            f"kubectl -n {namespace} get pods -l app.kubernetes.io/name=weaveipam -o wide",
+            f"no weaveipam daemon is running{where} in namespace {call.namespace}. To list the pods: "
+            f"kubectl -n {call.namespace} get pods -l app.kubernetes.io/name=weaveipam -o wide",
             EXIT_UNREACHABLE,
         )
     ready = [pod for pod in pods if pod.is_ready]

@@ -61,7 +61,7 @@ jobs:
 
   files:
     needs: image
-    # This runner has Python, Helm and gh.
+    # This runner has Python, Helm, kubectl and gh.
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
@@ -72,7 +72,10 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-      - run: make release IMAGE="$IMAGE"
+      - name: Build the files
+        run: |
+          downloads="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME"
+          make release IMAGE="$IMAGE" DOWNLOAD_URL="$downloads"
       - name: Run the demo of the wheel
         run: make demo WHEEL=1 ARGS=--loopback
       - name: Publish the files

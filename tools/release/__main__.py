@@ -4,17 +4,33 @@ from __future__ import annotations
 
 import argparse
 import hashlib
+import os
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
-from tools.release import chart, manifests, provider, version
+from tools.release import chart, manifests, plugin, provider, version
 from tools.release.images import Image, ReleaseError
 from weaveipam import __version__
 
 
-def write(image: Image, directory: Path) -> None:
+def find_tool(name: str) -> str:
+    """
+    The binary that `make kubernetes` installs, or else the one on PATH.
+
+    Raises:
+        ReleaseError: there is none.
+    """
+    tool = shutil.which(name, path=os.environ.get("KUBEBUILDER_ASSETS", "")) or shutil.which(name)
+    if tool is None:
+        raise ReleaseError(
+            f"{name} is not in $KUBEBUILDER_ASSETS nor on PATH. Install it, or run `make kubernetes`"
+        )
+    return tool
+
+
+def write(image: Image, directory: Path, download_url: str) -> None:
     """
     Creates a directory with all files of the release.
 
@@ -22,14 +38,16 @@ def write(image: Image, directory: Path) -> None:
         ReleaseError: something is missing or out of date. Nothing was written.
         subprocess.CalledProcessError: a program has failed, and has printed why.
     """
-    helm = chart.find_helm()
+    if download_url and not download_url.startswith(("https://", "http://")):
+        raise ReleaseError(f"the download URL {download_url!r} must start with https:// or http://")
+    helm, kubectl = find_tool("helm"), find_tool("kubectl")
     if problem := version.problem(version.ROOT, __version__):
         raise ReleaseError(problem)
+    texts = manifests.files(image) | manifests.render_add_ons(kubectl, image) | provider.files(image)
     directory.mkdir(parents=True)
-    for name, text in (manifests.files(image) | provider.files(image)).items():
+    for name, text in texts.items():
         (directory / name).write_text(text)
-    # A file of its own, because the wheel is for Linux only.
-    shutil.copy(version.ROOT / "weaveipam" / "cli" / "kubectl_plugin.py", directory / "kubectl-weaveipam")
+    plugin.package(directory, download_url)
     chart.package(helm, image, directory)
     # This builds the source archive, and the wheel from that archive. So the archive is known to be complete.
     command = [sys.executable, "-m", "build", "--no-isolation", "--outdir", str(directory), str(version.ROOT)]
@@ -46,10 +64,11 @@ def main() -> str | None:
     parser = argparse.ArgumentParser(prog="python -m tools.release")
     parser.add_argument("image", help="the image that the files name; its default tag is the version")
     parser.add_argument("directory", type=Path, help="a new directory for the files")
+    parser.add_argument("--download-url", default="", help="where the files will be published, for Krew")
     arguments = parser.parse_args()
     try:
         image = Image.parse(arguments.image)
-        write(image, arguments.directory)
+        write(image, arguments.directory, arguments.download_url)
     except (ReleaseError, OSError, subprocess.CalledProcessError) as error:
         return str(error)
     sys.stdout.write(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import subprocess
 import tempfile
@@ -11,26 +10,11 @@ from pathlib import Path
 
 import yaml
 
-from tools.release.images import Image, ReleaseError
+from tools.release.images import Image
 from tools.release.manifests import DEPLOY
 from weaveipam import __version__
 
 CHART = DEPLOY / "helm" / "weaveipam"
-
-
-def find_helm() -> str:
-    """
-    The program that `make kubernetes` installs, or else the one on PATH.
-
-    Raises:
-        ReleaseError: there is none.
-    """
-    helm = shutil.which("helm", path=os.environ.get("KUBEBUILDER_ASSETS", "")) or shutil.which("helm")
-    if helm is None:
-        raise ReleaseError(
-            "helm is not in $KUBEBUILDER_ASSETS nor on PATH. Install it, or run `make kubernetes`"
-        )
-    return helm
 
 
 def package(helm: str, image: Image, directory: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import email
+import hashlib
 import os
 import re
 import shutil
@@ -13,6 +14,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tools.release import chart
 from tools.release.images import Image
@@ -20,6 +22,7 @@ from weaveipam import __version__
 
 ROOT = Path(__file__).resolve().parents[3]
 IMAGE = "registry.example.org:5000/team/ipam"
+DOWNLOADS = "https://files.example.org/v1/"
 DIGEST = "sha256:" + "5e" * 32
 
 pytestmark = [pytest.mark.slow, pytest.mark.sources]
@@ -48,7 +51,7 @@ def images(manifest: str) -> set[str]:
 def dist(helm: str, tmp_path_factory: pytest.TempPathFactory) -> Path:  # noqa: ARG001 - it skips
     """The files of a release."""
     directory = tmp_path_factory.mktemp("release") / "dist"
-    run(sys.executable, "-m", "tools.release", IMAGE, directory)
+    run(sys.executable, "-m", "tools.release", f"--download-url={DOWNLOADS}", IMAGE, directory)
     return directory
 
 
@@ -58,6 +61,8 @@ def test_the_checksums_cover_all_files(dist: Path) -> None:
     names = {wheel.name, f"weaveipam-{__version__}.tar.gz", f"weaveipam-{__version__}.tgz"}
     names |= {"weaveipam.yaml", "weaveipam-services.yaml", "weaveipam-uninstall.yaml"}
     names |= {"metadata.yaml", "ipam-components.yaml", "kubectl-weaveipam"}
+    names |= {f"weaveipam-addon-{name}.yaml" for name in ("services", "secondary-networks", "all")}
+    names |= {"krew-weaveipam.yaml", f"kubectl-weaveipam-{__version__}.tar.gz"}
 
     assert names | {"SHA256SUMS"} == {file.name for file in dist.iterdir()}
     assert {f"{name}: OK" for name in names} == set(
@@ -70,13 +75,26 @@ def test_the_kubectl_plugin_needs_only_the_standard_library(dist: Path) -> None:
     assert "Usage: kubectl weaveipam" in run(sys.executable, "-I", "-S", dist / "kubectl-weaveipam", "--help")
 
 
+def test_the_krew_manifest_describes_the_archive(dist: Path) -> None:
+    """Krew downloads the archive, compares its checksum, and links to the executable in it."""
+    (platform,) = yaml.safe_load((dist / "krew-weaveipam.yaml").read_text())["spec"]["platforms"]
+    file = dist / f"kubectl-weaveipam-{__version__}.tar.gz"
+    with tarfile.open(file) as archive:
+        modes = {member.name: member.mode for member in archive}
+
+    assert DOWNLOADS + file.name == platform["uri"]
+    assert hashlib.sha256(file.read_bytes()).hexdigest() == platform["sha256"]
+    assert {platform["bin"]: 0o755, "LICENSE": 0o644} == modes
+
+
 def test_all_files_name_the_image(dist: Path, helm: str) -> None:
     """The chart needs no value."""
     texts = [(dist / name).read_text() for name in ("weaveipam.yaml", "weaveipam-uninstall.yaml")]
+    texts += [file.read_text() for file in dist.glob("weaveipam-addon-*.yaml")]
     texts.append((dist / "ipam-components.yaml").read_text())
     texts.append(run(helm, "template", "weaveipam", *dist.glob("*.tgz"), "--namespace=kube-system"))
 
-    assert [{f"{IMAGE}:{__version__}"}] * 4 == [images(text) for text in texts]
+    assert [{f"{IMAGE}:{__version__}"}] * 7 == [images(text) for text in texts]
 
 
 def test_the_chart_keeps_its_comments_with_a_tag_and_a_digest(helm: str, tmp_path: Path) -> None:

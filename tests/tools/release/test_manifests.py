@@ -12,11 +12,13 @@ import yaml
 from simulations.testbeds.apiserver import ApiServer
 from support.management import Kubectl
 from tools.release import manifests
+from tools.release.__main__ import find_tool
 from tools.release.images import Image
 
 pytestmark = pytest.mark.slow
 
-FILES = manifests.files(Image.parse("registry.example.org:5000/team/ipam:1.10"))
+IMAGE = Image.parse("registry.example.org:5000/team/ipam:1.10")
+FILES = manifests.files(IMAGE)
 
 
 def objects(text: str) -> list[dict[str, Any]]:
@@ -31,16 +33,21 @@ def objects(text: str) -> list[dict[str, Any]]:
         ("weaveipam.yaml", "kubernetes"),
         ("weaveipam-services.yaml", "services"),
         ("weaveipam-uninstall.yaml", "kubernetes/uninstall"),
+        ("weaveipam-addon-services.yaml", "addon/services"),
+        ("weaveipam-addon-secondary-networks.yaml", "addon/secondary-networks"),
+        ("weaveipam-addon-all.yaml", "addon/all"),
     ],
 )
 def test_a_file_has_the_objects_of_its_directory(name: str, directory: str, tmp_path: Path) -> None:
     """They are those of a user's kustomization that replaces the image by its name `weaveipam`."""
-    shutil.copytree(manifests.DEPLOY / directory, tmp_path / "base")
+    shutil.copytree(manifests.DEPLOY, tmp_path / "deploy")
     image = {"name": "weaveipam", "newName": "registry.example.org:5000/team/ipam", "newTag": "1.10"}
-    (tmp_path / "kustomization.yaml").write_text(yaml.safe_dump({"resources": ["base"], "images": [image]}))
+    kustomization = {"resources": [f"deploy/{directory}"], "images": [image]}
+    (tmp_path / "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
     rendered = Kubectl(tmp_path / "no-cluster")("kustomize", str(tmp_path))
+    files = FILES | manifests.render_add_ons(find_tool("kubectl"), IMAGE)
 
-    assert objects(rendered) == objects(FILES[name])
+    assert objects(rendered) == objects(files[name])
 
 
 def test_one_command_installs_and_one_removes(api_server: ApiServer) -> None:

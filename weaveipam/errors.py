@@ -6,6 +6,9 @@ Each message is a sentence for the person who can solve the problem. The HTTP AP
 
 from __future__ import annotations
 
+REPORT_BUG = "open an issue in the weaveipam repository, and attach a support bundle"
+"""The advice in every message that asks the user to report a bug."""
+
 
 class WeaveipamError(Exception):
     """Any error with such a message."""

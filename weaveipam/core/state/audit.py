@@ -21,6 +21,7 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice, PoolSpace
+from weaveipam.errors import REPORT_BUG
 
 
 def audit(local: LocalState, page: PoolPage | None = None) -> list[Problem]:
@@ -32,7 +33,10 @@ def audit(local: LocalState, page: PoolPage | None = None) -> list[Problem]:
         # A domain's touching ranges may be of two pools, and a run may span both.
         domain = union(local.pools.domain(ring))
         wrong = violations(local.rings[ring], domain)
-        problems += [Problem("ring-unsound", f"ring {ring}: {violation}; report it") for violation in wrong]
+        problems += [
+            Problem("ring-unsound", f"ring {ring}: {violation}. This is a bug: {REPORT_BUG}")
+            for violation in wrong
+        ]
     for pool_slice in chain(*map(local.pools.slices_of, pools)):
         problems += _accounts(local, pool_slice)
     for name in pools:
@@ -116,7 +120,7 @@ def _accounts(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
     detail = (
         f"pool {pool_slice.pool}, ring {pool_slice.ring}: by the accounts {pool_space.owned} owned, "
         f"{counted} free or cooling and {pool_space.used} in use; by ring and leases {owned}, {free}, "
-        f"{_size(leased)}; report it"
+        f"{_size(leased)}. This is a bug: {REPORT_BUG}"
     )
     return [Problem("accounts-wrong", detail)]
 

@@ -14,6 +14,7 @@ from urllib.parse import quote
 import aiohttp
 
 from weaveipam.client.results import IPAddress
+from weaveipam.errors import REPORT_BUG
 from weaveipam.integrations.docker.errors import EngineError
 
 TIMEOUT_S = 10.0
@@ -102,7 +103,7 @@ class Engine:
             ]
             return [_network(document) for document in found if document is not None]
         except (KeyError, TypeError, ValueError) as error:  # containers must still get addresses
-            raise EngineError(f"cannot read dockerd's networks: {error!r}. Report this") from None
+            raise EngineError(f"cannot read dockerd's networks: {error!r}. Please {REPORT_BUG}") from None
 
     async def failed_restarts(self, networks: Sequence[str]) -> dict[str, str]:
         """The last error of each stopped container with a restart policy, by name. Raises EngineError."""
@@ -114,7 +115,7 @@ class Engine:
                 if found is not None and found["HostConfig"]["RestartPolicy"]["Name"] not in {"", "no"}:
                     errors[found["Name"].lstrip("/")] = found["State"].get("Error", "")
         except (KeyError, TypeError) as error:
-            raise EngineError(f"cannot read dockerd's containers: {error!r}. Report this") from None
+            raise EngineError(f"cannot read dockerd's containers: {error!r}. Please {REPORT_BUG}") from None
         return errors
 
     async def start(self, name: str) -> str:

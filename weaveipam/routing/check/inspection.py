@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Report
+from weaveipam.errors import REPORT_BUG
 from weaveipam.routing.check.diagnosis import Duplicate, diagnose, packets
 from weaveipam.routing.check.duplicates import find_duplicates
 from weaveipam.routing.check.facts import read_drops, read_facts
@@ -83,7 +84,7 @@ class HostInspector:
                 self._inspect(routed, depth, request.get("targets", ()))
                 addresses = [str(address) for address in self._prober.addresses(routed.prefixes).values()]
             except Exception as error:  # noqa: BLE001 - other programs' rules must not end the routes
-                why = f"cannot inspect the network: {error!r}. If this persists, report it"
+                why = f"cannot inspect the network: {error!r}. If this persists, {REPORT_BUG}"
                 self._tell("host", [Report.warning("inspection-failed", why=why)])
                 self._look_at = time.monotonic() + LOOK_AGAIN_S
         reports = [report for report in self._log.standing() if matters(report, self._config.pools, routed)]

@@ -137,8 +137,10 @@ def names_option(
     """
 
     def check(_context: click.Context, _option: click.Parameter, value: str | None) -> list[str] | None:
-        names = None if value is None else value.split(",")
-        for name in names or ():
+        if value is None:
+            return None
+        names = [name for name in value.split(",") if name]
+        for name in names:
             if name not in known():
                 raise click.BadParameter(f"there is no {kind} {name!r}. Use some of {', '.join(known())}")
         return names

@@ -11,7 +11,7 @@ import click
 
 from simulations.bench.bench import FailedError
 from simulations.bench.page import missed, section
-from simulations.bench.published import benchmarks_page, scale_page
+from simulations.bench.published import PART_ALIASES, benchmarks_page, scale_page
 from simulations.bench.results import Entry, FleetRun, Results, Table, Taken
 from simulations.options import Cannot, examples, names_option
 from simulations.simulator.session import EXIT_INTERRUPTED
@@ -35,13 +35,14 @@ def _measurements() -> Collection[str]:
 @examples(
     "bench                                   measures all parts; takes about an hour",
     "bench --only cni,ring                   measures these parts again",
+    "bench --only ''                         only writes the page",
     "bench --share 0.1 --out /tmp/b.md       measures roughly, and writes to another file",
 )
 @click.command()
 @click.option(
     "--only",
     metavar="NAME,...",
-    callback=names_option("part", _parts),
+    callback=names_option("part", lambda: [*_parts(), *PART_ALIASES]),
     help="Run only these benchmarks. Default: all.",
 )
 @click.option(
@@ -69,7 +70,8 @@ def bench(*, only: list[str] | None, share: float, out: Path) -> None:
     if not out.parent.is_dir():
         raise Cannot(f"the directory {out.parent} does not exist. Create it, or use another --out")
     results = _results(out.with_suffix(".json"), Taken)
-    status = _measure((_part(name, share) for name in _parts() if only is None or name in only), results)
+    chosen = _parts() if only is None else {PART_ALIASES.get(name, name) for name in only}
+    status = _measure((_part(name, share) for name in _parts() if name in chosen), results)
     out.write_text(benchmarks_page([*results]))
     sys.exit(status)
 

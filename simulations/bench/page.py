@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from simulations.bench.results import Column, Row, Table
@@ -26,7 +27,25 @@ class Excerpt:
     rows: Mapping[tuple[str, str], str]
     """The text to show, by the title of a table and the text of its row. These tables have equal columns."""
     text: str = ""
-    """The method. Empty: that of the first table."""
+    """
+    The method. `{0}`, `{1}` and so on stand for the numbers in the method that was recorded with the first
+    table, for sizes that depend on the run. If it is empty, the recorded method is shown.
+    """
+    columns: Mapping[Column, str] = field(default_factory=dict)
+    """The headings to show instead of the recorded ones."""
+    across: str = ""
+    """The heading of the first column. If it is empty, the recorded heading is shown."""
+
+    def display(self, recorded: Table, rows: Sequence[Row]) -> Table:
+        """Return a recorded table with these rows, and with the excerpt's title, method and headings."""
+        numbers = re.findall(r"\d+(?:[,.]\d+)*", recorded.text)
+        return Table(
+            title=self.title,
+            text=self.text.format(*numbers) or recorded.text,
+            columns=[self.columns.get(column, column) for column in recorded.columns],
+            rows=rows,
+            across=self.across or recorded.across,
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,14 +57,15 @@ class Page:
     """Sentences, and the values in them."""
     excerpts: Sequence[Excerpt]
 
-    @property
-    def titles(self) -> set[str]:
-        """Those of the tables from which it takes values."""
-        quoted = {cell.table for cells in self.headlines.values() for cell in cells}
-        return quoted | {title for excerpt in self.excerpts for title, _ in excerpt.rows}
+    def write(self, tables: Iterable[Table], origins: Mapping[str, str]) -> str:
+        """
+        Return the page as Markdown.
 
-    def write(self, tables: Iterable[Table], origins: Iterable[str]) -> str:
-        """The page, which ends with a paragraph for each origin."""
+        Args:
+            tables: The recorded results.
+            origins: For each table's title, a sentence that says where the table was measured. The page
+                shows it below each excerpt of that table.
+        """
         rows = {(table.title, row.text): (table, row) for table in tables for row in table.rows}
         parts = [self.introduction]
         if said := "".join(f"- {sentence}\n" for sentence in self._sentences(rows)):
@@ -54,9 +74,9 @@ class Page:
             if found := [key for key in excerpt.rows if key in rows]:
                 first, _ = rows[found[0]]
                 shown = [replace(rows[key][1], text=excerpt.rows[key]) for key in found]
-                text = excerpt.text or first.text
-                parts.append(section(replace(first, title=excerpt.title, text=text, rows=shown)))
-        return "\n".join([*parts, *(f"{origin}\n" for origin in origins)])
+                parts.append(section(excerpt.display(first, shown)))
+                parts += dict.fromkeys(f"{origins[title]}\n" for title, _ in found if title in origins)
+        return "\n".join(parts)
 
     def _sentences(self, rows: Mapping[tuple[str, str], tuple[Table, Row]]) -> Iterator[str]:
         readings = {

@@ -10,6 +10,13 @@ from simulations.bench.results import Table, Taken
 _CHAIN, _ONE, _RUSH, _PAUSE = "The whole chain", "One caller", "Pods at once", "Meanwhile"
 _CRASH, _POOL = "Crash and return", "A new pool"
 
+PART_ALIASES = {
+    "stalls": "pausing",
+    "mass-start": "rushing",
+    "api-load": "watching",
+}
+"""Clearer names for parts that the page shows. `--only` accepts both, and the JSON file keeps the second."""
+
 
 def _rows(table: str, *texts: str) -> dict[tuple[str, str], str]:
     return {(table, text): text for text in texts}
@@ -25,6 +32,9 @@ times. For the cost of gossip in large clusters, see [Scale](scale.md).
 
 `make bench` generates this page, and writes all results to [benchmarks.json](benchmarks.json).
 It needs root, an idle machine and about an hour. `make bench ARGS="--only podnet"` measures one part.
+
+The parts are not always measured together, so each table states its commit and machine. Do not compare
+absolute times between tables from different machines.
 """,
     headlines={
         "At one pod per second, setting up a pod's interface, address and routes takes {}."
@@ -49,17 +59,25 @@ It needs root, an idle machine and about an hour. `make bench ARGS="--only podne
     excerpts=(
         Excerpt(
             title="Pod network setup",
+            text=(
+                "Median time to set up (ADD) or tear down (DEL) a pod's interface, IPv4 address and routes,"
+                " at one pod per second and without host ports. weaveipam uses the configuration of the"
+                " default Kubernetes install. The time of the standard plugins is the sum of `ptp`,"
+                " host-local and `portmap`."
+            ),
+            across="Pods on the node",
             rows={
                 **_rows(
                     _CHAIN, "ADD, weaveipam", "ADD, weaveipam with 10,000 pools", "ADD, standard plugins"
                 ),
-                (_CHAIN, "ADD, only the kernel's work"): "ADD, a static program with only the kernel's work",
+                (_CHAIN, "ADD, only the kernel's work"): "ADD, lower bound (only the kernel's work)",
                 **_rows(_CHAIN, "DEL, weaveipam", "DEL, standard plugins"),
             },
         ),
         Excerpt(
             title="Address allocation",
             text="Median time from the start of the IPAM plugin to its exit, with calls in a tight loop.",
+            across="Addresses in use",
             rows=_rows(
                 _ONE,
                 *("ADD, weaveipam", "ADD, p99, weaveipam", "ADD, host-local"),
@@ -68,43 +86,120 @@ It needs root, an idle machine and about an hour. `make bench ARGS="--only podne
         ),
         Excerpt(
             title="Mass pod start",
-            rows=_rows(_RUSH, "pods refused", "half have their address", "all have", "allocations lost"),
+            text=(
+                "Time from the start of a burst until a pod has its address, with up to {1} concurrent"
+                " requests. The {0} daemons start at the same time, and share the CPUs of one machine."
+            ),
+            columns={
+                "100 on one": "100 pods on one daemon",
+                "1,000 over all": "1,000 pods on all daemons",
+                "these, after kill -9 of all daemons": "The same pods after `kill -9` of all daemons",
+            },
+            rows={
+                (_RUSH, "pods refused"): "Rejected pods",
+                (_RUSH, "half have their address"): "Median",
+                (_RUSH, "all have"): "Maximum",
+                (_RUSH, "allocations lost"): "Lost allocations",
+            },
         ),
         Excerpt(
             title="LoadBalancer failover",
-            rows=_rows("Failover", "weaveipam, mean", "keepalived, mean", "with `fast_failover`, slowest"),
+            text=(
+                "Time from a simulated power failure of the announcing node until a client on the segment"
+                " can connect over both IPv4 and IPv6. The client retries every {0} s, and hosts are network"
+                " namespaces. keepalived runs on the same hosts at the same time, and both use their default"
+                " timings. There are {1} rounds, and {2} with `fast_failover`. MetalLB and PureLB were not"
+                " measured. MetalLB's manual says that failover takes a few seconds, and PureLB's says that"
+                " the next node is chosen when a 10 s lease has expired."
+            ),
+            rows={
+                **_rows("Failover", "weaveipam, mean", "keepalived, mean"),
+                ("Failover", "with `fast_failover`, slowest"): "weaveipam with `fast_failover`, maximum",
+            },
         ),
         Excerpt(
             title="Allocation stalls",
+            text=(
+                "Each of three daemons has a client that allocates and releases an address every {0} ms"
+                " while an operation runs. *Maximum CPU time* is the most CPU time that a daemon used during"
+                " one such request. Unlike the latency, it barely depends on other processes."
+            ),
+            across="Operation",
+            columns={
+                "longest wait": "Maximum latency",
+                "busy": "Maximum CPU time",
+                "it takes": "Duration of the operation",
+            },
             rows={
                 (_PAUSE, "an elector is replaced, and a new name is served"): (
-                    "an elector is replaced, with 10,000 names"
+                    "Replace an elector, with 10,000 names"
                 ),
                 (_PAUSE, "the daemon with all these names is off, and a new name is served"): (
-                    "a daemon with 10,000 names is down"
+                    "Serve a new name while a daemon with 10,000 names is down"
                 ),
-                **_rows(
-                    _PAUSE,
-                    "it is removed, and the others keep its names",
-                    "the controller counts the addresses of 9,900 pools",
-                    "a scrape of the metrics, with 9,900 pools",
-                    "`check --all`, with 9,900 pools",
-                    "a member joins, with 9,900 pools",
-                    "a list of 100,000 allocations",
-                    "a pool of 10,000 ranges is created",
+                (_PAUSE, "it is removed, and the others keep its names"): (
+                    "Remove that daemon, and adopt its names"
                 ),
+                (_PAUSE, "the controller counts the addresses of 9,900 pools"): (
+                    "Count the addresses of 9,900 pools for the controller"
+                ),
+                (_PAUSE, "a scrape of the metrics, with 9,900 pools"): "Scrape the metrics, with 9,900 pools",
+                (_PAUSE, "`check --all`, with 9,900 pools"): "Run `check --all`, with 9,900 pools",
+                (_PAUSE, "a member joins, with 9,900 pools"): "Add a member, with 9,900 pools",
+                (_PAUSE, "a list of 100,000 allocations"): "List 100,000 allocations",
+                (_PAUSE, "a pool of 10,000 ranges is created"): "Create a pool with 10,000 ranges",
             },
         ),
         Excerpt(
             title="Idle resource usage",
-            rows=_rows("An idle daemon", "resident memory", "share of a processor"),
+            text="One real daemon, which receives real packets from the other, simulated members.",
+            across="Members",
+            rows={
+                ("An idle daemon", "resident memory"): "Resident memory",
+                ("An idle daemon", "share of a processor"): "CPU usage (of one core)",
+            },
         ),
         Excerpt(
-            title="Daemon startup", rows=_rows("A daemon starts", "until it can allocate", "resident memory")
+            title="Daemon startup",
+            text=(
+                "Median time from the start of the process until the daemon of a single-node cluster can"
+                " allocate. It includes [six seconds](config.md#after-a-restart) in which such a daemon"
+                " listens for other members, and the work of responding to a probe every {0} ms."
+            ),
+            columns={
+                "new": "First start",
+                "again": "Restart",
+                "with 100,000 allocations": "Restart with 100,000 allocations",
+                "with 1,000,000 allocations": "Restart with 1,000,000 allocations",
+            },
+            rows={
+                ("A daemon starts", "until it can allocate"): "Time until ready",
+                ("A daemon starts", "resident memory"): "Resident memory",
+            },
         ),
         Excerpt(
             title="API server load",
-            rows=_rows("For each node", "requests", "bytes sent", "watches at the end"),
+            text=(
+                "Load per daemon, from the metrics of an API server with {0} Nodes and {1} pods. {2} nodes"
+                " run the daemon's Kubernetes clients, with the RBAC permissions of the manifests. Idle load"
+                " is averaged over {3} s. In a rolling update, each daemon restarts, and each node's endpoint"
+                " changes twice. A starting API server rejects all requests until it has loaded the RBAC"
+                " roles. Except for the restart, bytes include a share of the API server's own traffic."
+            ),
+            columns={
+                "an idle minute": "One idle minute",
+                "a rolling update": "Rolling update",
+                "a restart of the server": "API server restart",
+                "a rolling update with a Service": "Rolling update with a LoadBalancer Service",
+                "a rolling update with Services": "Rolling update with LoadBalancer Services",
+                "churn of other Services": "Changes to other Services",
+                "a new LoadBalancer": "New LoadBalancer Service",
+            },
+            rows={
+                ("For each node", "requests"): "Requests",
+                ("For each node", "bytes sent"): "Bytes sent by the API server",
+                ("For each node", "watches at the end"): "Open watches afterwards",
+            },
         ),
     ),
 )
@@ -125,33 +220,34 @@ It can also measure larger clusters, network partitions and false failure detect
         Excerpt(
             title="Results by cluster size",
             text=(
-                "The network has a delay of 0.3 ms and an exponential 0.2 ms in each direction. The `preset`"
-                " is `lan`. Bytes are the payload of UDP and TCP, without headers. Times are those of the"
+                "The one-way network latency is 0.3 ms, plus exponentially distributed jitter with a mean of"
+                " 0.2 ms, and the `preset` is `lan`. Traffic is UDP and TCP payload. Times are those of the"
                 " slowest run, and exclude CPU time. Idle traffic is measured with encryption, in a cluster"
                 " that has finished forming. Empty cells were not measured."
             ),
+            across="Nodes",
             rows={
-                ("Idle and in sync", "sent by each node"): "an idle node sends",
+                ("Idle and in sync", "sent by each node"): "Outgoing traffic of an idle node",
                 ("A change of ownership", "the last node, 5 % loss (p95)"): (
-                    "an ownership change is on all disks, with 5 % packet loss (p95)"
+                    "All nodes have stored an ownership change, with 5 % packet loss (p95)"
                 ),
-                (_CRASH, "until all nodes do (max)"): "all nodes detect a power failure",
-                (_CRASH, "after its start, until all see it again (max)"): "all nodes see the restarted node",
+                (_CRASH, "until all nodes do (max)"): "All nodes detect a power failure",
+                (_CRASH, "after its start, until all see it again (max)"): "All nodes see the restarted node",
                 (
                     _CRASH,
                     "after the mass restart, until all see all (max)",
-                ): "membership converges after 90 % of the nodes restart",
+                ): "Membership converges after 90 % of the nodes restart",
                 ("One dead node is removed", "until all its addresses can be given out (max)"): (
-                    "`peer remove` of a dead node: its addresses are usable"
+                    "`peer remove` reclaims the addresses of a dead node"
                 ),
                 ("Nine tenths are removed", "until all its addresses can be given out (max)"): (
-                    "the same for 90 % of the nodes, with `--survivors`, 10 s after their loss"
+                    "`peer remove --survivors` reclaims those of 90 % of the nodes, 10 s after they fail"
                 ),
                 (
                     _POOL,
                     "until each node can serve it alone (max)",
-                ): "every node can allocate locally from a new /12",
-                (_POOL, "transfers of addresses"): "address transfers needed for that",
+                ): "Every node can allocate locally from a new /12",
+                (_POOL, "transfers of addresses"): "Address transfers needed to divide that /12",
             },
         ),
     ),
@@ -159,18 +255,27 @@ It can also measure larger clusters, network partitions and false failure detect
 
 
 def benchmarks_page(parts: Sequence[Taken]) -> str:
-    """The page, which says when, at which commit and on which machine its parts were measured."""
-    names: dict[str, list[str]] = {}
-    for part in parts:
-        if any(table.title in BENCHMARKS.titles for table in part.tables):
-            commit = f" at {part.commit}" if part.commit else ""
-            share = "" if part.share == 1 else f" with `--share {part.share:g}`"
-            names.setdefault(f"on {part.date}{commit}: {part.machine}", []).append(f"`{part.name}`{share}")
-    origins = [f"Measured {origin} ({', '.join(each)})." for origin, each in names.items()]
+    """Return the page, which says for each table when, at which commit and on which machine it was taken."""
+    origins = {table.title: _origin(part) for part in parts for table in part.tables}
     return BENCHMARKS.write((table for part in parts for table in part.tables), origins)
 
 
+def _origin(part: Taken) -> str:
+    display_names = {name: alias for alias, name in PART_ALIASES.items()}
+    options = f"--only {display_names.get(part.name, part.name)}"
+    if part.share != 1:
+        options += f" --share {part.share:g}"
+    commit = f" at commit {part.commit}" if part.commit else ""
+    return f"Measured on {part.date}{commit} with `{options}`. Machine: {part.machine}."
+
+
 def scale_page(tables: Sequence[Table], commits: Collection[str]) -> str:
-    """The page, which names the commits of the runs."""
+    """Return the page, which names the commits of the runs."""
     known = ", ".join(sorted(filter(None, commits)))
-    return SCALE.write(tables, [f"Measured at {known}."] if known else [])
+    if not known:
+        return SCALE.write(tables, {})
+    origin = (
+        f"Measured at commit {known}, so the figures do not reflect later changes to the protocols."
+        " They do not depend on the machine, because time is simulated."
+    )
+    return SCALE.write(tables, {table.title: origin for table in tables})

@@ -59,7 +59,20 @@ def test_scale_measures_writes_and_goes_on(tmp_path: Path) -> None:
         out.unlink()
 
     (page,) = pages
-    assert "| nine tenths restart: all see all |" in page
+    assert "| Membership converges after 90 % of the nodes restart |" in page
+
+
+def test_the_page_is_rewritten_without_measuring(tmp_path: Path, taken: Taken) -> None:
+    """With an empty `--only`, the results are unchanged, and the page is generated from them."""
+    out = tmp_path / "b.md"
+    Results(out.with_suffix(".json"), Taken).put(taken)
+    before = out.with_suffix(".json").read_text()
+
+    outcome = CliRunner().invoke(program, ["bench", "--only", "", "--out", str(out)])
+
+    assert (outcome.exit_code, outcome.output) == (0, "")
+    assert out.with_suffix(".json").read_text() == before
+    assert out.read_text().startswith("# Benchmarks")
 
 
 def test_a_comparison_says_what_got_slower(tmp_path: Path, run_of: Callable[..., Taken]) -> None:

@@ -47,7 +47,7 @@ def test_a_page_has_the_chosen_results_that_were_measured(taken: Taken) -> None:
         ],
     )
 
-    assert page.write(taken.tables, ["Measured here."]).split("\n\n") == [
+    assert page.write(taken.tables, {"One caller": "Measured here."}).split("\n\n") == [
         "# Page",
         "- ADD takes 1 ms.",
         "## Pods",
@@ -55,3 +55,13 @@ def test_a_page_has_the_chosen_results_that_were_measured(taken: Taken) -> None:
         "| addresses in use | 0 | 1,000 |\n| --- | ---: | ---: |\n| it starts | 1 ms | 2 ms |",
         "Measured here.\n",
     ]
+
+
+def test_an_excerpt_rewords_the_method_and_headings() -> None:
+    """The method that is shown keeps the recorded sizes, and a column without a display name is unchanged."""
+    recorded = Table(title="T", text="1,000 pods, every 0.5 s.", columns=["a", "b"], rows=[])
+    excerpt = Excerpt(title="Pods", rows={}, text="Every {1} s: {0}.", columns={"a": "A"}, across="Size")
+
+    shown = excerpt.display(recorded, [])
+
+    assert (shown.text, shown.columns, shown.across) == ("Every 0.5 s: 1,000.", ["A", "b"], "Size")

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from simulations.bench.published import BENCHMARKS, SCALE, benchmarks_page, scale_page
-from simulations.bench.results import FleetRun, Results, Taken
+from simulations.bench.results import FleetRun, Results, Row, Table, Taken
 from simulations.bench.scale_tables import scale_tables
 
 ROOT = Path(__file__).parents[3]
@@ -34,15 +34,16 @@ def test_the_scale_page_is_that_of_its_file() -> None:
 
 
 def test_the_page_says_where_its_parts_were_measured(taken: Taken) -> None:
-    """Each commit has a line with its parts, if the page shows them."""
-    others = [
-        replace(taken, name="rough", commit="fedcba", share=0.1),
-        replace(taken, name="ring", tables=[]),
-    ]
-    lines = benchmarks_page([taken, *others]).splitlines()
+    """The commit, the machine and the options that repeat the measurement follow the table."""
+    rows = [Row(text="resident memory", unit="B", values=[1])]
+    table = Table(title="An idle daemon", text="", columns=[3], rows=rows)
 
-    assert "Measured on 2026-01-02 at abcdef: a machine (`cni`)." in lines
-    assert "Measured on 2026-01-02 at fedcba: a machine (`rough` with `--share 0.1`)." in lines
+    page = benchmarks_page([replace(taken, name="rushing", share=0.1, tables=[table])])
+
+    assert page.endswith(
+        "|\n\nMeasured on 2026-01-02 at commit abcdef with `--only mass-start --share 0.1`."
+        " Machine: a machine.\n"
+    )
 
 
 def test_the_readme_has_the_headline_figures_of_the_page() -> None:

@@ -18,30 +18,34 @@ from weaveipam.daemon.http.scopes import ALLOCATING, READING
 
 FILE = Path(__file__).resolve().parents[2] / "weaveipam/daemon/http/openapi.json"
 ABOUT = (
-    "The daemon serves this API on its unix socket, which needs no token, and with `--http` on TCP. A range"
+    "The daemon serves this API on its Unix socket, which needs no token, and with `--http` on TCP. A range"
     " is `10.32.0.0/24`, `10.32.0.5-10.32.0.9`, or one address. Counts of IPv6 addresses can exceed 2^53."
-    " Unknown fields and parameters are refused. Later releases can add fields to answers."
+    " Unknown fields and parameters are rejected. Later releases may add fields to responses."
 )
 TOKEN = (
-    "Only the TCP port needs it. The one in the daemon's file `http.token` may do everything. One of"  # noqa: S105 - no token
-    " `weaveipam token create` may use the operations that have its scope in `x-scopes`."
+    "Required only on the TCP port. The token in the daemon's file `http.token` has"  # noqa: S105 - no token
+    " full access. A token from `weaveipam token create` may use the operations that list its scope in"
+    " `x-scopes`."
 )
 REASONS = {
-    Reason.EXHAUSTED: "no daemon that can be reached has a matching free address",
-    Reason.IN_USE: "another key has the address, or something uses what you want to delete",
-    Reason.NOT_OWNER: "another daemon owns the address, and does not give it away or cannot be reached",
-    Reason.CONFLICT: "the key has something else, or the daemon cannot leave",
-    Reason.NO_SUCH_POOL: "no pool of this name, or none that serves the request",
-    Reason.NOT_FOUND: "the address is in no pool, the key has nothing, or the path does not exist",
-    Reason.NOT_READY: "there is no cluster, the daemon starts, leaves or stops, or another did not answer",
-    Reason.OVERLOADED: "too many requests wait",
-    Reason.INVALID: "the request has an error, and the message names the field",
+    Reason.EXHAUSTED: "no reachable daemon has a matching free address",
+    Reason.IN_USE: "the address is allocated to another key, or the resource to delete is in use",
+    Reason.NOT_OWNER: "another daemon owns the address, and is unreachable or will not transfer it",
+    Reason.CONFLICT: "the key already has a different allocation, or the daemon cannot leave",
+    Reason.NO_SUCH_POOL: "the pool does not exist, or no pool matches the request",
+    Reason.NOT_FOUND: "the address is in no pool, the key has no allocation, or the path does not exist",
+    Reason.NOT_READY: (
+        "the cluster has not formed, the daemon is starting, leaving or stopping, or another daemon did not"
+        " respond"
+    ),
+    Reason.OVERLOADED: "too many requests are pending",
+    Reason.INVALID: "the request is malformed, and the message identifies the field",
 }
 OTHER_ERRORS = {
     401: "`unauthorized`: the token is missing, wrong or revoked.",
     403: "`forbidden`: the request is outside the scope of the token.",
-    413: f"`invalid`: the body is longer than {BODY_BYTES_MAX} bytes.",
-    500: "`internal`: an error in the daemon. See its log.",
+    413: f"`invalid`: the body is larger than {BODY_BYTES_MAX} bytes.",
+    500: "`internal`: the daemon hit an unexpected error. See its log.",
 }
 ERRORS = {
     400: "Invalid",
@@ -59,7 +63,11 @@ def error(status: int) -> Schema:
     """The response with an error status."""
     types = [f"`{reason}`: {REASONS[reason]}." for reason in Reason if PROBLEMS[reason][0] == status]
     content = {"application/problem+json": {"schema": ref("Refusal")}}
-    retry = {"description": "Seconds to wait.", "required": True, "schema": {"type": "integer"}}
+    retry = {
+        "description": "Seconds to wait before retrying.",
+        "required": True,
+        "schema": {"type": "integer"},
+    }
     headers = {503: {"headers": {"Retry-After": retry}}}.get(status, {})
     return {"description": " ".join(types) or OTHER_ERRORS[status], **headers, "content": content}
 
@@ -73,7 +81,8 @@ def bodies(body: Body) -> dict[str, Schema]:
         if inner := schema.get("$ref"):
             found, schema = found | bodies(inner), ref(inner.name)
         if key in body.exclusions:
-            description += f" Not with {', '.join(f'`{other}`' for other in body.exclusions[key])}."
+            others = ", ".join(f"`{other}`" for other in body.exclusions[key])
+            description += f" Cannot be combined with {others}."
         properties[key] = {"description": description, **(schema if field.missing else nullable(schema))}
     required = [key for key, field in body.form.items() if field.missing]
     own = {"type": "object", "required": required, "properties": properties, "additionalProperties": False}
@@ -102,7 +111,7 @@ def described(name: str, tag: str, operation: Operation) -> Schema:
         "operationId": name,
         "tags": [tag],
         "summary": summary.removesuffix("."),
-        "description": (more + " Only the unix socket has this route." * operation.is_local).strip(),
+        "description": (more + " Available only on the Unix socket." * operation.is_local).strip(),
         "parameters": [
             *(parameter(key, field, "path") for key, field in operation.variables.items()),
             *(parameter(key, field, "query") for key, field in operation.query.items() if field.description),
@@ -116,7 +125,7 @@ def described(name: str, tag: str, operation: Operation) -> Schema:
     }
     if operation.is_public:
         found["security"] = [{"token": []}, {}]
-        found["description"] = f"{more} With `--http-public` it needs no token.".strip()
+        found["description"] = f"{more} With `--http-public`, no token is required.".strip()
     if body := operation.body:
         content = {"application/json": {"schema": ref(body.name)}}
         found["requestBody"] = {"required": not body.is_optional, "content": content}
@@ -130,7 +139,7 @@ def document() -> Schema:
         for name, operation in group.items():
             methods = paths.setdefault(operation.path.replace(":.+", ""), {})
             methods[operation.method.lower()] = described(name, tag, operation)
-    report = {"description": "The report of `weaveipam routes`. Releases can change it.", "type": "object"}
+    report = {"description": "The report of `weaveipam routes`. Its format is unstable.", "type": "object"}
     itself = {"description": "This document.", "type": "object"}
     schemas = records(answers.Refusal, *(operation.answer for operation in OPERATIONS.values()))
     schemas |= {**pools.schemas(), "NodeReport": report, "OpenApi": itself}

@@ -17,10 +17,10 @@ from weaveipam.daemon.http.fields import Schema
 
 CAUSES = {
     Cause.UNKNOWN_MEMBER: "the daemon does not know the member in `subject`",
-    Cause.UNUSABLE_ADDRESS: "`subject` is set aside, or is in another pool or another node's block",
+    Cause.UNUSABLE_ADDRESS: "`subject` is not allocatable, or is in another pool or another node's block",
     Cause.NODE_LIMIT: "the node has reached the `node_limit` of its pools",
     Cause.HELD: "the pool in `subject` holds the address until a restore has claimed it",
-    Cause.SERVICE_POOL: "the first use of the Service pool in `subject` by another client has to wait",
+    Cause.SERVICE_POOL: "another client's first request for the Service pool in `subject` has to wait",
 }
 _WORDS = {
     "causes": " ".join(f"`{cause}`: {CAUSES[cause]}." for cause in Cause),

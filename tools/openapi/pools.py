@@ -72,10 +72,10 @@ def schemas() -> dict[str, Schema]:
         link = _properties(RANGE_SETTINGS, words, asked=asked)
         link["range"] = {"description": "A CIDR, `FIRST-LAST`, or one address.", **TEXT}
         route: Schema = {**ROUTE}["properties"]  # type: ignore[assignment] # a schema
-        found[f"Dns{suffix}"] = _object("Name servers for the users of a pool.", dns, asked=asked)
-        found[f"Range{suffix}"] = _object("A range with settings of its own.", link, "range", asked=asked)
+        found[f"Dns{suffix}"] = _object("DNS settings, returned with each address.", dns, asked=asked)
+        found[f"Range{suffix}"] = _object("A range with its own settings.", link, "range", asked=asked)
         route = {**route, "gw": nullable(route["gw"])} if asked else route
-        found[f"Route{suffix}"] = _object("A route for the users of a pool.", route, "dst", asked=asked)
+        found[f"Route{suffix}"] = _object("A route, returned with each address.", route, "dst", asked=asked)
     shown, given = (_properties(SETTINGS.values(), words, asked=asked) for asked in (False, True))
     given["hold"] = {
         "description": "Replaces the addresses that are held for a restore. Default: they stay held.",
@@ -86,8 +86,8 @@ def schemas() -> dict[str, Schema]:
         **nullable({"type": "array", "items": TEXT}),
     }
     sources = {
-        "parent": {"description": "The pool that gives a free block.", **nullable(TEXT)},
-        "selector": {"description": "Selects that pool by its labels.", **nullable(TEXT)},
+        "parent": {"description": "The pool from which to take a free block.", **nullable(TEXT)},
+        "selector": {"description": "Selects the parent pool by its labels.", **nullable(TEXT)},
     }
     new = _object("The settings of a new pool.", given | sources, "name", "ranges", asked=True)
     return found | {
@@ -96,5 +96,5 @@ def schemas() -> dict[str, Schema]:
         ),
         "NewPool": {**new, "examples": [{"name": "vms", "ranges": ["10.40.0.0/24"]}]},
         "PoolReplacement": _object("All settings of a pool.", given, "ranges", asked=True),
-        "PoolPatch": _object("The settings that change.", given, asked=True),
+        "PoolPatch": _object("The settings to change.", given, asked=True),
     }

@@ -1,4 +1,4 @@
-"""The answers about the allocations of one daemon."""
+"""The response types for one daemon's allocations."""
 
 from typing import NotRequired, TypedDict
 
@@ -11,96 +11,96 @@ from weaveipam.client.answers.common import (
 
 
 class Address(TypedDict):
-    """An address or a block of an allocation."""
+    """An address or a block in an allocation."""
 
     address: str
-    """The address, or the first one of the block."""
+    """The address, or the first address of the block."""
     range: str
     """The address or block."""
     family: Family
     """The address family."""
     prefix_length: int
-    """Of the subnet."""
+    """The prefix length of the subnet."""
     gateway: str | None
     """The gateway of the subnet."""
     pool: str
     """The name of the pool."""
     dns: NotRequired[Dns]
-    """If the pool has name servers."""
+    """The pool's DNS settings, if it has any."""
     routes: NotRequired[list[Route]]
-    """If the pool has routes."""
+    """The pool's routes, if it has any."""
     vlan: NotRequired[int]
-    """If the pool has a VLAN."""
+    """The pool's VLAN ID, if it has one."""
 
 
 class Allocation(TypedDict):
-    """The addresses of a key."""
+    """The addresses that are allocated to a key."""
 
     key: str
-    """The name of the allocation."""
+    """The ID of the allocation, chosen by the client."""
     network: str
-    """The network."""
+    """The name of the network."""
     addresses: list[Address]
-    """Its addresses or blocks."""
+    """The allocated addresses or blocks."""
     name: str | None
-    """The name that the addresses stay with."""
+    """The name for which the addresses are preallocated or kept (sticky), if any."""
     cluster_key: bool
-    """Whether the key is the same one at every daemon."""
+    """Whether the key is cluster-wide, and so refers to the same allocation on every daemon."""
     durable: bool
-    """Whether it survives a power cut."""
+    """Whether the allocation survives a power failure."""
     labels: dict[str, str]
-    """As in the request."""
+    """The labels from the request."""
     ttl: int | None
-    """Seconds. Null: for ever."""
+    """The time to live in seconds, or null if the allocation never expires."""
     since: Time | None
-    """When the key got the addresses, by the clock of its host. Null: not known."""
+    """When the addresses were allocated, by the clock of the daemon's host. Null if unknown."""
     expires_in: float | None
-    """Seconds until it ends unless it is renewed. Null: never."""
+    """The seconds until the allocation expires unless it is renewed. Null if it never expires."""
     expires_at: Time | None
-    """The same by the clock of the daemon's host."""
+    """When the allocation expires, by the clock of the daemon's host. Null if it never expires."""
     node: NotRequired[str]
-    """The daemon that has it. A daemon leaves it out for its own, except in `/v1/cluster`."""
+    """The daemon that holds the allocation. Omitted for local allocations, except under `/v1/cluster`."""
     node_incarnation: NotRequired[str]
-    """The number of its identity: 16 hexadecimal digits."""
+    """The daemon's incarnation number, as 16 hexadecimal digits."""
 
 
 class Released(TypedDict):
-    """The allocations that were released."""
+    """The result of a release."""
 
     released: list[Allocation]
-    """Empty if the key had nothing."""
+    """The released allocations. Empty if the key had none."""
 
 
 class Finding(TypedDict):
-    """A key or an address, as this daemon knows it."""
+    """The result of looking up a key or an address on this daemon."""
 
     allocation: Allocation | None
-    """Null if this daemon has none."""
+    """The matching allocation, or null if this daemon has none."""
     owner: str | None
-    """The daemon that owns the address, or this daemon for a key. Null: none yet."""
+    """The daemon that owns the address, or this daemon for a key. Null if there is no owner yet."""
     owner_incarnation: str | None
-    """The number of its identity: 16 hexadecimal digits."""
+    """The daemon's incarnation number, as 16 hexadecimal digits."""
     pool: str | None
-    """The pool of the address."""
+    """The pool that contains the address."""
 
 
 class AllocationChange(TypedDict):
-    """A change. Renewals are no changes, so `expires_in` and `expires_at` are null."""
+    """A change to an allocation. Renewals are not reported, so `expires_in` and `expires_at` are null."""
 
     network: str
-    """The network."""
+    """The name of the network."""
     key: str
-    """The key."""
+    """The key of the allocation."""
     allocation: Allocation | None
-    """Null after a release."""
+    """The allocation after the change, or null if it was released."""
 
 
 class AllocationChanges(TypedDict):
-    """Changes of this daemon's allocations."""
+    """Changes to this daemon's allocations."""
 
     changes: list[AllocationChange]
-    """Oldest first."""
+    """The changes, oldest first."""
     last: str
-    """The position for your next request."""
+    """The position to pass as `after` in the next request."""
     more: bool
-    """Whether further changes are ready."""
+    """Whether more changes are available immediately."""

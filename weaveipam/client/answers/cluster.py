@@ -1,4 +1,4 @@
-"""The answers below `/v1/cluster`, for which the daemon asks other members."""
+"""The response types under `/v1/cluster`, for which the daemon queries other members."""
 
 from typing import Annotated, NotRequired, TypedDict
 
@@ -20,113 +20,113 @@ from weaveipam.client.answers.state import (
 
 
 class SilentMember(Identity):
-    """A member that did not answer."""
+    """A member that did not respond."""
 
     state: MemberState
-    """As this daemon sees it."""
+    """The member's state, as seen by this daemon."""
     seconds_in_state: float | None
-    """0 or null: not known."""
+    """How long the member has been in this state. 0 or null if unknown."""
     why: str
-    """Why there is no answer."""
+    """Why there is no response."""
     earlier: bool
-    """Whether it is an earlier identity, whose daemon may run."""
+    """Whether this is an earlier identity of a daemon that may still be running."""
     closed: bool
-    """Whether its removal is decided, and waits for other members."""
+    """Whether the member's removal is decided, but is waiting for other members."""
     advice: str
-    """For a dead member: each way out, and a command at the end."""
+    """For a dead member, the ways to resolve the problem, followed by a command."""
 
 
 class ClusterFinding(Finding):
-    """An address, a key or a pod, as the members know it."""
+    """The result of looking up an address, a key or a pod on all members."""
 
     found: list[Allocation]
-    """Those of all members."""
+    """The matching allocations of all members."""
     unanswered: list[SilentMember]
-    """The members that may know more. If it is empty, the answer is complete."""
+    """The members that did not respond. If the list is empty, the result is complete."""
 
 
 class HistoryEntry(TypedDict):
-    """An allocation that a member has or had."""
+    """A current or past allocation of a member."""
 
     allocation: Allocation
-    """It has `node`."""
+    """The allocation, including `node`."""
     until: Time | None
-    """When it ended, by the clock of its host. Null: it has not."""
+    """When the allocation ended, by the clock of its host. Null if it still exists."""
     ended: str | None
-    """Why: $endings. Later releases can have more reasons."""
+    """Why the allocation ended: $endings. Later releases may add reasons."""
 
 
 class MemberHistory(Identity):
-    """How far back a member knows."""
+    """How far back a member's history reaches."""
 
     since: Time
-    """It has all allocations that ended later."""
+    """The history contains all allocations that ended after this time."""
 
 
 class HistoryGap(TypedDict):
     """A reason why entries may be missing from the requested time."""
 
     reason: str
-    """`unanswered`, `departed` (left or removed) or `not-recorded`. Later releases can have more reasons."""
+    """`unanswered`, `departed` (left or removed) or `not-recorded`. Later releases may add reasons."""
     nodes: list[str]
     """The nodes whose entries may be missing."""
     until: Time | None
     """For `not-recorded`: the time from which the history of all these nodes is complete."""
     detail: str
-    """One sentence."""
+    """A human-readable explanation."""
 
 
 class History(TypedDict):
-    """Present and ended allocations."""
+    """Current and past allocations."""
 
     entries: list[HistoryEntry]
-    """The present ones, and then up to $ended_max ended ones, newest first."""
+    """The current allocations, followed by up to $ended_max past ones, newest first."""
     more: bool
-    """Whether older ones are left out. Ask for their time."""
+    """Whether older entries were omitted. To get them, request an earlier time."""
     members: list[MemberHistory]
-    """Those that answered."""
+    """The members that responded."""
     unanswered: list[SilentMember]
-    """The members that did not respond, and may know more."""
+    """The members that did not respond, and whose entries are therefore missing."""
     address: str | None
-    """The address that was searched for. Null: the subject was searched for as a name."""
+    """The address that was searched for, or null if the subject was treated as a name."""
     gaps: list[HistoryGap]
-    """If it is empty, the history of the requested time is complete."""
+    """Why entries may be missing. If the list is empty, the history of the requested time is complete."""
     why_empty: str | None
-    """One sentence if there are no entries."""
+    """A human-readable explanation if there are no entries."""
 
 
 class ClusterAllocations(TypedDict):
-    """Allocations of the members."""
+    """The allocations of all members."""
 
     allocations: list[Allocation]
-    """Each has `node`."""
+    """The allocations, each including `node`."""
     unanswered: list[SilentMember]
-    """The members that may know more. If it is empty, the answer is complete."""
+    """The members that did not respond. If the list is empty, the result is complete."""
 
 
 class ClusterReleased(Released):
     """The allocations that a member released."""
 
     unanswered: list[SilentMember]
-    """The members that may know more. If it is empty, the answer is complete."""
+    """The members that did not respond. If the list is empty, the result is complete."""
 
 
 class RefusedClaim(TypedDict):
     """A claim that the member has rejected."""
 
     index: int
-    """Its position in the request, from 0."""
+    """The claim's zero-based position in the request."""
     type: str
-    """As in a problem document."""
+    """The type of the error, as in a problem document."""
     detail: str
-    """As in a problem document."""
+    """A human-readable explanation of the error."""
 
 
 class Restored(TypedDict):
-    """The results of claims at a member."""
+    """The result of restoring allocations on a member."""
 
     refused: list[RefusedClaim]
-    """The other claims have succeeded, unless the member is in `unanswered`."""
+    """The rejected claims. All other claims succeeded, unless the member is in `unanswered`."""
     unanswered: list[SilentMember]
     """The members that did not respond, or that run an earlier release."""
 
@@ -135,114 +135,114 @@ class PoolShare(Identity):
     """The addresses of a pool that one member owns."""
 
     owned: int
-    """How many they are."""
+    """The number of addresses that the member owns."""
     used: int
-    """Allocated addresses."""
+    """The number of allocated addresses."""
     cooling: int
-    """Addresses that were released a short time ago."""
+    """The number of released addresses that are in their cooldown."""
     free: int
-    """Addresses that are free for any request."""
+    """The number of addresses that are available to any request."""
     refill_below: int
-    """With fewer free addresses, the member asks others for more. 0: it never does."""
+    """The member requests more addresses when it has fewer free ones than this. 0 means never."""
 
 
 class ClusterPool(TypedDict):
-    """A pool in one address family, counted in the whole cluster."""
+    """The cluster-wide usage of a pool in one address family."""
 
     name: str
     """The name of the pool."""
     family: Family
     """The address family."""
     size: int
-    """How many addresses the cluster can give out."""
+    """The number of allocatable addresses in the whole cluster."""
     used: int
-    """Allocated addresses."""
+    """The number of allocated addresses."""
     cooling: int
-    """Addresses that were released a short time ago."""
+    """The number of released addresses that are in their cooldown."""
     free: int
-    """Addresses that are free for any request."""
+    """The number of addresses that are available to any request."""
     set_apart: int
-    """Reserved, gateways, or withheld because of a conflict."""
+    """The number of addresses that are reserved, are gateways, or are withheld because of a conflict."""
     reserved: int
-    """How many of `size` only a request for exactly the address, or in its name, can get."""
+    """The number of addresses in `size` that a request must specify by address or by name."""
     unreachable: int
-    """Owned by members that have not answered, or being transferred."""
+    """The number of addresses whose owner did not respond, or that are being transferred."""
     nodes: list[PoolShare]
-    """Each member that owns a part."""
+    """The members that own a part of the pool."""
 
 
 class ClusterPools(TypedDict):
-    """All pools."""
+    """The cluster-wide usage of all pools."""
 
     pools: list[ClusterPool]
-    """One for each family."""
+    """One entry for each pool and address family."""
     unanswered: list[SilentMember]
-    """The members that may know more. If it is empty, the answer is complete."""
+    """The members that did not respond. If the list is empty, the result is complete."""
 
 
 class KubernetesFinding(TypedDict):
-    """One cause of trouble, with its consequences."""
+    """A problem with Kubernetes resources, and what it affects."""
 
     kind: str
-    """As in the table of `weaveipam check`. Later releases can have more."""
+    """The kind of problem, as shown by `weaveipam check`. Later releases may add kinds."""
     cure: str
-    """What to do. Commands are in backticks."""
+    """How to fix the problem. Commands are in backticks."""
     cause: str
     """What is wrong."""
     detail: str
-    """Both in one text."""
+    """The cause and the fix in one text."""
     nodes: list[str]
-    """The nodes that it is about."""
+    """The affected nodes."""
     services: list[str]
     """The Services that have no address because of it, as `NAMESPACE/NAME`."""
 
 
 class Probe(TypedDict):
-    """Packets from one member to another."""
+    """The result of sending probe packets from one member to another."""
 
     to: str
-    """The member that got the packets."""
+    """The member that was probed."""
     family: Family
     """The address family."""
     size: int
-    """Bytes of the full packet."""
+    """The size of the large packet in bytes."""
     small_ms: float | None
-    """The time until the answer to a small packet. Null: no answer."""
+    """The round-trip time of a small packet, or null if there was no response."""
     full_ms: float | None
-    """The same for a packet of `size` bytes."""
+    """The round-trip time of a packet of `size` bytes, or null if there was no response."""
     skipped: str
-    """Why no packets were sent, or empty."""
+    """Why no packets were sent. Empty if they were sent."""
 
 
 class MemberReport(Identity):
     """The state of a member."""
 
     version: str
-    """Its release."""
+    """The daemon's weaveipam version."""
     state: str
     """`forming`, `joining`, `syncing`, `ready`, `leaving` or `left`."""
     why_not_ready: str
-    """The reason for which the daemon waits, or empty."""
+    """Why the daemon is not ready. Empty if it is ready."""
     keys: list[str]
-    """The ids of the keys that it accepts, the one in use first."""
+    """The IDs of the encryption keys that the member accepts, starting with the active key."""
     options: dict[str, str]
-    """Options that all members should have in common."""
+    """The daemon's options that should be equal on all members."""
     routes: dict[str, str]
-    """The same for `weaveipam routes`. Empty if that does not run."""
+    """The options of `weaveipam routes` that should be equal on all members. Empty if it is not running."""
     problems: list[Problem]
-    """Its problems."""
+    """The member's problems."""
     probing: NotRequired[Annotated[str, OneOf(("done", "unfinished", "no-routes", "earlier-release"))]]
-    """Only after a probe: how it ended."""
+    """How the probe ended. Present only after a probe."""
     probes: NotRequired[list[Probe]]
-    """Only after a probe: the results."""
+    """The results of the probe. Present only after a probe."""
 
 
 class ClusterCheck(TypedDict):
-    """A check."""
+    """The result of checking all members."""
 
     members: list[MemberReport]
-    """Those that answered."""
+    """The members that responded."""
     unanswered: list[SilentMember]
-    """The members that may know more. If it is empty, the answer is complete."""
+    """The members that did not respond. If the list is empty, the result is complete."""
     findings: NotRequired[list[KubernetesFinding]]
-    """What this daemon has found at the API server of Kubernetes."""
+    """The problems that this daemon found in Kubernetes resources."""

@@ -1,4 +1,4 @@
-"""Parts of several answers, and the refusal."""
+"""Types that several responses share, and the error response."""
 
 from typing import Annotated, Any, NamedTuple, NotRequired, TypeAlias, TypedDict
 
@@ -31,56 +31,60 @@ OpenApi: TypeAlias = Annotated[dict[str, Any], Named("OpenApi")]
 
 
 class Identity(TypedDict):
-    """A daemon."""
+    """The identity of a daemon."""
 
     name: str
     """The name of the daemon."""
     incarnation: str
-    """The number of its identity: 16 hexadecimal digits."""
+    """The daemon's incarnation number, as 16 hexadecimal digits."""
 
 
 class Place(TypedDict):
-    """Addresses of one network."""
+    """An address range in one network."""
 
     network: str
-    """The network."""
+    """The name of the network."""
     family: Family
     """The address family."""
     range: str
-    """The addresses."""
+    """The address range."""
     size: int
-    """How many they are."""
+    """The number of addresses."""
 
 
 class DaemonState(TypedDict):
-    """Whether this daemon is ready, and in which cluster."""
+    """Whether this daemon is ready, and which cluster it belongs to."""
 
     state: str
     """`forming`, `joining`, `syncing`, `ready`, `leaving` or `left`."""
     why_not_ready: str
-    """The reason for which the daemon waits, or empty."""
+    """Why the daemon is not ready. Empty if it is ready."""
     cluster_id: str
-    """16 hexadecimal digits. Empty before there is a cluster."""
+    """The cluster's ID, as 16 hexadecimal digits. Empty until the cluster has formed."""
     members_alive: int
-    """Including this daemon."""
+    """The number of live members, including this daemon."""
     members_total: int
-    """Including this daemon."""
+    """The number of members, including this daemon."""
 
 
 class Refusal(TypedDict):
-    """A problem document (RFC 9457). Decide by `type` and `cause`. The wording of `detail` can change."""
+    """
+    An error, as a problem document (RFC 9457).
+
+    Clients should match on `type` and `cause`, because the wording of `detail` can change.
+    """
 
     type: str
-    """The kind of error. Each status lists its types."""
+    """The type of the error. Each error response lists its possible types."""
     title: str
-    """The same for people."""
+    """A human-readable summary of the error."""
     status: int
-    """The status of the answer."""
+    """The HTTP status code."""
     detail: str
-    """A sentence with the cause and its remedy."""
+    """A human-readable explanation of the cause and the fix."""
     cause: NotRequired[str]
-    """$causes Later releases can have more."""
+    """$causes Later releases may add causes."""
     subject: NotRequired[str]
-    """The subject of `cause`."""
+    """The member, address or pool that `cause` refers to."""
     errors: NotRequired[list[str]]
-    """After a reload: all errors of the configuration."""
+    """All errors in the configuration, if a reload failed."""

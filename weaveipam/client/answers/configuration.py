@@ -1,4 +1,4 @@
-"""The answers about options, keys and tokens."""
+"""The response types for options, encryption keys and tokens."""
 
 from typing import Annotated, Any, NotRequired, TypedDict
 
@@ -12,35 +12,35 @@ class Option(TypedDict):
     """An option of the daemon."""
 
     value: Any
-    """As in a file. Null: not set."""
+    """The value, as it would be written in a file. Null if the option is not set."""
     source: Annotated[str, OneOf(("flag", "environment", "file", "default"))]
     """The origin of the value."""
     where: str
-    """The flag, variable or file."""
+    """The flag, environment variable or file that set the value."""
 
 
 class Configuration(TypedDict):
-    """The configuration in force."""
+    """The effective configuration."""
 
     options: dict[str, Option]
-    """By key."""
+    """The options by name."""
     pools: list[PoolDefinition]
-    """Those of the cluster. Before there is one, those of the configuration."""
+    """The cluster's pools, or the configured pools until the cluster has formed."""
     formed: bool
-    """Whether there is a cluster."""
+    """Whether the cluster has formed."""
     restart: list[str]
-    """Options that a reload found changed, and that need a restart."""
+    """The options that changed in a reload, but take effect only after a restart."""
 
 
 class Difference(TypedDict):
-    """A setting that changes."""
+    """A change to a setting."""
 
     key: str
-    """Its key."""
+    """The name of the setting."""
     before: Any
-    """Its value now."""
+    """The current value."""
     after: Any
-    """The new one."""
+    """The new value."""
 
 
 class PoolOutcome(TypedDict):
@@ -49,18 +49,18 @@ class PoolOutcome(TypedDict):
     name: str
     """The name of the pool."""
     outcome: Annotated[str, OneOf(("created", "changed", "unchanged", "refused", "unlisted", "ignored"))]
-    """The result."""
+    """What the reload did with the pool."""
     detail: str
-    """Why it was refused or ignored."""
+    """Why the pool was rejected or ignored."""
     changes: NotRequired[list[Difference]]
     """In a dry run: the settings that would change."""
 
 
 class Reload(TypedDict):
-    """The changes of a reload."""
+    """The result of a reload."""
 
     applied: list[str]
-    """Options that are in force now. `keyring`: the key file had other keys."""
+    """The options that have taken effect. Includes `keyring` if the key file has changed."""
     restart: list[str]
     """Options that need a restart."""
     pools: list[PoolOutcome]
@@ -72,26 +72,26 @@ class Reload(TypedDict):
 
 
 class Key(TypedDict):
-    """A key that encrypts packets. The key itself is never shown."""
+    """A gossip encryption key. The key itself is never shown."""
 
     id: str
-    """Six hexadecimal digits, or `plain`."""
+    """The key's ID, as six hexadecimal digits, or `plain` for no encryption."""
     used: bool
-    """Whether this daemon sends with it."""
+    """Whether this daemon encrypts with this key."""
     members: list[str]
-    """Names of daemons that still send with it."""
+    """The daemons that still encrypt with this key."""
 
 
 class Token(TypedDict):
-    """A named token."""
+    """A named API token."""
 
     name: str
-    """Unique at this daemon."""
+    """The token's name, which is unique on this daemon."""
     scope: str
     """`read` or `allocate`."""
     pools: list[str]
-    """The pools in which it may allocate and release."""
+    """The pools in which the token may allocate and release addresses."""
     created: str
-    """When it was created, as in RFC 3339."""
+    """When the token was created, in RFC 3339 format."""
     token: NotRequired[str]
-    """The secret. Only the answer to its creation has it."""
+    """The secret. It is returned only when the token is created."""

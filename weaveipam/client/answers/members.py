@@ -1,4 +1,4 @@
-"""The answers about members, their removal and their leave."""
+"""The response types for members, removals and leaves."""
 
 from typing import Annotated, TypedDict
 
@@ -17,89 +17,90 @@ class Member(Identity):
     """A member of the cluster."""
 
     endpoint: str
-    """Where it is reached."""
+    """The member's gossip address and port."""
     state: MemberState
-    """As this daemon sees it."""
+    """The member's state, as seen by this daemon."""
     seconds_in_state: float
-    """How long it has had this state."""
+    """How long the member has been in this state."""
     owned: int
-    """How many addresses it owns."""
+    """The number of addresses that the member owns."""
     self: bool
-    """Whether it is this daemon."""
+    """Whether the member is this daemon."""
     removed: bool
-    """Whether it was removed."""
+    """Whether the member was removed."""
     closed: bool
-    """Whether its removal is decided, and waits for other members."""
+    """Whether the member's removal is decided, but is waiting for other members."""
     interface_addresses: list[str]
     """Its node's own addresses. Empty unless Services are turned on."""
 
 
 class RollCall(TypedDict):
-    """The progress of decisions: removals, and changes of pools."""
+    """The progress of decisions, such as removals and pool changes."""
 
     decisions: int
-    """How many have been made."""
+    """The number of decisions that the cluster has made."""
     busy: bool
-    """Whether this daemon has one under way."""
+    """Whether this daemon has a decision in progress."""
     awaited: list[str]
-    """Members that have not answered. An earlier identity is `NAME#INCARNATION`."""
+    """The members that have not responded yet. An earlier identity is written `NAME#INCARNATION`."""
     agreed: bool
-    """Whether enough members have promised to agree, and only the final answers are missing."""
+    """Whether enough members have promised, so that only their final responses are missing."""
     detail: str
-    """The obstacle, or empty."""
+    """What blocks the decision. Empty if nothing does."""
     needs_survivors: bool
-    """Whether a removal waits until the request names all others in `survivors`."""
+    """Whether the removal requires a request that lists all remaining members in `survivors`."""
     electors: list[Identity]
-    """The members that decide."""
+    """The electors (voting members)."""
     fenced: list[Identity]
-    """Daemons whose removal is under way."""
+    """The daemons whose removal is in progress."""
     removed: list[Identity]
-    """Those that you asked to remove, and that are removed."""
+    """The daemons from your request that have been removed."""
     absent: list[Identity]
-    """Members that do not answer, and have not left, and whose removal is not decided."""
+    """The unreachable members that have not left, and whose removal is not decided."""
     closed: list[Identity]
     """
-    Those in `fenced` whose removal is decided. Their addresses are freed when all in `awaited` have answered.
+    The daemons in `fenced` whose removal is decided. Their addresses are reclaimed when all members in
+    `awaited` have responded.
     """
     advice: str
-    """Advice about the dead members in `awaited`, or empty."""
+    """What to do about the dead members in `awaited`. Empty if there are none."""
     stalled: str
-    """For which dead members a change waits, and what to do; or empty."""
+    """Which dead members a change is waiting for, and what to do. Empty if no change is stalled."""
 
 
 class Transfer(TypedDict):
-    """A planned transfer."""
+    """A planned transfer of addresses."""
 
     heir: str
-    """The receiver."""
+    """The daemon that receives the addresses."""
     network: str
-    """The network."""
+    """The name of the network."""
     family: Family
     """The address family."""
     range: str
-    """The addresses."""
+    """The address range."""
     size: int
-    """How many they are."""
+    """The number of addresses."""
     leases: int
-    """Durable allocations in it."""
+    """The number of durable allocations in the range."""
 
 
 class Departure(Identity):
-    """The plan or the progress of a leave."""
+    """The plan or the progress of this daemon's leave."""
 
     state: Annotated[str, OneOf(("staying", "leaving", "left"))]
-    """How far it is."""
+    """The stage of the leave."""
     why: str
-    """The obstacle, or the reason for which it waits."""
+    """What prevents the leave, or what it is waiting for."""
     obstacles: list[Allocation]
     """Allocations that prevent the leave."""
     addresses: int
-    """How many it still owns."""
+    """The number of addresses that the daemon still owns."""
     ranges: int
-    """How many ranges these are in."""
+    """The number of ranges that the daemon still owns."""
     gifts: list[Transfer]
     """The next transfers."""
     unacknowledged: dict[str, int]
-    """Transfers that are not confirmed, by member."""
+    """The number of unacknowledged transfers, by member."""
     unheard: list[str]
-    """Members that do not know of the leave yet."""
+    """The members that have not learned of the leave yet."""

@@ -1,4 +1,4 @@
-"""The answers about pools and networks."""
+"""The response types for pools and networks."""
 
 from typing import TypedDict
 
@@ -10,101 +10,104 @@ from weaveipam.client.answers.common import (
 
 
 class ChangedPool(TypedDict):
-    """A pool, without counts."""
+    """A pool, without usage counts."""
 
     name: str
     """The name of the pool."""
     network: str
-    """The network."""
+    """The name of the network."""
     kind: str | None
-    """Its kind among nested pools."""
+    """The pool's kind, if it can be nested."""
     disabled: bool
-    """Whether it gives out no new addresses."""
+    """Whether the pool has stopped allocating new addresses."""
     definition: PoolDefinition
     """All settings, as in the configuration."""
     ranges: list[str]
-    """Its addresses."""
+    """The pool's address ranges."""
     excluded: list[str]
     """Addresses that are never allocated."""
     reserved: list[str]
-    """Addresses that only a request for exactly that address gets."""
+    """Addresses that are allocated only when a request specifies them."""
     gateways: list[str]
-    """The gateways of its ranges."""
+    """The gateways of the pool's ranges."""
     hold: list[str]
     """The addresses in `reserved` that only a restore can claim. They are not part of `definition`."""
 
 
 class Pool(ChangedPool):
-    """A pool, as this daemon sees it. Addresses of pools inside this one are not counted."""
+    """A pool, as seen by this daemon. The counts exclude the addresses of pools that are nested in it."""
 
     parent: str | None
-    """The pool that contains it."""
+    """The pool that this pool is nested in."""
     size: int
-    """How many addresses the cluster can give out."""
+    """The number of allocatable addresses in the whole cluster."""
     unreachable: int
-    """Addresses of daemons that cannot be reached, or that are being transferred to this one."""
+    """The number of addresses whose owner is unreachable, or that are being transferred to this daemon."""
     owned: int
-    """How many belong to this daemon. The next counts are parts of them."""
+    """
+    The number of addresses that this daemon owns. `used`, `cooling`, `free`, `set_apart`, `withheld` and
+    `spare` count only these addresses.
+    """
     used: int
-    """Allocated addresses."""
+    """The number of allocated addresses."""
     cooling: int
-    """Addresses that were released a short time ago."""
+    """The number of released addresses that are in their cooldown."""
     free: int
-    """Addresses that are free for any request."""
+    """The number of addresses that are available to any request."""
     set_apart: int
-    """Free, but only for a request for exactly this address or in its name."""
+    """The number of free addresses that a request must specify by address or by name."""
     withheld: int
-    """Not given out because of a conflict."""
+    """The number of addresses that are withheld because of a conflict."""
     spare: int
-    """Outside of the node's own block, with `per_node`."""
+    """With `per_node`, the number of addresses outside the node's own block."""
     blocks: dict[str, list[str]] | None
     """The blocks of each node, by its name."""
 
 
 class PoolChanged(TypedDict):
-    """The result of a change."""
+    """The result of a pool change."""
 
     pool: ChangedPool | None
-    """Null: it is deleted."""
+    """The pool after the change, or null if it was deleted."""
 
 
 class PoolChanges(DaemonState):
-    """The pools that have changed. Use them and `last` only if the state is `ready`."""
+    """The pools that have changed. `pools` and `last` are valid only if the state is `ready`."""
 
     pools: list[Pool]
-    """Those created or changed after the position. Empty without `after`."""
+    """The pools that were created or changed after the position. Empty without `after`."""
     deleted: list[str]
-    """The names of those deleted after it."""
+    """The names of the pools that were deleted after the position."""
     complete: bool
     """
-    Whether `pools` has all pools. This is so at first, after a restart of the daemon or the removal of a
-    member, and if you are more than 10,000 changes behind.
+    Whether `pools` contains all pools. It does in the first response, after the daemon has restarted or a
+    member was removed, and if you are more than 10,000 changes behind.
     """
     last: str
-    """The position for your next request."""
+    """The position to pass as `after` in the next request."""
 
 
 class Network(TypedDict):
-    """An address space of its own."""
+    """An independent address space."""
 
     name: str
-    """Its name."""
+    """The name of the network."""
     pools: list[str]
-    """The names of its pools."""
+    """The names of the network's pools."""
     families: list[Family]
-    """The families of its pools."""
+    """The address families of the network's pools."""
     size: int
-    """How many addresses the cluster can give out."""
+    """The number of allocatable addresses in the whole cluster."""
     owned: int
-    """How many of them this daemon owns."""
+    """The number of addresses that this daemon owns."""
     used: int
-    """How many of these are allocated."""
+    """The number of this daemon's addresses that are allocated."""
 
 
 class NetworkChanged(TypedDict):
-    """The result of a change."""
+    """The result of creating or deleting a network."""
 
     name: str
-    """The network."""
+    """The name of the network."""
     exists: bool
-    """Whether it exists."""
+    """Whether the network exists now."""

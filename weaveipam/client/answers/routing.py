@@ -1,4 +1,4 @@
-"""The answers that say where packets must go."""
+"""The response types for routes and Service announcements."""
 
 from typing import TypedDict
 
@@ -13,9 +13,9 @@ class RoutedRange(TypedDict):
     family: Family
     """The address family."""
     range: str
-    """The addresses."""
+    """The address range."""
     prefix_length: int
-    """Of the subnet."""
+    """The prefix length of the subnet."""
     gateway: str | None
     """The gateway of the subnet."""
 
@@ -26,116 +26,119 @@ class RoutedPool(TypedDict):
     name: str
     """The name of the pool."""
     network: str
-    """The network."""
+    """The name of the network."""
     ranges: list[RoutedRange]
-    """Its ranges."""
+    """The pool's ranges."""
     reserve: list[str]
-    """The addresses in its setting `reserve`."""
+    """The addresses in the pool's `reserve` setting."""
     masquerade: bool | None
-    """Null if the pool does not set it."""
+    """The pool's `masquerade` setting, or null if it has none."""
     manual: bool
-    """Whether it serves only requests that name it."""
+    """Whether the pool serves only requests that specify it."""
 
 
 class MemberAddresses(TypedDict):
     """The addresses of a member."""
 
     name: str
-    """The member."""
+    """The name of the member."""
     host: str | None
-    """Its address or name."""
+    """The member's IP address or host name."""
     owned: list[str]
-    """The ranges that it owns."""
+    """The ranges that the member owns."""
     lent: list[str]
-    """Ranges of this daemon that it uses. For this daemon: ranges of others that are used here."""
+    """
+    The ranges that this daemon owns and the member uses. In this daemon's own entry, the ranges that it uses
+    and other members own.
+    """
 
 
 class RoutingView(TypedDict):
-    """Which member has which addresses."""
+    """Which member owns or uses which addresses."""
 
     version: str
-    """Changes with the content. Equal answers have equal versions, also after a restart."""
+    """Identifies the content. Equal responses have equal versions, even after a restart."""
     name: str
-    """This daemon."""
+    """The name of this daemon."""
     state: str
     """`forming`, `joining`, `syncing`, `ready`, `leaving` or `left`."""
     ready: bool
-    """Whether it can allocate."""
+    """Whether the daemon can allocate addresses."""
     known: bool
-    """Whether it knows the owners. If not, `pools` and `members` are empty, and that means nothing."""
+    """Whether the daemon knows the owners. If not, ignore the empty `pools` and `members`."""
     pools: list[RoutedPool]
     """The pools that are routed."""
     unrouted: dict[str, str]
-    """Pools that you asked for and that cannot be routed, with the reason."""
+    """The requested pools that cannot be routed, each with the reason."""
     missing: list[str]
-    """The names in `unrouted` that no pool has."""
+    """The names in `unrouted` for which no pool exists."""
     members: list[MemberAddresses]
-    """This daemon, and all that own or use addresses of the pools."""
+    """This daemon, and all members that own or use addresses of the pools."""
     older: list[str]
-    """Always empty. In 0.2.0 it names the members that run 0.1.0."""
+    """Always empty. Version 0.2.0 listed the members that ran 0.1.0 here."""
 
 
 class WatchedLink(TypedDict):
-    """An interface of another node, or of a gateway."""
+    """An interface of another node or of a gateway, which this node probes."""
 
     node: str
     """The other node. Empty for a gateway."""
     address: str
-    """Its address."""
+    """The IP address that is probed."""
     hardware: str
-    """Its hardware address. Empty for a gateway."""
+    """The MAC address of the probed interface. Empty for a gateway."""
     device: str
-    """The interface of this node."""
+    """The interface on this node that sends the probes."""
     source: str
-    """The address of this node."""
+    """The source address of the probes."""
     is_needed: bool
-    """If not, its answers only show that this node is not cut off."""
+    """Whether the node is monitored. If not, its responses only show that this node is not isolated."""
     is_fast: bool
-    """Whether it has an address of a pool with `fast_failover`."""
+    """Whether the node has an address from a pool with `fast_failover`."""
 
 
 class Announcement(TypedDict):
-    """The node that announces one address."""
+    """How one Service address is announced."""
 
     address: str
-    """The address."""
+    """The Service address."""
     services: list[str]
-    """The Services that have it, as `NAMESPACE/NAME`."""
+    """The Services that use the address, as `NAMESPACE/NAME`."""
     mode: str
-    """`local` or `remote`."""
+    """`local` (layer 2) or `remote` (BGP)."""
     node: str | None
-    """The node that answers for a local address."""
+    """The node that responds to ARP or NDP for a `local` address."""
     here: bool
     """Whether this node has the address."""
     why: str
-    """The reason for the choice, or why no node has it and what to do."""
+    """Why the node was elected, or why no node announces the address and what to do."""
     announced: bool
-    """Whether any node has it."""
+    """Whether any node announces the address."""
     reason: str
     """
-    Empty if so. Otherwise `NoEndpoints`, `AddressInUse` or `NoNode`. While an address moves, `NoNode` can
-    last for a few seconds.
+    `NoEndpoints`, `AddressInUse` or `NoNode`, or empty if the address is announced. While an address moves,
+    `NoNode` can last for a few seconds.
     """
     chosen: str | None
-    """The node for a local address, also while another host or an absent node has the address."""
+    """The node elected for a `local` address, even while another host or an absent node has the address."""
     device: str | None
-    """The interface of that node."""
+    """The interface on the elected node."""
     previous: str | None
-    """If the address has come here from a running node, the address of that node."""
+    """The IP of the previous node, if the address has moved here from a running node."""
     second: str | None
-    """Another node that answers for the address too."""
+    """Another node that also responds for the address."""
     is_fast: bool
-    """Whether its pool has `fast_failover`."""
+    """Whether the address is from a pool with `fast_failover`."""
     rechecks: bool
-    """Whether this node may be cut off, and so looks for a second node with the address."""
+    """Whether this node may be isolated, and therefore checks whether a second node has the address."""
     owner: str | None
-    """The node whose own address it is."""
+    """The node that uses this address as its own node IP, if any."""
     length: int | None
-    """The prefix length on the interface. Null: the default."""
+    """The prefix length on the interface, or null for the default."""
     skips_dad: bool
-    """Whether the probe for an IPv6 address is left out."""
+    """Whether IPv6 duplicate address detection is skipped."""
     ports: list[str] | None
-    """The ports of these Services, such as `80/TCP`. Null: not known."""
+    """The ports of the Services, such as `80/TCP`. Null if unknown."""
 
 
 class CalicoDetection(TypedDict):
@@ -150,26 +153,26 @@ class CalicoDetection(TypedDict):
 
 
 class Announcements(TypedDict):
-    """The nodes for the addresses of Services."""
+    """The nodes that announce Service addresses."""
 
     name: str
-    """This node."""
+    """The name of this node."""
     version: str
-    """Changes with the content. Equal answers have equal versions, also after a restart."""
+    """Identifies the content. Equal responses have equal versions, even after a restart."""
     known: bool
-    """False while the daemon has not read the Services, or is in no cluster."""
+    """False until the daemon has read the Services and joined a cluster."""
     why: str
-    """Why the answer may be incomplete; otherwise empty."""
+    """Why the response may be incomplete. Empty if it is complete."""
     members: str
-    """Changes when the live members change, and whenever two nodes may have had one address."""
+    """Changes when the live members change, and whenever two nodes may have had the same address."""
     watched: list[WatchedLink]
     """The interfaces that this node probes."""
     calico: list[CalicoDetection]
-    """This node adds no address that one of these detections could choose. Empty without Calico."""
+    """Calico's autodetection. This node adds no address that Calico could choose. Empty without Calico."""
     in_use: dict[str, str]
     """
-    The addresses of gateways and of the API server, each with its role. The controller assigns none of them.
-    Addresses of nodes are left out.
+    The addresses of gateways and of the API server, each with its role. The controller never assigns them.
+    Node addresses are omitted.
     """
     addresses: list[Announcement]
-    """One for each address."""
+    """One entry for each Service address."""

@@ -1,4 +1,4 @@
-"""The answers about the state of one daemon."""
+"""The response types for the state of one daemon."""
 
 from typing import Annotated, Any, TypedDict
 
@@ -18,27 +18,27 @@ class Status(Identity, DaemonState):
     """The state of this daemon."""
 
     version: str
-    """Its release."""
+    """The daemon's weaveipam version."""
     ready: bool
-    """Whether it can allocate."""
+    """Whether the daemon can allocate addresses."""
     pools: list[Pool]
     """All pools."""
     pending: int
-    """Requests that wait for an answer."""
+    """The number of pending requests."""
     outgoing: int
-    """Transfers that the receiver has not confirmed."""
+    """The number of transfers that their receivers have not acknowledged yet."""
     conflicts: list[str]
-    """Up to 100 sentences."""
+    """Human-readable descriptions of up to 100 conflicts."""
     contested: int
-    """Addresses that this daemon and another one both claim."""
+    """The number of addresses that both this daemon and another one claim to own."""
     foreign: int
-    """Addresses that are in use here, and that other daemons own."""
+    """The number of addresses that are in use here, but are owned by other daemons."""
     unadopted: int
-    """Those of `foreign` that their owner does not protect yet."""
+    """The number of `foreign` addresses that their owner does not protect yet."""
     lent: int
-    """Addresses of this daemon that are in use at other daemons."""
+    """The number of this daemon's addresses that are in use on other daemons."""
     twice: int
-    """Addresses that two keys use."""
+    """The number of duplicate IPs, which are allocated to two keys."""
     closed: list[Identity]
     """Identities whose removal is decided, and that still own addresses."""
     sealed: bool
@@ -46,20 +46,20 @@ class Status(Identity, DaemonState):
 
 
 class Run(Place):
-    """A range of addresses with one owner."""
+    """A range of addresses with a single owner."""
 
     owner: str
-    """The daemon that owns it."""
+    """The daemon that owns the range."""
     owner_incarnation: str
-    """The number of its identity: 16 hexadecimal digits."""
+    """The daemon's incarnation number, as 16 hexadecimal digits."""
     generation: int
-    """With `epoch`, the version of this statement."""
+    """The first part of the token, which is the version of this ownership record."""
     epoch: int
-    """With `generation`, the version of this statement."""
+    """The second part of the token."""
     author: str
-    """The daemon that made the statement."""
+    """The daemon that wrote this ownership record."""
     author_incarnation: str
-    """The number of its identity: 16 hexadecimal digits."""
+    """The daemon's incarnation number, as 16 hexadecimal digits."""
 
 
 class Problem(TypedDict):
@@ -78,95 +78,95 @@ class Problem(TypedDict):
 
 
 class Holder(TypedDict):
-    """A key at a daemon."""
+    """A key and the daemon that holds it."""
 
     key: str
-    """The key with the address."""
+    """The key that uses the addresses."""
     holder: str
-    """The daemon that has the key."""
+    """The daemon that holds the key."""
     holder_incarnation: str
-    """The number of its identity: 16 hexadecimal digits."""
+    """The daemon's incarnation number, as 16 hexadecimal digits."""
 
 
 class ForeignAddresses(Place):
-    """Addresses that a key uses here."""
+    """Addresses that a key on this daemon uses, but that another daemon owns."""
 
     key: str
-    """The key with the address."""
+    """The key that uses the addresses."""
     owner: str
-    """Their owner."""
+    """The daemon that owns the addresses."""
     owner_incarnation: str
-    """The number of its identity: 16 hexadecimal digits."""
+    """The daemon's incarnation number, as 16 hexadecimal digits."""
     adopted: bool
-    """Whether the owner protects them for the key."""
+    """Whether the owner protects the addresses for the key."""
 
 
 class LentAddresses(Place, Holder):
-    """Addresses that a key uses at another daemon."""
+    """Addresses that this daemon owns, but that a key on another daemon uses."""
 
 
 class AddressesUsedTwice(Place):
-    """Addresses that two keys use."""
+    """Duplicate IPs, which are allocated to two keys."""
 
     holders: list[Holder]
-    """The two."""
+    """The two keys."""
 
 
 class Conflicts(TypedDict):
-    """Addresses that are in use away from their owner, or twice."""
+    """Duplicate IPs, and addresses that are in use on a daemon other than their owner."""
 
     contested: list[dict[str, Any]]
     """Always empty. Version 0.1.0 listed addresses with two owners here."""
     foreign: list[ForeignAddresses]
-    """In use here, and owned by other daemons."""
+    """Addresses that are in use here, but are owned by other daemons."""
     lent: list[LentAddresses]
-    """Owned by this daemon, and in use at others."""
+    """Addresses that this daemon owns, but that are in use on other daemons."""
     twice: list[AddressesUsedTwice]
-    """In use by two keys."""
+    """Addresses that are allocated to two keys."""
 
 
 class Resolution(TypedDict):
     """The owner of a range."""
 
     detail: str
-    """A sentence."""
+    """A human-readable statement of who owns the range."""
 
 
 class Event(TypedDict):
     """An event of this daemon."""
 
     id: int
-    """It grows."""
+    """The event's ID. Later events have higher IDs."""
     at: Time
-    """By the clock of the host."""
+    """When the event occurred, by the clock of the daemon's host."""
     level: Annotated[str, OneOf(("info", "warning", "error"))]
-    """Its importance."""
+    """The severity."""
     event: str
-    """Its name in the log."""
+    """The event's name in the log."""
     text: str
-    """A sentence."""
+    """A human-readable description."""
 
 
 class Events(TypedDict):
     """The latest events."""
 
     events: list[Event]
-    """Oldest first."""
+    """The events, oldest first."""
     last: int
-    """The position for your next request."""
+    """The position to pass as `after` in the next request."""
 
 
 class Health(TypedDict):
-    """The daemon works."""
+    """The response of a healthy daemon."""
 
     status: str
-    """`ok`."""
+    """Always `ok`."""
 
 
 class Readiness(TypedDict):
-    """The daemon can allocate."""
+    """The response of a daemon that can allocate addresses."""
 
     ready: bool
-    """True."""
+    """Always true."""
     state: str
     """`forming`, `joining`, `syncing`, `ready`, `leaving` or `left`."""

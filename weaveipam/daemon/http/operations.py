@@ -54,26 +54,31 @@ class Operation(NamedTuple):
         return self.route.partition(" ")[2]
 
 
-_SLASHES = "Write it percent-encoded. A slash can be `%2F` or `/`."
+_SLASHES = "Percent-encode it. A slash can be written as `%2F` or `/`."
 _KEY = {"key": schema.KEY.about(f"The key of the allocation. {_SLASHES}")}
 _BY_KEY = {"address": schema.ADDRESS.about(""), "network": schema.NETWORK}
 _BY_ADDRESS = {"address": schema.ADDRESS.like("10.32.0.7").required(), "network": schema.NETWORK}
 _MEMBERS = {"wait": parameters.WAIT_FOR_MEMBERS}
 _AT_MEMBER = {
-    "node": text("The member that has the addresses.").required("name the member that has the addresses"),
+    "node": text("The member that holds the allocation.").required("name the member that has the addresses"),
     **_MEMBERS,
 }
 _DECISION = {"wait": parameters.WAIT_FOR_DECISION}
 _POOL = {"name": text("The name of the pool.").like("vms")}
 _POOL_CHANGE = {**_DECISION, "drain": parameters.DRAIN}
-_POOL_KEEPS = {**_DECISION, "drain": parameters.DRAIN.about("It has no effect: the pool loses no address.")}
+_POOL_KEEPS = {
+    **_DECISION,
+    "drain": parameters.DRAIN.about(
+        "Has no effect, because this operation removes no addresses from the pool."
+    ),
+}
 
 _ALLOCATIONS = {
     "allocate": Operation(
         "POST /v1/allocations",
         answers.Allocation,
-        "Allocate addresses. A key that has an allocation already gets the same answer, and its `ttl` begins"
-        " anew. So you can safely repeat the request.",
+        "Allocate addresses. If the key already has an allocation, that allocation is returned and"
+        " its `ttl` restarts, so it is safe to repeat the request.",
         {
             "wait": parameters.WAIT_FOR_ADDRESSES,
             "dry_run": flag(
@@ -87,15 +92,16 @@ _ALLOCATIONS = {
     "list_allocations": Operation(
         "GET /v1/allocations",
         list[answers.Allocation],
-        "List the allocations of this daemon.",
+        "List this daemon's allocations.",
         {"pool": schema.FILTERS["pool"]},
         refusals=(404,),
     ),
     "release": Operation(
         "DELETE /v1/allocations/{key:.+}",
         answers.Released,
-        "Release the addresses of a key at this daemon. It is no error if the key has none here. For a"
-        " cluster-wide key, which another daemon may hold, use `DELETE /v1/cluster/keys/{key}`.",
+        "Release a key's addresses on this daemon. The request also succeeds if the key has none"
+        " here. For a cluster-wide key, which another daemon may hold, use `DELETE"
+        " /v1/cluster/keys/{key}`.",
         _BY_KEY,
         variables=_KEY,
         refusals=(404, 409),
@@ -110,7 +116,7 @@ _ALLOCATIONS = {
     "look_up": Operation(
         "GET /v1/lookup/{subject:.+}",
         answers.Finding,
-        "Look up a key or an address at this daemon.",
+        "Look up a key or an address on this daemon.",
         {"network": schema.NETWORK},
         variables={"subject": schema.KEY.about(f"An address or a key. {_SLASHES}")},
         refusals=(404,),
@@ -118,9 +124,9 @@ _ALLOCATIONS = {
     "follow_allocations": Operation(
         "GET /v1/changes",
         answers.AllocationChanges,
-        "Follow the changes of this daemon's allocations. Without `after`, the answer only has the present"
-        " position. After a restart of the daemon, or if you are more than 10,000 changes behind, the answer"
-        " is `conflict`.",
+        "Watch this daemon's allocations for changes. Without `after`, the response contains only the"
+        " current position. The request fails with `conflict` if the daemon has restarted, or if you"
+        " are more than 10,000 changes behind.",
         {"after": parameters.POSITION, "wait": parameters.WAIT_FOR_NEWS},
         refusals=(409,),
     ),
@@ -129,18 +135,25 @@ _CLUSTER = {
     "look_up_in_cluster": Operation(
         "GET /v1/cluster/lookup/{subject:.+}",
         answers.ClusterFinding,
-        "Look up an address, a key or a pod at all members.",
-        {"network": schema.NETWORK.about("The network. Default: all for a key, else `default`."), **_MEMBERS},
+        "Look up an address, a key or a pod on all members.",
+        {
+            "network": schema.NETWORK.about(
+                "The network. Default: all networks for a key, otherwise `default`."
+            ),
+            **_MEMBERS,
+        },
         variables={"subject": schema.KEY.about(f"An address, a key, or `NAMESPACE/POD`. {_SLASHES}")},
         refusals=(404,),
     ),
     "get_history": Operation(
         "GET /v1/cluster/history/{subject:.+}",
         answers.History,
-        "List the present and the ended allocations of an address, key, pod, Service or container.",
+        "List the current and past allocations of an address, key, pod, Service or container.",
         {
-            "at": parameters.TIME.about("Only those that existed in this second."),
-            "until": parameters.TIME.about("Only those that existed at any time from `at` to this one."),
+            "at": parameters.TIME.about("Return only allocations that existed during this second."),
+            "until": parameters.TIME.about(
+                "Return only allocations that existed at any time between `at` and this time."
+            ),
             "local": parameters.LOCAL,
             **_MEMBERS,
         },
@@ -153,11 +166,13 @@ _CLUSTER = {
     "list_cluster_allocations": Operation(
         "GET /v1/cluster/allocations",
         answers.ClusterAllocations,
-        "List the allocations of all members. A long list arrives page by page, in one answer.",
+        "List the allocations of all members. A long list is streamed in a single response.",
         {
             **{name: schema.FILTERS[name] for name in ("pool", "network", "namespace", "label")},
-            "node": text("Only allocations of this member."),
-            "search": text("Only those with this text in their key, address, pod, Service or container."),
+            "node": text("Return only this member's allocations."),
+            "search": text(
+                "Return only allocations with this text in their key, address, pod, Service or container."
+            ),
             "range": schema.FILTERS["range"],
             **_MEMBERS,
         },
@@ -166,7 +181,7 @@ _CLUSTER = {
     "release_at_member": Operation(
         "DELETE /v1/cluster/allocations/{key:.+}",
         answers.ClusterReleased,
-        "Release the addresses of a key at any member.",
+        "Release a key's addresses on a given member.",
         {**_BY_KEY, **_AT_MEMBER},
         variables=_KEY,
         refusals=(404, 409),
@@ -174,30 +189,37 @@ _CLUSTER = {
     "release_address_at_member": Operation(
         "DELETE /v1/cluster/allocations",
         answers.ClusterReleased,
-        "Release the allocation that contains an address at any member.",
+        "Release the allocation that contains an address on a given member.",
         {**_BY_ADDRESS, **_AT_MEMBER},
         refusals=(404, 409),
     ),
     "release_anywhere": Operation(
         "DELETE /v1/cluster/keys/{key:.+}",
         answers.ClusterReleased,
-        "Release an allocation without naming its member. Without `address`, it is this daemon's key, or else"
-        " the cluster-wide one.",
-        {**_BY_KEY, "address": schema.ADDRESS.about("Only if the key has this address."), **_MEMBERS},
+        "Release an allocation without specifying its member. Without `address`, the request releases"
+        " this daemon's key, or else the cluster-wide key.",
+        {
+            **_BY_KEY,
+            "address": schema.ADDRESS.about("Release the key only if it has this address."),
+            **_MEMBERS,
+        },
         variables=_KEY,
         refusals=(409,),
     ),
     "list_cluster_pools": Operation(
         "GET /v1/cluster/pools",
         answers.ClusterPools,
-        "Count the addresses of each pool at all members.",
+        "Show the cluster-wide usage of each pool.",
         _MEMBERS,
     ),
     "check_cluster": Operation(
         "GET /v1/cluster/check",
         answers.ClusterCheck,
-        "List the state and the problems of all members. Each member first looks at its network again.",
-        {**_MEMBERS, "cached": flag("Whether the members answer with what they found last time.")},
+        "List the state and the problems of all members. Each member first inspects its network again.",
+        {
+            **_MEMBERS,
+            "cached": flag("Whether the members return the results of their last inspection instead."),
+        },
     ),
     "audit_cluster": Operation(
         "GET /v1/cluster/audit",
@@ -209,8 +231,8 @@ _CLUSTER = {
     "probe_cluster": Operation(
         "POST /v1/cluster/probe",
         answers.ClusterCheck,
-        "Check all members, and the paths between them. Each member sends packets to some others, which it"
-        " chooses itself. It takes up to 20 seconds.",
+        "Check all members and the network paths between them. Each member probes several others of"
+        " its own choice, which takes up to 20 seconds.",
         _MEMBERS,
     ),
 }
@@ -219,8 +241,8 @@ _POOLS = {
     "create_pool": Operation(
         "POST /v1/pools",
         answers.PoolChanged,
-        'Create a pool. It is no error to repeat the request. With `"ranges": "/26"` and `parent` or'
-        " `selector`, the pool is a free block of another pool.",
+        'Create a pool. It is safe to repeat the request. With a prefix length such as `"ranges":'
+        ' "/26"`, and `parent` or `selector`, the pool gets a free block of another pool.',
         _POOL_KEEPS,
         Body("NewPool"),
         refusals=(404, 409),
@@ -228,8 +250,8 @@ _POOLS = {
     "replace_pool": Operation(
         "PUT /v1/pools/{name}",
         answers.PoolChanged,
-        "Replace all settings of a pool. `name`, `network`, `kind` and `disabled` stay if the body does not"
-        " have them.",
+        "Replace all settings of a pool. `name`, `network`, `kind` and `disabled` keep their values"
+        " if the body omits them.",
         _POOL_CHANGE,
         Body("PoolReplacement"),
         _POOL,
@@ -238,9 +260,10 @@ _POOLS = {
     "change_pool": Operation(
         "PATCH /v1/pools/{name}",
         answers.PoolChanged,
-        "Change some settings of a pool. They apply to all its ranges. `null` returns a setting to its"
-        " default. Entries of `labels`, `preallocate` and `dns` are changed one by one. If the body has"
-        " `ranges`, repeat the settings that belong to them, such as `gateway` and `exclude`.",
+        "Change some settings of a pool. The settings apply to all its ranges, and `null` resets a"
+        " setting to its default. The entries of `labels`, `preallocate` and `dns` are merged"
+        " individually. If the body contains `ranges`, repeat the settings that belong to them, such"
+        " as `gateway` and `exclude`.",
         _POOL_CHANGE,
         Body("PoolPatch"),
         _POOL,
@@ -249,7 +272,7 @@ _POOLS = {
     "delete_pool": Operation(
         "DELETE /v1/pools/{name}",
         answers.PoolChanged,
-        "Delete a pool. It is no error if it does not exist.",
+        "Delete a pool. The request also succeeds if the pool does not exist.",
         _POOL_CHANGE,
         variables=_POOL,
         refusals=(404, 409),
@@ -257,7 +280,7 @@ _POOLS = {
     "disable_pool": Operation(
         "POST /v1/pools/{name}/disable",
         answers.PoolChanged,
-        "Stop allocating the addresses of a pool. Its allocations stay.",
+        "Stop allocating from a pool. Existing allocations are kept.",
         _POOL_KEEPS,
         variables=_POOL,
         refusals=(404, 409),
@@ -265,7 +288,7 @@ _POOLS = {
     "enable_pool": Operation(
         "POST /v1/pools/{name}/enable",
         answers.PoolChanged,
-        "Allocate the addresses of a pool again.",
+        "Resume allocating from a pool.",
         _POOL_KEEPS,
         variables=_POOL,
         refusals=(404, 409),
@@ -273,14 +296,15 @@ _POOLS = {
     "follow_pools": Operation(
         "GET /v1/changes/pools",
         answers.PoolChanges,
-        "List the pools that have changed. It costs the same with few and many pools, and does not wait.",
-        {"after": parameters.POSITION.about("`last` of the answer before. Begin with `0`.").like("0")},
+        "List the pools that have changed. The request returns immediately, and its cost does not"
+        " depend on the total number of pools.",
+        {"after": parameters.POSITION.about("`last` from the previous response, or `0` at first.").like("0")},
     ),
     "list_networks": Operation("GET /v1/networks", list[answers.Network], "List the networks."),
     "create_network": Operation(
         "POST /v1/networks",
         answers.NetworkChanged,
-        "Create a network. It is no error if it exists.",
+        "Create a network. The request also succeeds if the network exists.",
         _DECISION,
         schema.NEW_NETWORK,
         refusals=(409,),
@@ -288,7 +312,8 @@ _POOLS = {
     "delete_network": Operation(
         "DELETE /v1/networks/{name}",
         answers.NetworkChanged,
-        "Delete a network. It is no error if it does not exist. While it has pools, the answer is `in-use`.",
+        "Delete a network. The request also succeeds if the network does not exist, and fails with"
+        " `in-use` while the network has pools.",
         _DECISION,
         variables={"name": text("The name of the network.")},
         refusals=(404, 409),
@@ -299,116 +324,123 @@ _STATE = {
     "list_runs": Operation(
         "GET /v1/ring",
         list[answers.Run],
-        "List the owners of addresses.",
-        {"network": line("Only this network.", absent=None), "family": parameters.FAMILY},
+        "List the address ranges and their owners.",
+        {"network": line("Return only this network.", absent=None), "family": parameters.FAMILY},
         refusals=(404,),
     ),
     "check": Operation(
         "GET /v1/check",
         list[answers.Problem],
-        "List the problems of this daemon. The list is empty if all is well.",
+        "List this daemon's problems. The list is empty if there are none.",
     ),
     "list_conflicts": Operation(
-        "GET /v1/conflicts", answers.Conflicts, "List the conflicts that this daemon knows."
+        "GET /v1/conflicts", answers.Conflicts, "List the address conflicts that this daemon knows of."
     ),
     "resolve_conflict": Operation(
         "POST /v1/conflicts/resolve",
         answers.Resolution,
-        "Say who owns a range. It changes nothing.",
+        "Show who owns a range. The request changes nothing.",
         body=schema.RESOLUTION,
         refusals=(404, 409),
     ),
     "list_events": Operation(
         "GET /v1/events",
         answers.Events,
-        "List the latest events of this daemon, up to 1,000.",
+        "List this daemon's latest events, up to 1,000.",
         {"after": parameters.EVENT_ID, "wait": parameters.WAIT_FOR_NEWS},
     ),
     "get_health": Operation(
-        "GET /healthz", answers.Health, "Ask whether the daemon works. It need not be ready.", is_public=True
+        "GET /healthz",
+        answers.Health,
+        "Check whether the daemon is healthy (liveness). A healthy daemon is not necessarily ready.",
+        is_public=True,
     ),
     "get_readiness": Operation(
         "GET /readyz",
         answers.Readiness,
-        "Ask whether the daemon can allocate. If it cannot, the answer is 503 with the reason.",
+        "Check whether the daemon can allocate addresses (readiness). If it cannot, the response has"
+        " status 503 and gives the reason.",
         is_public=True,
     ),
-    "get_metrics": Operation("GET /metrics", str, "Read the metrics for Prometheus.", is_public=True),
-    "get_openapi": Operation("GET /v1/openapi.json", answers.OpenApi, "Read this description of the API."),
+    "get_metrics": Operation("GET /metrics", str, "Get the Prometheus metrics.", is_public=True),
+    "get_openapi": Operation("GET /v1/openapi.json", answers.OpenApi, "Get this OpenAPI document."),
 }
 _ROUTING = {
     "get_routes": Operation(
         "GET /v1/routes",
         answers.RoutingView,
-        "Show which member has which addresses, for programs that keep routes.",
+        "Show which member owns which addresses, for programs that manage routes.",
         {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_NEWS, "pools": parameters.POOL_NAMES},
     ),
     "get_announcements": Operation(
         "GET /v1/announcements",
         answers.Announcements,
-        "Show which node announces each address of a Service. Each daemon answers for the whole cluster.",
+        "Show which node announces each Service address. Every daemon reports the whole cluster.",
         {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_NEWS, "links": parameters.LINKS},
     ),
 }
 _MEMBERSHIP = {
     "list_members": Operation(
-        "GET /v1/members", list[answers.Member], "List the members that this daemon knows."
+        "GET /v1/members", list[answers.Member], "List the members that this daemon knows of."
     ),
     "remove_member": Operation(
         "POST /v1/peers/{name}/remove",
         answers.RollCall,
-        "Remove a daemon that is permanently gone. Repeat the request until it is in `removed`, and not"
-        " in `awaited`.",
+        "Remove a daemon that is permanently gone. Repeat the request until the daemon is listed in"
+        " `removed`, and not in `awaited`.",
         body=schema.REMOVAL,
         variables={"name": schema.DAEMON},
         refusals=(404, 409),
     ),
     "get_decisions": Operation(
-        "GET /v1/decisions", answers.RollCall, "Show the progress of removals, and of changes of pools."
+        "GET /v1/decisions", answers.RollCall, "Show the progress of removals and pool changes."
     ),
     "replace_electors": Operation(
         "POST /v1/electors/replace",
         answers.RollCall,
-        "Choose other electors, before most of the present ones go.",
+        "Replace electors (voting members), before a majority of them is shut down.",
         body=schema.ELECTORS,
         refusals=(404, 409),
     ),
     "get_departure": Operation(
         "GET /v1/leave",
         answers.Departure,
-        "Show which members would get the addresses, or what a leave waits for.",
+        "Show which members would receive the addresses, or what a leave is waiting for.",
     ),
     "leave": Operation(
         "POST /v1/leave",
         answers.Departure,
-        "Begin to leave the cluster. If something is in the way, the answer is `conflict`.",
+        "Start leaving the cluster. The request fails with `conflict` if something prevents the leave.",
         refusals=(409,),
     ),
     "cancel_leave": Operation("DELETE /v1/leave", answers.Departure, "Cancel a leave.", refusals=(409,)),
     "join": Operation(
-        "POST /v1/join", answers.Status, "Join again after a leave on Kubernetes.", refusals=(409,)
+        "POST /v1/join", answers.Status, "Rejoin the cluster after a leave on Kubernetes.", refusals=(409,)
     ),
 }
 _CONFIGURATION = {
     "get_configuration": Operation(
-        "GET /v1/config", answers.Configuration, "Show the options and the pools. Keys are never shown."
+        "GET /v1/config",
+        answers.Configuration,
+        "Show the options and the pools. Encryption keys are never shown.",
     ),
     "reload": Operation(
         "POST /v1/reload",
         answers.Reload,
-        "Read the configuration again. If it is wrong, the answer is `invalid` with a list of `errors`.",
-        {**_DECISION, "dry_run": flag("Whether to show the changes, and make none.")},
+        "Reload the configuration. If it has errors, the request fails with `invalid` and lists them"
+        " in `errors`.",
+        {**_DECISION, "dry_run": flag("Whether to only show the changes, without applying them.")},
         refusals=(409,),
     ),
     "list_keys": Operation(
         "GET /v1/keyring",
         list[answers.Key],
-        "List the keys that encrypt packets. The one in use is the first.",
+        "List the gossip encryption keys, starting with the active key.",
     ),
     "add_key": Operation(
         "POST /v1/keyring/keys",
         list[answers.Key],
-        "Accept one more key.",
+        "Accept an additional encryption key.",
         body=schema.NEW_KEY,
         refusals=(404, 409),
         is_local=True,
@@ -416,7 +448,7 @@ _CONFIGURATION = {
     "use_key": Operation(
         "PUT /v1/keyring/used",
         list[answers.Key],
-        "Send with a key.",
+        "Choose the key that encrypts outgoing packets.",
         body=schema.KEY_CHOICE,
         refusals=(404, 409),
         is_local=True,
@@ -424,15 +456,15 @@ _CONFIGURATION = {
     "remove_key": Operation(
         "DELETE /v1/keyring/keys/{id}",
         list[answers.Key],
-        "Stop accepting a key.",
-        variables={"id": text("The id of the key.")},
+        "Stop accepting an encryption key.",
+        variables={"id": text("The ID of the key.")},
         refusals=(404, 409),
         is_local=True,
     ),
     "reload_keys": Operation(
         "POST /v1/keyring/reload",
         list[answers.Key],
-        "Read the key file again.",
+        "Reload the key file.",
         refusals=(404, 409),
         is_local=True,
     ),
@@ -442,7 +474,7 @@ _CONFIGURATION = {
     "create_token": Operation(
         "POST /v1/tokens",
         answers.Token,
-        "Create a token for the port of this daemon.",
+        "Create a token for this daemon's HTTP port.",
         body=schema.NEW_TOKEN,
         refusals=(404, 409),
         is_local=True,
@@ -450,7 +482,7 @@ _CONFIGURATION = {
     "revoke_token": Operation(
         "DELETE /v1/tokens/{name}",
         list[answers.Token],
-        "Revoke a token. Its running requests end.",
+        "Revoke a token. Its requests in progress are aborted.",
         variables={"name": text("The name of the token.")},
         refusals=(404,),
         is_local=True,
@@ -460,7 +492,7 @@ _INTERNAL = {
     "restore_allocations": Operation(
         "POST /v1/cluster/restore",
         answers.Restored,
-        "Claim the allocations of a backup at a member. Holds, `disabled` and `node_limit` do not apply.",
+        "Restore allocations from a backup on a member. Holds, `disabled` and `node_limit` do not apply.",
         {
             "node": schema.DAEMON.about("The member. Without claims, the default is to probe all members."),
             "dry_run": flag("Whether the member only obtains the addresses from their owners."),
@@ -481,15 +513,15 @@ _INTERNAL = {
     "report_node": Operation(
         "POST /v1/announcements",
         answers.Announcements,
-        "Report the interfaces of the node, and what its probes have found. The daemon publishes this to all"
-        " members.",
+        "Report the node's interfaces and the results of its probes. The daemon publishes the report"
+        " to all members.",
         body=Body("NodeReport"),
         is_internal=True,
     ),
     "report_netbox": Operation(
         "PUT /v1/netbox/problems",
         list[answers.Problem],
-        "Replace the problems of `weaveipam netbox sync`. Checks of this daemon list them until they expire.",
+        "Replace the problems of `weaveipam netbox sync`. This daemon's checks list them until they expire.",
         body=schema.NETBOX_REPORT,
         refusals=(404,),
         is_local=True,
@@ -500,21 +532,25 @@ _INTERNAL = {
 GROUPS: Mapping[str, tuple[str, Mapping[str, Operation]]] = {
     "allocations": ("The allocations of this daemon.", _ALLOCATIONS),
     "cluster": (
-        "The daemon asks the other members for these. An answer is complete if `unanswered` is empty.",
+        "Operations that query the other members. A result is complete if `unanswered` is empty.",
         _CLUSTER,
     ),
     "pools": (
         (
-            "Pools and networks. A majority of the electors must agree to a change, and so must the owners"
-            " of addresses that a pool loses. Meanwhile `stalled` of the roll call names those that are dead."
+            "Pools and networks. A change requires a quorum of the electors, and the owners of any"
+            " addresses that a pool loses. While a change waits, `stalled` in `GET /v1/decisions` lists"
+            " the dead members."
         ),
         _POOLS,
     ),
     "state": ("The state of this daemon.", _STATE),
-    "routing": ("Where packets for the addresses must go.", _ROUTING),
+    "routing": ("Routes to pods, and announcements of Service addresses.", _ROUTING),
     "members": ("The members of the cluster.", _MEMBERSHIP),
-    "configuration": ("Options, keys and tokens.", _CONFIGURATION),
-    "internal": ("Only for the processes of weaveipam. Other clients must not send these.", _INTERNAL),
+    "configuration": ("Options, encryption keys and tokens.", _CONFIGURATION),
+    "internal": (
+        "Reserved for weaveipam's own processes. Other clients must not use these operations.",
+        _INTERNAL,
+    ),
 }
 """The description and the operations of each tag. Generated clients use the names of both."""
 OPERATIONS: Mapping[str, Operation] = {

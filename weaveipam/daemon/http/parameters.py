@@ -63,37 +63,37 @@ def _links(query: Fields, name: str) -> tuple[Link, ...]:
 
 
 WAIT_FOR_ADDRESSES = seconds(
-    "Seconds to wait for addresses of other daemons, or for the cluster to begin.", WAIT_S, WAIT_S_MAX
+    "Seconds to wait for addresses from other daemons, or for the cluster to form.", WAIT_S, WAIT_S_MAX
 )
 WAIT_FOR_DECISION = seconds(
-    "Seconds to wait until the members agree. After that, nothing is changed.", WAIT_S, WAIT_S_MAX
+    "Seconds to wait for the members to agree. After a timeout, nothing is changed.", WAIT_S, WAIT_S_MAX
 )
-WAIT_FOR_MEMBERS = seconds("Seconds that the members have to answer.", MEMBERS_WAIT_S, WAIT_S_MAX)
+WAIT_FOR_MEMBERS = seconds("Seconds to wait for the members to respond.", MEMBERS_WAIT_S, WAIT_S_MAX)
 WAIT_FOR_NEWS = seconds("With `after`: seconds to wait for a change.", WAIT_S, POLL_S_MAX)
-LOCAL = flag("Ask only this daemon.")
+LOCAL = flag("Whether to query only this daemon.")
 DRAIN = flag(
-    "Whether to wait until the addresses that the pool loses are free. The daemons stop allocating them."
-    " Otherwise the change is refused while any is in use."
+    "Whether to stop allocating the addresses that the pool loses, and wait until they are free."
+    " Otherwise the change is rejected while any of them is in use."
 )
-POSITION = line("`last` of the answer before.")
-VERSION = text("`version` of the answer before. The daemon waits while the answer has this version.")
+POSITION = line("`last` from the previous response.")
+VERSION = text("`version` from the previous response. The request waits until it changes.")
 EVENT_ID = Field(
-    "`last` of the answer before. The answer has the events since then, also after a restart of the daemon.",
+    "`last` from the previous response. Returns the events since then, even after a daemon restart.",
     {"type": "integer", "minimum": 0},
     _event_id,
     absent=0,
 )
 TIME = Field("A time.", {"type": "string", "format": "date-time"}, _time)
-FAMILY = Field("Only this family.", {"type": "integer", "enum": [*map(int, Family)]}, _family)
+FAMILY = Field("Return only this IP family.", {"type": "integer", "enum": [*map(int, Family)]}, _family)
 POOL_NAMES = Field(
-    "Names of pools, with commas between them. Default: all pools that can be routed.",
+    "Comma-separated pool names. Default: all pools that can be routed.",
     {"type": "string", "minLength": 1},
     _pool_names,
     absent=(),
 )
 LINKS = Field(
-    "Only for `weaveipam routes` of release 0.1.0, which reports the interfaces of the node with it: CIDRs"
-    " with `,` between those of one interface and `;` between interfaces, or `none`.",
+    "Used only by `weaveipam routes` 0.1.0, to report the node's interfaces. The value is `none`,"
+    " or CIDRs with `,` between those of one interface and `;` between interfaces.",
     {"type": "string", "deprecated": True},
     _links,
 )

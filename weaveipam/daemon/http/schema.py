@@ -96,20 +96,20 @@ def _new_name(fields: Fields, key: str) -> str:
     return fields.text(key)
 
 
-KEY = short_line("The name of the allocation.", KEY_BYTES_MAX).like("vm-1")
+KEY = short_line("The ID of the allocation, chosen by the client.", KEY_BYTES_MAX).like("vm-1")
 NETWORK = line(f"The network. Default: `{DEFAULT_NETWORK}`.", absent=DEFAULT_NETWORK).like(DEFAULT_NETWORK)
-ADDRESS = parsed("An address of the allocation. All its addresses are released.", parse_address)
+ADDRESS = parsed("Any address of the allocation. All its addresses are released.", parse_address)
 DAEMON = line("The name of a daemon.", OWNER_CHARACTERS_MAX)
 FILTERS: Form = {
-    "pool": line("Only allocations with an address of this pool.", absent=None),
-    "network": line("Only allocations in this network.", absent=None),
-    "namespace": line("Only allocations with this value of the label `namespace`.", LABEL_BYTES_MAX),
+    "pool": line("Return only allocations with an address from this pool.", absent=None),
+    "network": line("Return only allocations in this network.", absent=None),
+    "namespace": line("Return only allocations with this `namespace` label.", LABEL_BYTES_MAX),
     "label": Field(
-        "Only allocations with this label: `NAME=VALUE`.", line_schema(2 * LABEL_BYTES_MAX), _label
+        "Return only allocations with this label, as `NAME=VALUE`.", line_schema(2 * LABEL_BYTES_MAX), _label
     ),
     "range": parsed(
-        "Only allocations in this range. Only the members are asked that have addresses there, and `network`"
-        f" is `{DEFAULT_NETWORK}` if you leave it out.",
+        "Return only allocations in this range. Only members with addresses in the range are queried, and"
+        f" `network` defaults to `{DEFAULT_NETWORK}`.",
         parse_range,
     ),
 }
@@ -120,8 +120,10 @@ _SUBJECT = Body(
     {
         "namespace": line("The namespace of the pod.", LABEL_BYTES_MAX),
         "name": line("The name of the pod.", LABEL_BYTES_MAX),
-        "labels": labels("All labels of the pod. Default: they are not known.", absent=None),
-        "namespace_labels": labels("All labels of its namespace. Default: they are not known.", absent=None),
+        "labels": labels("All labels of the pod. If omitted, they are treated as unknown.", absent=None),
+        "namespace_labels": labels(
+            "All labels of the pod's namespace. If omitted, they are treated as unknown.", absent=None
+        ),
     },
 )
 ALLOCATION = Body(
@@ -129,16 +131,17 @@ ALLOCATION = Body(
     {
         "key": KEY.required(),
         "network": NETWORK,
-        "pool": line("Only from this pool. Default: the pools that serve the request."),
-        "pools": names("Only from these pools, in this order.", most=POOLS_MAX),
+        "pool": line("Allocate only from this pool. Default: all pools that match the request."),
+        "pools": names("Allocate only from these pools, in this order.", most=POOLS_MAX),
         "selector": line(
-            "Only from pools with these labels, such as `zone=a,!gpu`.", SELECTOR_CHARACTERS_MAX
+            "Allocate only from pools that match this label selector, such as `zone=a,!gpu`.",
+            SELECTOR_CHARACTERS_MAX,
         ),
-        "fallback": switch("Whether other pools are used if the named ones are full. Default: false."),
-        "kind": line("The use of the address, in nested pools."),
+        "fallback": switch("Whether to use other pools if the specified ones are full. Default: false."),
+        "kind": line("What the address is for, which selects among nested pools."),
         "family": Field(
-            "`dual` is one address of each family, or none; leave out `address` and `prefix_length` then."
-            " Default: 4 if the pools have IPv4, otherwise 6.",
+            "The IP family. `dual` allocates one address of each family atomically, and cannot be"
+            " combined with `address` or `prefix_length`. Default: 4 if the pools have IPv4, otherwise 6.",
             {
                 "anyOf": [
                     {"type": "integer", "enum": [*map(int, Family)]},
@@ -147,29 +150,36 @@ ALLOCATION = Body(
             },
             _family,
         ),
-        "address": parsed("Exactly this address.", parse_address),
-        "addresses": parsed_list("Exactly these addresses, all or none.", parse_address, ADDRESSES_MAX),
+        "address": parsed("Allocate this specific address (a static IP).", parse_address),
+        "addresses": parsed_list(
+            "Allocate these specific addresses, either all or none.", parse_address, ADDRESSES_MAX
+        ),
         "index": number(
-            "The address of this number in the first pool, from 0. Addresses that are never allocated count.",
+            "Allocate the address at this zero-based index in the first pool. The index also counts"
+            " addresses that are never allocated.",
             0,
         ),
         "prefix_length": number(
-            "An aligned block of this length. With `address`: the block that starts there.", 0, Family.V6.bits
+            "Allocate an aligned block with this prefix length. With `address`, the block starts there.",
+            0,
+            Family.V6.bits,
         ),
-        "name": line("The name for which an address is pre-allocated or kept.", KEY_BYTES_MAX),
+        "name": line("The name for which an address is preallocated or kept.", KEY_BYTES_MAX),
         "sticky": switch(
-            "Whether the addresses wait for `name` after a release, or for the key if there is no name."
-            " Default: false."
+            "Whether the addresses are kept after a release for the next request with the same `name`, or"
+            " with the same key if there is no name. Default: false."
         ),
         "cluster_key": switch(
-            "Whether the key is the same one at every daemon. Release such a key with"
+            "Whether the key refers to the same allocation on every daemon. Release such a key with"
             " `DELETE /v1/cluster/keys/{key}`. Default: false."
         ),
-        "subject": nested("The pod that gets the address, for the selectors of pools.", _SUBJECT),
-        "durable": switch("Whether it survives a power cut, and the loss of this daemon. Default: false."),
-        "labels": labels("They are stored and shown."),
-        "ttl": number("Seconds after which the key loses all its addresses. Default: never.", 1, TTL_MAX_S),
-        "within": parsed("Only from this range of the pools. It also decides the family.", parse_range),
+        "subject": nested("The pod that gets the address. Pool selectors are matched against it.", _SUBJECT),
+        "durable": switch(
+            "Whether the allocation survives a power failure and the loss of this daemon. Default: false."
+        ),
+        "labels": labels("Labels to store with the allocation."),
+        "ttl": number("The time to live in seconds. By default, the allocation never expires.", 1, TTL_MAX_S),
+        "within": parsed("Allocate only from this range, which also determines the IP family.", parse_range),
     },
     exclusions={
         "index": ("address", "prefix_length"),
@@ -183,7 +193,7 @@ CLAIMS = Body(
     "Claims",
     {
         "claims": Field(
-            "Each has the fields of an `AllocationRequest`.",
+            "The allocations to restore, each as an `AllocationRequest`.",
             {"type": "array", "items": {"type": "object"}, "maxItems": CLAIMS_MAX},
             _claims,
         ).required()
@@ -192,18 +202,19 @@ CLAIMS = Body(
 RESOLUTION = Body(
     "ResolutionRequest",
     {
-        "range": parsed("The addresses.", parse_range).like("10.32.0.5-10.32.0.9").required(),
-        "owner": DAEMON.about("The daemon that you expect to own them.").required(),
+        "range": parsed("The address range.", parse_range).like("10.32.0.5-10.32.0.9").required(),
+        "owner": DAEMON.about("The daemon that you expect to own the range.").required(),
         "network": NETWORK,
     },
 )
 REMOVAL = Body(
     "RemovalRequest",
     {
-        "also": names("Other daemons that are removed in the same decision.", OWNER_CHARACTERS_MAX),
-        "force": switch("Whether to proceed although some of them were heard from recently. Default: false."),
+        "also": names("Other daemons to remove in the same decision.", OWNER_CHARACTERS_MAX),
+        "force": switch("Whether to proceed even if some of the daemons responded recently. Default: false."),
         "survivors": names(
-            "All remaining daemons. Needed if half of the electors or more are removed.", OWNER_CHARACTERS_MAX
+            "All remaining daemons. Required if half or more of the electors are removed.",
+            OWNER_CHARACTERS_MAX,
         ),
     },
     is_optional=True,
@@ -226,13 +237,16 @@ NEW_TOKEN = Body(
     "NewToken",
     {
         "name": NEW_NETWORK.form["name"].about("The name of the token."),
-        "pools": names("It may allocate and release in these pools. Default: it only reads.", most=POOLS_MAX),
+        "pools": names(
+            "The pools in which the token may allocate and release. By default, it is read-only.",
+            most=POOLS_MAX,
+        ),
     },
 )
 NETBOX_REPORT = Body(
     "NetBoxReport",
     {
-        "problems": labels("A sentence for each kind of problem.", characters_max=1000).required(),
+        "problems": labels("A description for each kind of problem.", characters_max=1000).required(),
         "ttl": number("Seconds until the report expires.", 1, 3600).required(),
     },
 )
@@ -246,7 +260,7 @@ NEW_KEY = Body(
         ).required()
     },
 )
-KEY_CHOICE = Body("KeyChoice", {"id": line("The id of a key that the daemon accepts.").required()})
+KEY_CHOICE = Body("KeyChoice", {"id": line("The ID of a key that the daemon accepts.").required()})
 _PLACE: Form = {"key": KEY, "address": ADDRESS, "network": NETWORK}
 
 

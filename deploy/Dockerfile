@@ -1,14 +1,14 @@
-# The image for Kubernetes: the program weaveipam, the CNI program, and the standard CNI plugins.
+# The Kubernetes image, which contains weaveipam, its CNI plugin, and the standard CNI plugins.
 #
 #   docker build --file deploy/Dockerfile --tag weaveipam:0.4.0 .
 #
-# Only the last stage becomes the image. The others have the compilers, and collect its files below /image.
+# Only the last stage becomes the image. The other stages have the compilers, and collect files in /image.
 
-# Any image of Debian 13 will do, such as a copy in your own registry.
+# Any Debian 13 image works, including a copy in your own registry.
 ARG BASE=debian:trixie-slim
 
-# The standard plugins that connect pods, for nodes without them.  They are built from Debian's sources and
-# linked statically, because Debian's own binaries need a recent C library on the node.
+# The standard CNI plugins, for nodes that lack them. They are built from Debian's sources and linked
+# statically, because Debian's binaries need a recent C library on the node.
 FROM $BASE AS plugins
 RUN sed --in-place 's/^Types: deb$/Types: deb deb-src/' /etc/apt/sources.list.d/debian.sources \
  && apt-get update \
@@ -27,12 +27,11 @@ FROM $BASE AS python
 RUN apt-get update \
  && apt-get install --yes --no-install-recommends binutils ca-certificates python3-venv
 
-# The files of these Debian packages and their dependencies, except for the programs that install packages.
+# Copy the files of these Debian packages and their dependencies, without the package manager.
 #  - dash, coreutils and grep are for probes and `kubectl exec`, and tar is for `kubectl cp`.
-#  - `weaveipam routes` uses the variant of iptables that the node uses, legacy or nf_tables. The package has
-#    both.
+#  - `weaveipam routes` uses the node's iptables backend, legacy or nf_tables. The package has both.
 #  - gRPC needs libstdc++6.
-# Scanners for vulnerabilities find the versions in status.d.
+# Vulnerability scanners read the package versions from status.d.
 FROM python AS system
 WORKDIR /packages
 RUN apt-get update \
@@ -45,7 +44,7 @@ RUN apt-get update \
       dpkg-deb --extract "$package" /image \
       && dpkg-deb --field "$package" > "/image/var/lib/dpkg/status.d/${package%%_*}" || exit; \
     done
-# What the scripts of the packages would do, and what no container needs.
+# Replicate the packages' install scripts, and remove files that no container needs.
 WORKDIR /image
 RUN cp /etc/passwd /etc/group /etc/nsswitch.conf etc \
  && cat usr/share/ca-certificates/mozilla/*.crt > etc/ssl/certs/ca-certificates.crt \
@@ -60,7 +59,7 @@ RUN cp /etc/passwd /etc/group /etc/nsswitch.conf etc \
  && find usr/share/doc -mindepth 2 ! -type d ! -name copyright -delete \
  && python3 -m compileall -q -j0 --invalidation-mode unchecked-hash -s /image -p / /image/usr/lib/python3.*
 
-# A virtual environment of its own, because PyPI has another package called `ring`.
+# Use a separate virtual environment, because PyPI has an unrelated package called `ring`.
 FROM python AS build
 WORKDIR /source
 COPY requirements requirements
@@ -75,14 +74,14 @@ COPY ring ring
 COPY weaveipam weaveipam
 COPY cni cni
 COPY simulations simulations
-# The release build makes static CNI programs, which run on every node. They contain the C library musl.
+# The release build links the CNI plugin statically against musl, so that it runs on any node.
 RUN WEAVEIPAM_RELEASE=1 /build/bin/python -m build --wheel --no-isolation --outdir /dist \
  && /build/bin/pip --python /opt/weaveipam install --no-cache-dir --no-compile --no-deps /dist/*.whl \
  && install -D --mode=0644 /build/lib/*/site-packages/ziglang/lib/libc/musl/COPYRIGHT \
       /opt/weaveipam/share/doc/musl/copyright
-# No container needs the CNI program of another architecture, the simulations except for `weaveipam demo`,
-# tests, sources in C, symbols for debuggers, and netaddr's lists of hardware vendors.
-# Modules are compiled here, because containers cannot write to their root file system.
+# Remove the CNI plugin for other architectures, the simulations except for `weaveipam demo`, tests, C
+# sources, debug symbols, and netaddr's vendor lists. Precompile the modules, because the containers have a
+# read-only root file system.
 RUN cd /opt/weaveipam/lib/*/site-packages \
  && find cni/bin -type f ! -name "weaveipam-$(uname -m)" -delete \
  && find simulations simulations/testbeds -mindepth 1 -maxdepth 1 \
@@ -101,8 +100,8 @@ COPY --from=plugins /image /
 COPY --from=build /opt/weaveipam /opt/weaveipam
 ENV PATH=/opt/weaveipam/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
     PYTHONUNBUFFERED=1
-# This user is enough for commands, the demo, and a daemon that only serves HTTP. On a Kubernetes node the
-# manifests run the image as root, because the directories that it shares with the node belong to root.
+# This user suffices for commands, the demo, and a daemon that only serves HTTP. The Kubernetes manifests run
+# the image as root, because root owns the host directories that it mounts.
 RUN install --directory --owner=65532 --group=65532 --mode=0700 /run/weaveipam /var/lib/weaveipam \
  && weaveipam --version
 USER 65532:65532

@@ -1,14 +1,14 @@
-# For existing installs only.  It writes an example conflist, which the container runtime or Multus can adopt
-# as the cluster network.  For a new install, use deploy/addon or deploy/kubernetes; see docs/kubernetes.md.
+# For existing installs only. It writes an example conflist, which the container runtime or Multus can adopt
+# as the cluster network. For a new install, use deploy/addon or deploy/kubernetes; see docs/kubernetes.md.
 #
-# Before you apply this file, change in it:
+# Before you apply this file, set:
 #
-# - `init`: the names of three nodes.  The cluster begins when all three are up.
-# - `join`: their addresses, as numbers, because cluster DNS does not work yet when the cluster begins.
-# - the ranges of the pool, and the image
+# - `init`: the names of three nodes. The cluster forms when all three are up.
+# - `join`: their IP addresses, because cluster DNS is not available while the cluster forms.
+# - the pool's ranges, and the image.
 #
-# Then replace /etc/cni/net.d/10-weaveipam.conflist on the nodes by your own network configuration.  The
-# example there connects only the pods of one node.  weaveipam does not change your file.
+# Then replace /etc/cni/net.d/10-weaveipam.conflist on the nodes with your own network configuration, because
+# the example connects only pods on the same node. weaveipam does not overwrite your file.
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -33,7 +33,8 @@ data:
     name = "pods"
     ranges = ["10.32.0.0/12"]
 ---
-# Lists all daemons, also those that are not ready: they have to find each other before they can be.
+# A headless Service for peer discovery. It includes daemons that are not ready, because they must find each
+# other to become ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -74,8 +75,8 @@ spec:
       labels:
         app.kubernetes.io/name: weaveipam
     spec:
-      # Pods need it to get addresses.  So it runs on every node, before other pods, in the network of the
-      # node.
+      # Pods need the daemon to get addresses, so it runs on every node, with high priority, in the host
+      # network.
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
       priorityClassName: system-node-critical
@@ -89,12 +90,13 @@ spec:
       securityContext:
         seccompProfile:
           type: RuntimeDefault
-        # With SELinux, containers of other types cannot use the directories below.
+        # On SELinux hosts, other container types cannot access the host paths below.
         seLinuxOptions:
           level: s0
           type: spc_t
       initContainers:
-        # Program and configuration stay on the node, so it stays ready while the daemon restarts.
+        # The plugin and its configuration stay on the host, so the node stays Ready while the daemon
+        # restarts.
         - name: cni-install
           image: weaveipam:0.4.0
           args:
@@ -109,7 +111,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              # On some distributions, /opt/cni/bin belongs to another user than root.
+              # On some distributions, a user other than root owns /opt/cni/bin.
               add: [DAC_OVERRIDE]
           volumeMounts:
             - name: cni-bin
@@ -142,7 +144,7 @@ spec:
             - name: gossip-tcp
               containerPort: 6783
               protocol: TCP
-          # No probe fails because other daemons cannot be reached.
+          # The probes do not fail when other daemons are unreachable.
           startupProbe:
             httpGet:
               host: 127.0.0.1
@@ -173,7 +175,7 @@ spec:
               memory: 256Mi
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
-            # The directories of the node belong to root.  The daemon needs no capability.
+            # Runs as root, without capabilities, because root owns the host directories.
             runAsUser: 0
             runAsGroup: 0
             allowPrivilegeEscalation: false
@@ -198,8 +200,8 @@ spec:
         - name: config
           configMap:
             name: weaveipam
-        # The sockets; and the database, with the deletions that the CNI program stores while the daemon is
-        # down. The CNI program runs on the node, so both directories need the same path here as on the node.
+        # The sockets, the database, and the CNI DEL calls that the plugin queues while the daemon is down.
+        # The plugin runs on the host, so both directories must have the same path in the container.
         - name: run
           hostPath:
             path: /run/weaveipam
@@ -208,7 +210,7 @@ spec:
           hostPath:
             path: /var/lib/weaveipam
             type: DirectoryOrCreate
-        # Here the daemon notices pods that are gone although the container runtime did not delete them.
+        # Lets the daemon detect pods that are gone, but for which the runtime never called CNI DEL.
         - name: cni-results
           hostPath:
             path: /var/lib/cni/results

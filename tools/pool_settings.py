@@ -35,7 +35,7 @@ ROUTE = {
     "required": ["dst"],
     "properties": {
         "dst": {**TEXT, "description": "The destination, a CIDR."},
-        "gw": {**TEXT, "description": "The gateway. Default: that of the pool."},
+        "gw": {**TEXT, "description": "The gateway. Defaults to the pool's gateway."},
     },
 }
 SCHEMAS: Mapping[Type, Schema] = {
@@ -87,7 +87,7 @@ def definition(words: Words) -> Iterator[str]:
     """The lines for the properties of a WeavePool's `spec`."""
     one_range = {"description": "A CIDR, a range such as 10.32.0.5-10.32.0.9, or a single address.", **RANGE}
     subnets = {
-        "description": "More ranges, each with settings of its own. They override the settings of the pool.",
+        "description": "Additional ranges, each with its own settings, which override the pool's.",
         "type": "array",
         "items": {
             "type": "object",

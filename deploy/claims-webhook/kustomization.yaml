@@ -1,7 +1,7 @@
-# Refuses wrong pools of machines when they are applied.  Apply it after a file of deploy/claims:
+# A validating webhook that rejects invalid machine pools. Apply it after a file from deploy/claims:
 #
 #   kubectl apply -k deploy/claims-webhook
 #
-# Without it, the status of a pool says what is wrong.
+# Without the webhook, errors are reported in the pool's status.
 resources:
   - webhook.yaml

@@ -1,9 +1,9 @@
 # Serves the clients of Nokia's k8s-ipam at weaveipam-grpc.kube-system:9999, without TLS.
-# Name the namespace of the clients with --nephio-namespace in server.yaml first:
+# First set --nephio-namespace in server.yaml to the clients' namespace:
 #
 #   kubectl apply -k deploy/grpc
 #
-# Deleting it releases nothing.
+# Deleting the server does not release any addresses.
 namespace: kube-system
 resources:
   - server.yaml

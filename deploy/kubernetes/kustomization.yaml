@@ -1,9 +1,9 @@
-# A pod network for a cluster that has none:
+# Installs weaveipam as the pod network of a cluster that has none:
 #
 #   kubectl apply -k deploy/kubernetes
 #
-# To choose the image, the addresses and other settings, copy deploy/presets/own; docs/kubernetes.md describes
-# it. This directory works with every kubectl since 1.14.
+# To change the image, the pod CIDR or other settings, copy deploy/presets/own, as described in
+# docs/kubernetes/configuration.md. This directory works with kubectl 1.14 and later.
 resources:
   - objects.yaml
   - rbac.yaml

@@ -1,10 +1,10 @@
-# The controller for the claims of machines, in a management cluster with another pod network:
+# Installs only the controller for machine claims, in a management cluster with another pod network:
 #
 #   kubectl apply -f deploy/claims/cluster-api.yaml    # or metal3.yaml, or both
 #   kubectl apply -k deploy/management
 #
-# If weaveipam is the pod network of the cluster, omit the second command: it would replace the controller of
-# that network.  `kubectl delete -k deploy/management` keeps all pools, claims and addresses.
+# If weaveipam is the cluster's pod network, skip the second command, because it would replace that install's
+# controller. `kubectl delete -k deploy/management` keeps all pools, claims and addresses.
 resources:
   - controller.yaml
 images:

@@ -1,9 +1,9 @@
-# Gives addresses to Services of type LoadBalancer.  Apply it beside deploy/kubernetes:
+# Assigns IPs to Services of type LoadBalancer. Apply it in addition to deploy/kubernetes:
 #
 #   kubectl apply -k deploy/services
 #
-# PureLB's ServiceGroups also need definitions.yaml.  It is not listed here, so that `kubectl delete -k` keeps
-# all groups.  docs/services.md describes both.
+# PureLB's ServiceGroups also need definitions.yaml, which is not listed here so that `kubectl delete -k`
+# keeps all groups. See docs/services.md.
 resources:
   - controller-rights.yaml
   - node-rights.yaml

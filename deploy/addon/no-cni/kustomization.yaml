@@ -1,4 +1,4 @@
-# For an add-on install without secondary networks: removes the CNI plugin, and what the daemon needs for it.
+# For an add-on install without secondary networks: removes the CNI plugin and the daemon's CNI mounts.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

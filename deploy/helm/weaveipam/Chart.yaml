@@ -1,6 +1,6 @@
 apiVersion: v2
 name: weaveipam
-description: A pod network, and addresses for Services and machines, with no central store
+description: Decentralized IPAM and CNI plugin for pods, LoadBalancer Services and machines
 type: application
 version: 0.4.0
 appVersion: "0.4.0"

@@ -1,4 +1,4 @@
-# Removes from every node what weaveipam has installed there.  First delete weaveipam itself;
-# docs/kubernetes/uninstall.md has the steps.
+# Removes everything that weaveipam has installed on the nodes. Delete weaveipam itself first, as described in
+# docs/kubernetes/uninstall.md.
 resources:
   - daemonset.yaml

@@ -1,5 +1,5 @@
-# For K3s.  Start its servers with `--flannel-backend=none --disable-network-policy`.
-# The range is the one that K3s uses for pods.
+# For K3s. Start its servers with `--flannel-backend=none --disable-network-policy`.
+# The pool uses K3s's default pod CIDR.
 resources:
   - ../../kubernetes
 configMapGenerator:

@@ -1,6 +1,6 @@
-# Daemons use the keys in your Secret `weaveipam-keys`, instead of a key that they create themselves.
-# Uncomment this component in your copy of deploy/presets/own.  docs/security.md describes how to create the
-# Secret, and how to change keys.
+# Makes the daemons use the encryption keys in your Secret `weaveipam-keys`, instead of generating a key.
+# Uncomment this component in your copy of deploy/presets/own. docs/security.md explains how to create the
+# Secret and rotate keys.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

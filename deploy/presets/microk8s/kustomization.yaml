@@ -1,7 +1,7 @@
-# For MicroK8s.  First remove its Calico from every host, as described in docs/kubernetes/distributions.md.
-# `kubectl delete` is not enough: `microk8s join` would install Calico again, with the same range.
+# For MicroK8s. First remove its Calico from every host, as described in docs/kubernetes/distributions.md.
+# `kubectl delete` is not enough, because `microk8s join` would reinstall Calico with the same CIDR.
 #
-# Its containerd uses other directories.  The range is the one that MicroK8s uses for pods.
+# MicroK8s has its own CNI directories. The pool uses its default pod CIDR.
 resources:
   - ../../kubernetes
 configMapGenerator:

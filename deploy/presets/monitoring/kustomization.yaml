@@ -1,4 +1,4 @@
-# Serves metrics for Prometheus.  Uncomment this component in your copy of deploy/presets/own.
+# Serves metrics for Prometheus. Uncomment this component in your copy of deploy/presets/own.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -1,4 +1,4 @@
-# Enforces NetworkPolicies with kube-router. docs/security.md describes it.
+# Enforces NetworkPolicies with kube-router. See docs/security.md.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

@@ -1,6 +1,6 @@
-# For OpenShift, installed with a `networkType` that it does not know.
-# Multus, which OpenShift always runs, uses other directories.  The range is the one that OpenShift uses for
-# pods.  permission.yaml allows the pods to use the network of the node.
+# For OpenShift, installed with a `networkType` that it does not recognize. OpenShift always runs Multus,
+# which has its own CNI directories. The pool uses OpenShift's default pod CIDR, and permission.yaml allows
+# the pods to use the host network.
 resources:
   - ../../kubernetes
   - permission.yaml

@@ -1,4 +1,4 @@
-# Your own image, addresses and settings.  Copy this directory, edit both files, and apply the copy:
+# A template for your own image, pod CIDR and settings. Copy this directory, edit both files, and apply it:
 #
 #   cp -r deploy/presets/own deploy/presets/mine
 #   kubectl apply -k deploy/presets/mine

@@ -1,3 +1,3 @@
-# For RKE2.  Start its servers with `cni: none`.  It uses the same ranges as K3s.
+# For RKE2. Start its servers with `cni: none`. RKE2 has the same pod CIDR as K3s.
 resources:
   - ../k3s

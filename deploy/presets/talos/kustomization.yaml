@@ -1,8 +1,8 @@
-# For Talos.  First disable its Flannel, as described in docs/kubernetes/distributions.md.
-# The range is the one that Talos uses for pods.
+# For Talos. First disable its Flannel, as described in docs/kubernetes/distributions.md.
+# The pool uses Talos's default pod CIDR.
 #
-# Also set `nodeIP.validSubnets` and `cluster.etcd.advertisedSubnets` to the network of the nodes.
-# Otherwise Talos can take an address of another pool, or of a Service, for the node's own.
+# Also set `nodeIP.validSubnets` and `cluster.etcd.advertisedSubnets` to the nodes' subnet. Otherwise Talos
+# can mistake an address from another pool, or a Service address, for the node IP.
 resources:
   - ../../kubernetes
 configMapGenerator:

@@ -1,4 +1,4 @@
-{{/* Fails if `object` would replace one that was installed without Helm, and drop a setting of the user. */}}
+{{/* Fails if `object` would replace one that was installed without Helm, and drop a user's setting. */}}
 {{- define "weaveipam.checkAdoption" }}
   {{- $kind := .object.kind }}
   {{- $name := .object.metadata.name }}

@@ -1,4 +1,4 @@
-{{/* The config.toml of the daemons. A file stays as it is written, unless other values change it. */}}
+{{/* The daemons' config.toml. A supplied file is kept verbatim, unless other values override it. */}}
 {{- define "weaveipam.config" }}
   {{- $network := .Values.podNetwork }}
   {{- $text := get (.Files.Get "manifests/kubernetes/config.yaml" | fromYaml).data "config.toml" }}
@@ -71,7 +71,7 @@
   {{- end }}
 {{- end }}
 
-{{/* Prints a TOML file. Helm's `toToml` would print 1400 from a file of values as 1400.0. */}}
+{{/* Prints a TOML file. Helm's `toToml` would print 1400 from a values file as 1400.0. */}}
 {{- define "weaveipam.toml" }}
   {{- include "weaveipam.tomlLines" (omit . "pool" "routes" "netbox") }}
   {{- range .pool }}{{ print "\n[[pool]]\n" (include "weaveipam.tomlLines" .) }}{{ end }}

@@ -15,7 +15,7 @@ The kind of install that the values select:
   {{- end }}
 {{- end }}
 
-{{/* The same for an existing install, from the pod spec of its controller. */}}
+{{/* The kind of an existing install, derived from its controller's pod spec. */}}
 {{- define "weaveipam.installedMode" }}
   {{- if not .hostNetwork }}controller-only
   {{- else if has "--no-pod-network" (first .containers).args }}add-on

@@ -1,4 +1,4 @@
-{{/* Fails if these tables of pools have wrong ranges, ranges that overlap, or one name twice. */}}
+{{/* Fails if these pools have invalid or overlapping ranges, or duplicate names. */}}
 {{- define "weaveipam.checkPools" }}
   {{- $names := list }}
   {{- $spans := dict }}
@@ -11,7 +11,7 @@
       {{- if kindIs "map" . }}{{ $text = toString (get . "range") }}{{ end }}
       {{- $span := dict "text" (nospace $text) "name" (print (quote $text) " of the pool " $pool.name) }}
       {{- include "weaveipam.span" $span }}
-      {{- /* A pool with a kind can be inside another one. */}}
+      {{- /* A pool with a kind can be nested in another pool. */}}
       {{- if not $pool.kind }}
         {{- $_ := set $span "space" (print ($pool.network | default "default") " " (len $span.first)) }}
         {{- $_ := set $spans (cat $span.space $span.first (len $spans)) $span }}
@@ -29,7 +29,7 @@
   {{- end }}
 {{- end }}
 
-{{/* Sets `first` and `last` to the bits of both ends of the range in `text`. Errors have its `name`. */}}
+{{/* Sets `first` and `last` to the bits of both ends of the range in `text`. Errors include its `name`. */}}
 {{- define "weaveipam.span" }}
   {{- $prefix := regexFind "/[0-9]{1,3}$" .text }}
   {{- $ends := regexSplit "-" (trimSuffix $prefix .text) (empty $prefix | ternary 2 1) }}
@@ -50,7 +50,7 @@
   {{- $_ := merge . (dict "first" $first "last" $last) }}
 {{- end }}
 
-{{/* Prints an address as 32 or 128 binary digits, or nothing if it is wrong. */}}
+{{/* Prints an address as 32 or 128 binary digits, or nothing if it is invalid. */}}
 {{- define "weaveipam.bits" }}
   {{- $byte := "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])" }}
   {{- $bits := "" }}
@@ -69,7 +69,7 @@
   {{- end }}
 {{- end }}
 
-{{/* Fails if a value does not match its schema in the definition of WeavePool: (list PATH VALUE SCHEMA). */}}
+{{/* Fails if a value does not match its schema in the WeavePool CRD: (list PATH VALUE SCHEMA). */}}
 {{- define "weaveipam.checkSpec" }}
   {{- $path := index . 0 }}
   {{- $value := index . 1 }}

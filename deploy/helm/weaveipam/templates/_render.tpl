@@ -7,7 +7,7 @@ patches them as a kustomization does. Templates cannot return objects, so these 
 Prints the objects of some files.
 
   root      the context of the chart
-  on        whether the switch of these files is on
+  on        whether the feature that these files belong to is enabled
   files     paths below manifests/
   patches   optional: YAML texts, each with the kind and the name of the object that it changes
 */}}
@@ -35,15 +35,15 @@ Prints the objects of some files.
   {{- $about := .object.metadata }}
   {{- $wanted := and .on (or (not $cleaning) (eq $about.name "weaveipam-uninstall")) }}
   {{- if eq .object.kind "CustomResourceDefinition" }}
-    {{- /* Deleting a definition would delete the objects of users. */}}
+    {{- /* Deleting a CRD would delete the users' resources. */}}
     {{- $wanted = eq (include "weaveipam.definition" .) "install" }}
     {{- include "weaveipam.keep" .object }}
   {{- else if has $about.name (list "weaveipam-gossip" "weaveipam-cluster" "weaveipam-nodes") }}
-    {{- /* They describe the data on the nodes, so they stay as long as that does. */}}
+    {{- /* These objects describe the data on the nodes, so they are kept as long as that data. */}}
     {{- $wanted = .on }}
     {{- if not $cleaning }}{{ include "weaveipam.keep" .object }}{{ end }}
   {{- else if has $about.name (list "weaveipam-events" "weaveipam-controller-events") }}
-    {{- /* kubectl cannot prune a set with a second namespace. The ClusterRoles have these rights too. */}}
+    {{- /* kubectl cannot prune a set with a second namespace. The ClusterRoles grant the same. */}}
     {{- $wanted = false }}
   {{- end }}
   {{- if and $wanted .root.Values.enabled }}
@@ -60,9 +60,9 @@ Prints the objects of some files.
 {{- end }}
 
 {{/*
-What the release does with the definition `object`: "install", "leave" to its owner, or nothing.
+What the release does with the CRD `object`: "install", "leave" to its owner, or nothing.
 
-A definition stays in the release after its switch is turned off, so that upgrades still reach it.
+A CRD stays in the release after its feature is disabled, so that upgrades still update it.
 */}}
 {{- define "weaveipam.definition" }}
   {{- $release := .root.Release }}
@@ -89,7 +89,7 @@ A definition stays in the release after its switch is turned off, so that upgrad
   {{- end }}
 {{- end }}
 
-{{/* Makes Helm, Flux and Argo CD never delete an object. */}}
+{{/* Prevents Helm, Flux and Argo CD from deleting an object. */}}
 {{- define "weaveipam.keep" }}
   {{- $annotations := dict "helm.sh/resource-policy" "keep" "kustomize.toolkit.fluxcd.io/prune" "disabled" }}
   {{- $_ := set $annotations "argocd.argoproj.io/sync-options" "Prune=false,Delete=false" }}

@@ -22,7 +22,7 @@
   {{- include "weaveipam.add" (list $pod.metadata "labels" .object.spec.selector.matchLabels) }}
   {{- include "weaveipam.add" (list $pod.metadata "annotations" $own.podAnnotations) }}
 
-  {{- /* All pods need the daemon of their node. */}}
+  {{- /* All other pods need a daemon on their node. */}}
   {{- with and (ne (include "weaveipam.mode" .root) "controller-only") $values.daemonSet }}
     {{- include "weaveipam.add" (list $pod.spec "nodeSelector" .nodeSelector) }}
     {{- include "weaveipam.add" (list $pod.spec "affinity" (pick .affinity "nodeAffinity")) }}
@@ -65,7 +65,7 @@
   {{- end }}
 {{- end }}
 
-{{/* Adds to a list or a map, or sets a text, unless VALUE is empty: (list OBJECT KEY VALUE). */}}
+{{/* Adds to a list or a map, or sets a string, unless VALUE is empty: (list OBJECT KEY VALUE). */}}
 {{- define "weaveipam.add" }}
   {{- $old := get (first .) (index . 1) }}
   {{- with $new := last . }}

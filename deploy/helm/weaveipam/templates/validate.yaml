@@ -11,7 +11,7 @@
     ". Move it to image.tag or image.digest") }}
 {{- end }}
 
-{{- /* YAML reads 1.10 as 1.1, so a number can be another tag than the one that was written. */}}
+{{- /* YAML reads 1.10 as 1.1, so a number may not be the tag that the user wrote. */}}
 {{- if not (kindIs "string" $values.image.tag) }}
   {{- fail "image.tag was read as a number. Use --set-string image.tag=TAG, or quotes in a file of values" }}
 {{- end }}
@@ -60,7 +60,7 @@
     {{- include "weaveipam.checkSpec" (list "services.pools" $values.services.pools (dict "items" $spec)) }}
   {{- end }}
 {{- end }}
-{{- /* You can remove a release whose pools are wrong. */}}
+{{- /* A release with invalid pools can still be removed. */}}
 {{- if not $values.cleanNodes }}
   {{- $config := include "weaveipam.config" . | fromToml }}
   {{- include "weaveipam.listPools" $config }}
@@ -111,7 +111,7 @@
   {{- end }}
 {{- end }}
 
-{{- /* What the cluster has already. `helm template` finds nothing here. */}}
+{{- /* Checks against the live cluster. `helm template` finds nothing here. */}}
 {{- with and $values.enabled (lookup "apps/v1" "Deployment" "kube-system" "weaveipam-controller") }}
   {{- $owner := include "weaveipam.owner" . }}
   {{- if and $owner (ne $owner (print $.Release.Namespace "/" $.Release.Name)) }}

@@ -1,6 +1,6 @@
-# The API server asks weaveipam-controller before it stores pools and claims of machines.
+# weaveipam-controller validates machine pools and claims before the API server stores them.
 #
-# The controller creates the certificate, and renews it.  Applying this file again keeps it.
+# The controller creates and renews the certificate. Reapplying this file does not overwrite it.
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
@@ -12,11 +12,11 @@ webhooks:
   - name: pools.claims.weaveipam.io
     admissionReviewVersions: [v1]
     sideEffects: None
-    # While no controller answers, all changes are allowed.  Otherwise Clusters could not be created, moved or
-    # deleted meanwhile.  A wrong pool does little harm: its status says what is wrong, and no address is
-    # given twice.
+    # Allow all changes while no controller responds, because Clusters could otherwise not be created, moved
+    # or deleted. An invalid pool does little harm: its status reports the error, and it cannot cause
+    # duplicate IPs.
     failurePolicy: Ignore
-    # Large pools: the controller reads all their addresses.
+    # Allows for large pools, because the controller reads all their addresses.
     timeoutSeconds: 10
     clientConfig:
       service:
@@ -40,7 +40,7 @@ webhooks:
     admissionReviewVersions: [v1]
     sideEffects: None
     failurePolicy: Ignore
-    # Machines must not wait long for their claims if a controller is unreachable.
+    # Keep this short, so that an unreachable controller does not delay machine claims.
     timeoutSeconds: 2
     clientConfig:
       service:
@@ -68,8 +68,8 @@ spec:
       port: 443
       targetPort: 6787
 ---
-# The certificate and its key.  The controller must not create it: with that right, it could ask for a Secret
-# that Kubernetes fills with the token of any account in this namespace.
+# The webhook's certificate and key. The controller must not be allowed to create Secrets, because it could
+# then obtain the token of any ServiceAccount in this namespace.
 apiVersion: v1
 kind: Secret
 metadata:

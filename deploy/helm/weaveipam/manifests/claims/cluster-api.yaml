@@ -1,12 +1,12 @@
-# Pools for the machines of Cluster API, and the rights to serve their claims:
+# The CRDs of IP pools for Cluster API machines, and the RBAC permissions to serve their claims:
 #
 #   kubectl apply -f deploy/claims/cluster-api.yaml
 #
-# `kubectl delete -f` would delete all pools with their definitions.  To uninstall, see docs/cluster-api.md.
-# No kustomization includes this file, so that `kubectl delete -k` keeps all pools.
+# `kubectl delete -f` would delete the CRDs and all pools. To uninstall, see docs/cluster-api.md. No
+# kustomization includes this file, so that `kubectl delete -k` keeps all pools.
 #
-# API groups and fields are those of the in-cluster provider, so existing objects work.  Cluster API itself
-# brings the definitions of IPAddressClaims and IPAddresses.
+# The API groups and fields match the in-cluster IPAM provider, so existing resources keep working. Cluster
+# API installs the CRDs for IPAddressClaim and IPAddress.
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -40,15 +40,15 @@ spec:
           jsonPath: .spec.addresses
         - name: Total
           type: integer
-          description: How many addresses claims can get.
+          description: The number of allocatable addresses.
           jsonPath: .status.ipAddresses.total
         - name: Free
           type: integer
-          description: How many of them are free.
+          description: The number that are free.
           jsonPath: .status.ipAddresses.free
         - name: Used
           type: integer
-          description: How many are in use.
+          description: The number that are in use.
           jsonPath: .status.ipAddresses.used
         - name: Message
           type: string
@@ -57,7 +57,7 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: Addresses for the IPAddressClaims of a namespace.
+          description: An IP pool for the IPAddressClaims in one namespace.
           required:
             - spec
           properties:
@@ -86,8 +86,8 @@ spec:
               properties:
                 addresses:
                   type: array
-                  description: Addresses, CIDRs, and ranges such as 10.0.0.5-10.0.0.9, of one network.
-                    Claims get the lowest free one.
+                  description: Addresses, CIDRs, and ranges such as 10.0.0.5-10.0.0.9, all in one subnet. Each
+                    claim gets the lowest free address.
                   minItems: 1
                   maxItems: 100000
                   items:
@@ -96,21 +96,21 @@ spec:
                     pattern: ^[0-9a-fA-F:.]+([/-][0-9a-fA-F:.]+)?$
                 prefix:
                   type: integer
-                  description: The prefix length of the network.
+                  description: The prefix length of the subnet.
                   minimum: 0
                   maximum: 128
                 gateway:
                   type: string
-                  description: The gateway of the network. No claim gets it.
+                  description: The gateway of the subnet, which is never allocated.
                   maxLength: 39
                   pattern: ^[0-9a-fA-F:.]*$
                 allocateReservedIPAddresses:
                   type: boolean
-                  description: Whether claims can get the first address of the network and, with IPv4,
-                    the last one.
+                  description: Whether the subnet's network address and IPv4 broadcast address can be
+                    allocated.
                 excludedAddresses:
                   type: array
-                  description: Addresses that no claim gets, written as in addresses.
+                  description: Addresses that are never allocated, in the same format as `addresses`.
                   maxItems: 100000
                   items:
                     type: string
@@ -118,16 +118,16 @@ spec:
                     pattern: ^[0-9a-fA-F:.]+([/-][0-9a-fA-F:.]+)?$
                 addressReuseGracePeriodSeconds:
                   type: integer
-                  description: Seconds from the deletion of a claim until another one can have its address.
+                  description: Seconds after a claim is deleted before its address can be reused.
                   minimum: 0
                   maximum: 2147483647
             status:
               type: object
-              description: How many addresses are in use. The controller writes it.
+              description: The pool's usage and conditions, written by the controller.
               properties:
                 ipAddresses:
                   type: object
-                  description: Counts. Larger numbers than 2^63 - 1 are shown as this one.
+                  description: Usage counts, capped at 2^63 - 1.
                   required:
                     - total
                     - free
@@ -137,23 +137,23 @@ spec:
                     total:
                       type: integer
                       format: int64
-                      description: How many addresses the pool has for claims.
+                      description: The number of allocatable addresses.
                     free:
                       type: integer
                       format: int64
-                      description: How many claims can still be served.
+                      description: The number of additional claims that the pool can serve.
                     used:
                       type: integer
                       format: int64
-                      description: How many claims have one.
+                      description: The number of allocations.
                     outOfRange:
                       type: integer
                       format: int64
-                      description: How many of these are no longer in the pool.
+                      description: The number of allocations that are no longer within the pool's ranges.
                 conditions:
                   type: array
-                  description: Ready is true if claims get addresses of this pool. Otherwise its message
-                    says why not.
+                  description: The Ready condition is true if the pool serves claims. Otherwise its message
+                    gives the reason.
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - type
@@ -168,28 +168,28 @@ spec:
                     properties:
                       type:
                         type: string
-                        description: The name of the condition.
+                        description: The type of the condition.
                       status:
                         type: string
-                        description: Whether it holds.
+                        description: The status of the condition.
                         enum:
                           - 'True'
                           - 'False'
                           - Unknown
                       reason:
                         type: string
-                        description: One word for programs.
+                        description: A machine-readable reason for the status.
                       message:
                         type: string
-                        description: A sentence for people.
+                        description: A human-readable explanation of the status.
                       observedGeneration:
                         type: integer
                         format: int64
-                        description: The generation of the object that the condition is about.
+                        description: The `metadata.generation` that the condition is based on.
                       lastTransitionTime:
                         type: string
                         format: date-time
-                        description: When the condition began to hold, or stopped.
+                        description: When the condition last changed its status.
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -223,15 +223,15 @@ spec:
           jsonPath: .spec.addresses
         - name: Total
           type: integer
-          description: How many addresses claims can get.
+          description: The number of allocatable addresses.
           jsonPath: .status.ipAddresses.total
         - name: Free
           type: integer
-          description: How many of them are free.
+          description: The number that are free.
           jsonPath: .status.ipAddresses.free
         - name: Used
           type: integer
-          description: How many are in use.
+          description: The number that are in use.
           jsonPath: .status.ipAddresses.used
         - name: Message
           type: string
@@ -240,7 +240,7 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: Addresses for the IPAddressClaims of all namespaces.
+          description: An IP pool for the IPAddressClaims in all namespaces.
           required:
             - spec
           properties:
@@ -269,8 +269,8 @@ spec:
               properties:
                 addresses:
                   type: array
-                  description: Addresses, CIDRs, and ranges such as 10.0.0.5-10.0.0.9, of one network.
-                    Claims get the lowest free one.
+                  description: Addresses, CIDRs, and ranges such as 10.0.0.5-10.0.0.9, all in one subnet. Each
+                    claim gets the lowest free address.
                   minItems: 1
                   maxItems: 100000
                   items:
@@ -279,21 +279,21 @@ spec:
                     pattern: ^[0-9a-fA-F:.]+([/-][0-9a-fA-F:.]+)?$
                 prefix:
                   type: integer
-                  description: The prefix length of the network.
+                  description: The prefix length of the subnet.
                   minimum: 0
                   maximum: 128
                 gateway:
                   type: string
-                  description: The gateway of the network. No claim gets it.
+                  description: The gateway of the subnet, which is never allocated.
                   maxLength: 39
                   pattern: ^[0-9a-fA-F:.]*$
                 allocateReservedIPAddresses:
                   type: boolean
-                  description: Whether claims can get the first address of the network and, with IPv4,
-                    the last one.
+                  description: Whether the subnet's network address and IPv4 broadcast address can be
+                    allocated.
                 excludedAddresses:
                   type: array
-                  description: Addresses that no claim gets, written as in addresses.
+                  description: Addresses that are never allocated, in the same format as `addresses`.
                   maxItems: 100000
                   items:
                     type: string
@@ -301,16 +301,16 @@ spec:
                     pattern: ^[0-9a-fA-F:.]+([/-][0-9a-fA-F:.]+)?$
                 addressReuseGracePeriodSeconds:
                   type: integer
-                  description: Seconds from the deletion of a claim until another one can have its address.
+                  description: Seconds after a claim is deleted before its address can be reused.
                   minimum: 0
                   maximum: 2147483647
             status:
               type: object
-              description: How many addresses are in use. The controller writes it.
+              description: The pool's usage and conditions, written by the controller.
               properties:
                 ipAddresses:
                   type: object
-                  description: Counts. Larger numbers than 2^63 - 1 are shown as this one.
+                  description: Usage counts, capped at 2^63 - 1.
                   required:
                     - total
                     - free
@@ -320,23 +320,23 @@ spec:
                     total:
                       type: integer
                       format: int64
-                      description: How many addresses the pool has for claims.
+                      description: The number of allocatable addresses.
                     free:
                       type: integer
                       format: int64
-                      description: How many claims can still be served.
+                      description: The number of additional claims that the pool can serve.
                     used:
                       type: integer
                       format: int64
-                      description: How many claims have one.
+                      description: The number of allocations.
                     outOfRange:
                       type: integer
                       format: int64
-                      description: How many of these are no longer in the pool.
+                      description: The number of allocations that are no longer within the pool's ranges.
                 conditions:
                   type: array
-                  description: Ready is true if claims get addresses of this pool. Otherwise its message
-                    says why not.
+                  description: The Ready condition is true if the pool serves claims. Otherwise its message
+                    gives the reason.
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - type
@@ -351,28 +351,28 @@ spec:
                     properties:
                       type:
                         type: string
-                        description: The name of the condition.
+                        description: The type of the condition.
                       status:
                         type: string
-                        description: Whether it holds.
+                        description: The status of the condition.
                         enum:
                           - 'True'
                           - 'False'
                           - Unknown
                       reason:
                         type: string
-                        description: One word for programs.
+                        description: A machine-readable reason for the status.
                       message:
                         type: string
-                        description: A sentence for people.
+                        description: A human-readable explanation of the status.
                       observedGeneration:
                         type: integer
                         format: int64
-                        description: The generation of the object that the condition is about.
+                        description: The `metadata.generation` that the condition is based on.
                       lastTransitionTime:
                         type: string
                         format: date-time
-                        description: When the condition began to hold, or stopped.
+                        description: When the condition last changed its status.
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -406,15 +406,15 @@ spec:
           jsonPath: .spec.prefixes
         - name: Total
           type: integer
-          description: How many blocks claims can get.
+          description: The number of allocatable blocks.
           jsonPath: .status.ipAddresses.total
         - name: Free
           type: integer
-          description: How many of them are free.
+          description: The number that are free.
           jsonPath: .status.ipAddresses.free
         - name: Used
           type: integer
-          description: How many are in use.
+          description: The number that are in use.
           jsonPath: .status.ipAddresses.used
         - name: Message
           type: string
@@ -423,7 +423,7 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: Blocks of IPv6 addresses for the IPAddressClaims of a namespace.
+          description: A pool of IPv6 blocks for the IPAddressClaims in one namespace.
           required:
             - spec
           properties:
@@ -445,7 +445,7 @@ spec:
               properties:
                 prefixes:
                   type: array
-                  description: IPv6 CIDRs. Each claim gets the lowest free block of them.
+                  description: IPv6 CIDRs. Each claim gets the lowest free block.
                   minItems: 1
                   maxItems: 100000
                   items:
@@ -463,23 +463,23 @@ spec:
                       message: allocationPrefixLength cannot change. Create another pool
                 gateway:
                   type: string
-                  description: The gateway that each claim gets. It can be in a block.
+                  description: The gateway that is returned to each claim. It may be inside a block.
                   maxLength: 39
                   pattern: ^[0-9a-fA-F:.]*$
                 excludedPrefixes:
                   type: array
-                  description: Addresses, CIDRs and ranges. A block that contains one of them is not used.
+                  description: Addresses, CIDRs and ranges. Blocks that overlap them are never allocated.
                   items:
                     type: string
                     maxLength: 79
                     pattern: ^[0-9a-fA-F:.]+([/-][0-9a-fA-F:.]+)?$
             status:
               type: object
-              description: How many blocks are in use. The controller writes it.
+              description: The pool's usage and conditions, written by the controller.
               properties:
                 ipAddresses:
                   type: object
-                  description: Counts. Larger numbers than 2^63 - 1 are shown as this one.
+                  description: Usage counts, capped at 2^63 - 1.
                   required:
                     - total
                     - free
@@ -489,23 +489,23 @@ spec:
                     total:
                       type: integer
                       format: int64
-                      description: How many blocks the pool has for claims.
+                      description: The number of allocatable blocks.
                     free:
                       type: integer
                       format: int64
-                      description: How many claims can still be served.
+                      description: The number of additional claims that the pool can serve.
                     used:
                       type: integer
                       format: int64
-                      description: How many claims have one.
+                      description: The number of allocations.
                     outOfRange:
                       type: integer
                       format: int64
-                      description: How many of these are no longer in the pool.
+                      description: The number of allocations that are no longer within the pool's ranges.
                 conditions:
                   type: array
-                  description: Ready is true if claims get addresses of this pool. Otherwise its message
-                    says why not.
+                  description: The Ready condition is true if the pool serves claims. Otherwise its message
+                    gives the reason.
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - type
@@ -520,28 +520,28 @@ spec:
                     properties:
                       type:
                         type: string
-                        description: The name of the condition.
+                        description: The type of the condition.
                       status:
                         type: string
-                        description: Whether it holds.
+                        description: The status of the condition.
                         enum:
                           - 'True'
                           - 'False'
                           - Unknown
                       reason:
                         type: string
-                        description: One word for programs.
+                        description: A machine-readable reason for the status.
                       message:
                         type: string
-                        description: A sentence for people.
+                        description: A human-readable explanation of the status.
                       observedGeneration:
                         type: integer
                         format: int64
-                        description: The generation of the object that the condition is about.
+                        description: The `metadata.generation` that the condition is based on.
                       lastTransitionTime:
                         type: string
                         format: date-time
-                        description: When the condition began to hold, or stopped.
+                        description: When the condition last changed its status.
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -575,15 +575,15 @@ spec:
           jsonPath: .spec.prefixes
         - name: Total
           type: integer
-          description: How many blocks claims can get.
+          description: The number of allocatable blocks.
           jsonPath: .status.ipAddresses.total
         - name: Free
           type: integer
-          description: How many of them are free.
+          description: The number that are free.
           jsonPath: .status.ipAddresses.free
         - name: Used
           type: integer
-          description: How many are in use.
+          description: The number that are in use.
           jsonPath: .status.ipAddresses.used
         - name: Message
           type: string
@@ -592,7 +592,7 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: Blocks of IPv6 addresses for the IPAddressClaims of all namespaces.
+          description: A pool of IPv6 blocks for the IPAddressClaims in all namespaces.
           required:
             - spec
           properties:
@@ -614,7 +614,7 @@ spec:
               properties:
                 prefixes:
                   type: array
-                  description: IPv6 CIDRs. Each claim gets the lowest free block of them.
+                  description: IPv6 CIDRs. Each claim gets the lowest free block.
                   minItems: 1
                   maxItems: 100000
                   items:
@@ -632,23 +632,23 @@ spec:
                       message: allocationPrefixLength cannot change. Create another pool
                 gateway:
                   type: string
-                  description: The gateway that each claim gets. It can be in a block.
+                  description: The gateway that is returned to each claim. It may be inside a block.
                   maxLength: 39
                   pattern: ^[0-9a-fA-F:.]*$
                 excludedPrefixes:
                   type: array
-                  description: Addresses, CIDRs and ranges. A block that contains one of them is not used.
+                  description: Addresses, CIDRs and ranges. Blocks that overlap them are never allocated.
                   items:
                     type: string
                     maxLength: 79
                     pattern: ^[0-9a-fA-F:.]+([/-][0-9a-fA-F:.]+)?$
             status:
               type: object
-              description: How many blocks are in use. The controller writes it.
+              description: The pool's usage and conditions, written by the controller.
               properties:
                 ipAddresses:
                   type: object
-                  description: Counts. Larger numbers than 2^63 - 1 are shown as this one.
+                  description: Usage counts, capped at 2^63 - 1.
                   required:
                     - total
                     - free
@@ -658,23 +658,23 @@ spec:
                     total:
                       type: integer
                       format: int64
-                      description: How many blocks the pool has for claims.
+                      description: The number of allocatable blocks.
                     free:
                       type: integer
                       format: int64
-                      description: How many claims can still be served.
+                      description: The number of additional claims that the pool can serve.
                     used:
                       type: integer
                       format: int64
-                      description: How many claims have one.
+                      description: The number of allocations.
                     outOfRange:
                       type: integer
                       format: int64
-                      description: How many of these are no longer in the pool.
+                      description: The number of allocations that are no longer within the pool's ranges.
                 conditions:
                   type: array
-                  description: Ready is true if claims get addresses of this pool. Otherwise its message
-                    says why not.
+                  description: The Ready condition is true if the pool serves claims. Otherwise its message
+                    gives the reason.
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - type
@@ -689,30 +689,30 @@ spec:
                     properties:
                       type:
                         type: string
-                        description: The name of the condition.
+                        description: The type of the condition.
                       status:
                         type: string
-                        description: Whether it holds.
+                        description: The status of the condition.
                         enum:
                           - 'True'
                           - 'False'
                           - Unknown
                       reason:
                         type: string
-                        description: One word for programs.
+                        description: A machine-readable reason for the status.
                       message:
                         type: string
-                        description: A sentence for people.
+                        description: A human-readable explanation of the status.
                       observedGeneration:
                         type: integer
                         format: int64
-                        description: The generation of the object that the condition is about.
+                        description: The `metadata.generation` that the condition is based on.
                       lastTransitionTime:
                         type: string
                         format: date-time
-                        description: When the condition began to hold, or stopped.
+                        description: When the condition last changed its status.
 ---
-# What the Deployment weaveipam-controller may do with claims.  Without these rights, it leaves them alone.
+# RBAC permissions for the Deployment weaveipam-controller. Without them, it ignores these claims.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -737,7 +737,7 @@ rules:
       - inclusterprefixpools/status
       - globalinclusterprefixpools/status
     verbs: [patch]
-  # Some clusters require this right of programs that make objects wait for the deletion of others.
+  # Some clusters require this permission to set blockOwnerDeletion in owner references.
   - apiGroups: [ipam.cluster.x-k8s.io]
     resources:
       - ipaddressclaims/finalizers
@@ -746,15 +746,15 @@ rules:
       - inclusterprefixpools/finalizers
       - globalinclusterprefixpools/finalizers
     verbs: [update]
-  # Claims of a paused Cluster are left alone.
+  # To skip the claims of paused Clusters.
   - apiGroups: [cluster.x-k8s.io]
     resources: [clusters]
     verbs: [list, watch]
-  # An annotation of a namespace gives its pools another address space.
+  # To read the namespace annotation that selects an address space.
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [list, watch]
-  # `kubectl describe` shows why a claim has no address.
+  # To emit events that explain why a claim has no address.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]

@@ -1,11 +1,12 @@
-# Pools, claims and addresses of Metal3 (ipam.metal3.io/v1alpha1), with the fields of its IP address manager.
+# The CRDs of Metal3's pools, claims and addresses (ipam.metal3.io/v1alpha1), compatible with its IP address
+# manager.
 #
 #   kubectl apply -f deploy/claims/metal3.yaml
 #
-# `kubectl delete -f` would delete all these objects with their definitions.  To uninstall, see
-# docs/cluster-api.md.  No kustomization includes this file, so that `kubectl delete -k` keeps all pools.
+# `kubectl delete -f` would delete the CRDs and all their resources. To uninstall, see docs/cluster-api.md. No
+# kustomization includes this file, so that `kubectl delete -k` keeps all pools.
 #
-# `clusterctl move` moves objects whose definitions have its label, if they belong to a Cluster.
+# `clusterctl move` moves resources that belong to a Cluster if their CRD has the clusterctl label.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -45,7 +46,7 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: Addresses for the claims of one namespace.
+          description: An IP pool for the claims in one namespace.
           properties:
             apiVersion:
               type: string
@@ -67,20 +68,20 @@ spec:
                   description: A Cluster in the same namespace. While it is paused, no claim gets an address.
                 namePrefix:
                   type: string
-                  description: The names of address objects begin with it.
+                  description: The prefix for the names of address resources.
                   minLength: 1
                 allocationStrategy:
                   type: string
-                  description: How an address of a range is chosen, the lowest free one or a random one. In
+                  description: Whether the lowest free address of a range is allocated, or a random one. In
                     both cases, the first range with a free address is used.
                   enum: [sequential, random]
                   default: sequential
                 pools:
                   type: array
-                  description: Ranges of addresses. They are used in this order.
+                  description: Address ranges, in the order in which they are used.
                   items:
                     type: object
-                    description: One range. It needs `start` or `subnet`.
+                    description: An address range. Either `start` or `subnet` is required.
                     x-kubernetes-validations:
                       - rule: has(self.start) || has(self.end) || has(self.subnet)
                         message: A range needs start or subnet.
@@ -99,36 +100,36 @@ spec:
                         format: cidr
                       prefix:
                         type: integer
-                        description: 'The prefix length of the network. Default: `spec.prefix`.'
+                        description: The prefix length of the subnet. Defaults to `spec.prefix`.
                         maximum: 128
                       gateway:
                         type: string
-                        description: 'The gateway. Default: `spec.gateway`. Claims can get it too, unless you
-                          pre-allocate it.'
+                        description: The gateway. Defaults to `spec.gateway`. It can be allocated to a claim
+                          unless you preallocate it.
                         anyOf: [{format: ipv4}, {format: ipv6}]
                       dnsServers:
                         type: array
-                        description: 'Name servers. Default: `spec.dnsServers`.'
+                        description: DNS servers. Defaults to `spec.dnsServers`.
                         items:
                           type: string
                           anyOf: [{format: ipv4}, {format: ipv6}]
                 preAllocations:
                   type: object
-                  description: Addresses by the names of claims. No other claim gets them.
+                  description: Static IPs by claim name. No other claim gets them.
                   additionalProperties:
                     type: string
                     anyOf: [{format: ipv4}, {format: ipv6}]
                 prefix:
                   type: integer
-                  description: The prefix length of the network.
+                  description: The prefix length of the subnet.
                   maximum: 128
                 gateway:
                   type: string
-                  description: The gateway that claims get with their address.
+                  description: The gateway that is returned with each address.
                   anyOf: [{format: ipv4}, {format: ipv6}]
                 dnsServers:
                   type: array
-                  description: The name servers that claims get with their address.
+                  description: The DNS servers that are returned with each address.
                   items:
                     type: string
                     anyOf: [{format: ipv4}, {format: ipv6}]
@@ -141,7 +142,7 @@ spec:
                   description: When an address was last allocated or released.
                 indexes:
                   type: object
-                  description: The addresses in use, by the names of claims.
+                  description: The allocated addresses by claim name.
                   additionalProperties:
                     type: string
                 conditions:
@@ -154,24 +155,24 @@ spec:
                     properties:
                       type:
                         type: string
-                        description: Ready.
+                        description: The type of the condition, which is always Ready.
                       status:
                         type: string
                         enum: ["True", "False", Unknown]
                       reason:
                         type: string
-                        description: The state in one word.
+                        description: A machine-readable reason for the status.
                       message:
                         type: string
-                        description: What holds, and what to do about it.
+                        description: A human-readable explanation of the status, and of any fix.
                       observedGeneration:
                         type: integer
                         format: int64
-                        description: The generation of the object that the condition is about.
+                        description: The `metadata.generation` that the condition is based on.
                       lastTransitionTime:
                         type: string
                         format: date-time
-                        description: When the condition began to hold, or stopped.
+                        description: When the condition last changed its status.
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -203,7 +204,7 @@ spec:
           jsonPath: .spec.pool.name
         - name: Address
           type: string
-          description: The name of the address object.
+          description: The name of the IPAddress resource.
           jsonPath: .status.address.name
         - name: Age
           type: date
@@ -215,8 +216,8 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: A request for one address of an IPPool. The annotation `ipAddress` asks for a certain
-            address.
+          description: A request for one address from an IPPool. The annotation `ipAddress` requests a
+            specific address.
           properties:
             apiVersion:
               type: string
@@ -230,7 +231,7 @@ spec:
               properties:
                 pool:
                   type: object
-                  description: The IPPool. It cannot change.
+                  description: The IPPool to allocate from. Immutable.
                   required: [name]
                   x-kubernetes-map-type: atomic
                   x-kubernetes-validations:
@@ -261,7 +262,7 @@ spec:
               properties:
                 address:
                   type: object
-                  description: The IPAddress object of the claim.
+                  description: The IPAddress that was allocated to the claim.
                   x-kubernetes-map-type: atomic
                   properties:
                     apiVersion:
@@ -321,7 +322,7 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: An address that a claim has. If you create one, no claim gets its address.
+          description: An allocated address. If you create an IPAddress yourself, no claim gets its address.
           properties:
             apiVersion:
               type: string
@@ -335,14 +336,14 @@ spec:
               properties:
                 address:
                   type: string
-                  description: The address. It cannot change.
+                  description: The IP address. Immutable.
                   anyOf: [{format: ipv4}, {format: ipv6}]
                   x-kubernetes-validations:
                     - rule: self == oldSelf
                       message: address cannot change.
                 pool:
                   type: object
-                  description: The IPPool that the address is from. It cannot change.
+                  description: The IPPool that contains the address. Immutable.
                   required: [name]
                   x-kubernetes-map-type: atomic
                   x-kubernetes-validations:
@@ -370,7 +371,7 @@ spec:
                       type: string
                 claim:
                   type: object
-                  description: The IPClaim that has the address. It cannot change.
+                  description: The IPClaim that the address is allocated to. Immutable.
                   required: [name]
                   x-kubernetes-map-type: atomic
                   x-kubernetes-validations:
@@ -398,20 +399,20 @@ spec:
                       type: string
                 prefix:
                   type: integer
-                  description: The prefix length of the network.
+                  description: The prefix length of the subnet.
                   maximum: 128
                 gateway:
                   type: string
-                  description: The gateway of the network.
+                  description: The gateway of the subnet.
                   anyOf: [{format: ipv4}, {format: ipv6}]
                 dnsServers:
                   type: array
-                  description: Name servers of the network.
+                  description: The DNS servers of the subnet.
                   items:
                     type: string
                     anyOf: [{format: ipv4}, {format: ipv6}]
 ---
-# What the Deployment weaveipam-controller may do.  Without these rights, it leaves Metal3's objects alone.
+# RBAC permissions for the Deployment weaveipam-controller. Without them, it ignores Metal3 resources.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -419,11 +420,11 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-controller
 rules:
-  # The controller deletes no pool.  Some clusters require that right to give a pool an owner.
+  # The controller never deletes pools, but some clusters require `delete` to set a pool's owner reference.
   - apiGroups: [ipam.metal3.io]
     resources: [ippools]
     verbs: [list, watch, patch, delete]
-  # Pools also serve the claims of Cluster API.
+  # Metal3 pools also serve Cluster API claims.
   - apiGroups: [ipam.metal3.io, ipam.cluster.x-k8s.io]
     resources: [ipclaims, ipaddressclaims]
     verbs: [get, list, watch, patch]
@@ -433,19 +434,19 @@ rules:
   - apiGroups: [ipam.metal3.io, ipam.cluster.x-k8s.io]
     resources: [ippools/status, ipclaims/status, ipaddressclaims/status]
     verbs: [patch]
-  # Some clusters require this right of programs that make objects wait for the deletion of others.
+  # Some clusters require this permission to set blockOwnerDeletion in owner references.
   - apiGroups: [ipam.metal3.io, ipam.cluster.x-k8s.io]
     resources: [ippools/finalizers, ipclaims/finalizers, ipaddressclaims/finalizers]
     verbs: [update]
-  # Claims of a paused Cluster are left alone.
+  # To skip the claims of paused Clusters.
   - apiGroups: [cluster.x-k8s.io]
     resources: [clusters]
     verbs: [list, watch]
-  # An annotation of a namespace gives its pools another address space.
+  # To read the namespace annotation that selects an address space.
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [list, watch]
-  # `kubectl describe` shows why a claim has no address.
+  # To emit events that explain why a claim has no address.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]

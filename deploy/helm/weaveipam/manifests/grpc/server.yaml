@@ -1,4 +1,4 @@
-# One process for the cluster.  It talks to the daemon on its node, and has no rights at the API server.
+# Runs one replica per cluster. It uses the daemon on its node, and has no RBAC permissions.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -15,7 +15,7 @@ spec:
   template:
     metadata:
       annotations:
-        # Its volumes hold nothing that it needs on another node, so it must not prevent a scale-down.
+        # Its volumes hold only temporary data, so the pod must not block a scale-down.
         cluster-autoscaler.kubernetes.io/safe-to-evict: "true"
       labels:
         app.kubernetes.io/name: weaveipam-grpc
@@ -33,7 +33,7 @@ spec:
       securityContext:
         seccompProfile:
           type: RuntimeDefault
-        # Hosts that enforce SELinux let other containers use no socket of the host.
+        # On hosts that enforce SELinux, other container types cannot use host sockets.
         seLinuxOptions:
           level: s0
           type: spc_t
@@ -43,13 +43,13 @@ spec:
           args:
             - grpc
             - --insecure-nephio=[::]:9999  # IPv4 too
-            # The port has no other protection. Repeat the line for more namespaces.
+            # This is the port's only access control. Repeat the line for more namespaces.
             - --nephio-namespace=nephio-system
           ports:
             - name: nephio
               containerPort: 9999
           readinessProbe:
-            # From Kubernetes 1.24 on, write grpc for tcpSocket: the probe then follows the daemon too.
+            # On Kubernetes 1.24 and later, replace tcpSocket with grpc, which also checks the daemon.
             tcpSocket:
               port: 9999
             timeoutSeconds: 6
@@ -61,7 +61,7 @@ spec:
               memory: 512Mi
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
-            # The daemon's socket belongs to the node's root; nothing of root's power is needed beyond that.
+            # Runs as root, without capabilities, because root owns the daemon's socket.
             runAsUser: 0
             runAsGroup: 0
             allowPrivilegeEscalation: false

@@ -1,22 +1,22 @@
-# The first daemon writes here how the cluster began.  The file has no `data`, so applying it again does not
-# change that.
+# The first daemon records here how the cluster was bootstrapped. The manifest has no `data`, so reapplying it
+# does not overwrite that record.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: weaveipam-cluster
   namespace: kube-system
   annotations:
-    kustomize.toolkit.fluxcd.io/ssa: Merge  # or else Flux removes what you write here with kubectl
+    kustomize.toolkit.fluxcd.io/ssa: Merge  # otherwise Flux reverts changes made with kubectl
   labels:
     app.kubernetes.io/name: weaveipam
 ---
-# The first daemon of a new cluster writes here the key that seals packets.  Applying the file again keeps it.
+# The first daemon of a new cluster stores the gossip encryption key here. Reapplying the file keeps the key.
 apiVersion: v1
 kind: Secret
 metadata:
   name: weaveipam-gossip
   namespace: kube-system
   annotations:
-    kustomize.toolkit.fluxcd.io/ssa: Merge  # or else Flux removes what you write here with kubectl
+    kustomize.toolkit.fluxcd.io/ssa: Merge  # otherwise Flux reverts changes made with kubectl
   labels:
     app.kubernetes.io/name: weaveipam

@@ -1,5 +1,5 @@
-# The configuration of all daemons.  The controller applies changes of the pools.  Other changes need a
-# restart of the daemons.
+# The configuration of all daemons. The controller applies changes to pools, and other changes take effect
+# when the daemons restart.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -15,6 +15,6 @@ data:
 
     [routes]
     pools = ["pods", "*"]
-    # The tunnel works on every network, also in clouds, which drop packets with unknown addresses.
-    # If you control the network between the nodes, remove this line: packets then take the direct way.
+    # VXLAN works on every network, including clouds that drop packets with unknown source addresses. If you
+    # control the network between the nodes, remove this line to use direct routing where possible.
     mode = "vxlan"

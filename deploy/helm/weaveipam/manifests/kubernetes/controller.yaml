@@ -1,8 +1,8 @@
-# The controller gives the addresses of deleted nodes to the others, and keeps pools and their objects
-# equal.  Two of them run, and one works at a time.
+# The controller reclaims the addresses of deleted nodes, and keeps pools in sync with their WeavePools. It
+# runs two replicas, which elect a leader.
 #
-# The Lease and the ConfigMap are here so that they are deleted with the rest.
-# Applying this file again keeps their contents.
+# The Lease and the ConfigMap are declared here so that they are deleted on uninstall. Reapplying this file
+# keeps their contents.
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -19,31 +19,31 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-controller
 rules:
-  # To see which nodes are deleted.
+  # To detect deleted nodes.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list, watch]
-  # To clear the condition NetworkUnavailable, which another network plugin may have left.
+  # To clear the NetworkUnavailable condition, which another network plugin may have left behind.
   - apiGroups: [""]
     resources: [nodes/status]
     verbs: [patch]
-  # Only for a node whose daemon has lost its disk: to see whether pods still have addresses from before.
+  # To check whether pods still use old addresses on a node whose daemon has lost its disk.
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]
-  # To keep them equal to the pools of the cluster.
+  # To keep WeavePools in sync with the cluster's pools.
   - apiGroups: [weaveipam.io]
     resources: [weavepools]
     verbs: [list, watch, create, patch, delete]
-  # To reserve their addresses.
+  # To reserve the addresses of WeaveReservations.
   - apiGroups: [weaveipam.io]
     resources: [weavereservations]
     verbs: [list, watch]
-  # To show counts, and why a change waits.
+  # To report usage, and why a change is pending.
   - apiGroups: [weaveipam.io]
     resources: [weavepools/status, weavereservations/status]
     verbs: [patch]
-  # To keep the pools when weaveipam is uninstalled, and to know whether the cluster has IPAMClaims.
+  # To keep the pools when weaveipam is uninstalled, and to detect the IPAMClaim CRD.
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
     resourceNames:
@@ -51,19 +51,19 @@ rules:
       - weavereservations.weaveipam.io
       - ipamclaims.k8s.cni.cncf.io
     verbs: [get]
-  # To free the addresses of deleted claims.
+  # To release the addresses of deleted IPAMClaims.
   - apiGroups: [k8s.cni.cncf.io]
     resources: [ipamclaims]
     verbs: [get, list, watch]
-  # To free sticky addresses that are tied to them.
+  # To release sticky addresses when their StatefulSet is deleted or scaled down.
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch]
-  # To give each policy without effect a warning event.
+  # To find NetworkPolicies that are not enforced.
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
-  # The event of a policy is in its namespace.
+  # To emit a warning event in the namespace of each such policy.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]
@@ -91,37 +91,37 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-controller
 rules:
-  # To choose which controller works.  With create and patch, it makes the Lease if it is missing.
-  # Argo CD applies no Leases.
+  # For leader election. `create` and `patch` let the controller create a missing Lease, because Argo CD does
+  # not apply Leases.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [weaveipam-controller]
     verbs: [get, update, create, patch]
-  # To store on which node each daemon runs, and the pools that it has last applied.
+  # To record which node each daemon runs on, and which pools were last applied.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [weaveipam-nodes, weaveipam-pools]
     verbs: [get, update, create, patch]
-  # To apply changes of the pools in config.toml.
+  # To apply changes to the pools in config.toml.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [weaveipam]
     verbs: [list, watch]
-  # To let a new cluster begin after all nodes were deleted.
+  # To let a new cluster form after all nodes were deleted.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [weaveipam-cluster]
     verbs: [get, update]
-  # To see on which nodes the routes are ready.
+  # To see on which nodes the `routes` container is ready.
   - apiGroups: [""]
     resources: [pods]
     verbs: [watch]
-  # To attach its events to the DaemonSet, and to see how many nodes should have a daemon.
+  # To attach events to the DaemonSet, and to see how many nodes should run a daemon.
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [weaveipam]
     verbs: [get]
-  # To report removals and changes of pools, and what they wait for.
+  # To report the progress of node removals and pool changes.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]
@@ -142,7 +142,7 @@ subjects:
     name: weaveipam-controller
     namespace: kube-system
 ---
-# The events of objects without a namespace are in the namespace `default`.
+# Events for cluster-scoped resources are stored in the `default` namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -151,7 +151,7 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-controller
 rules:
-  # To report removals and changes of pools, and what they wait for.
+  # To report the progress of node removals and pool changes.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]
@@ -186,7 +186,7 @@ metadata:
   name: weaveipam-nodes
   namespace: kube-system
   annotations:
-    kustomize.toolkit.fluxcd.io/ssa: Merge  # or else Flux removes what you write here with kubectl
+    kustomize.toolkit.fluxcd.io/ssa: Merge  # otherwise Flux reverts changes made with kubectl
   labels:
     app.kubernetes.io/name: weaveipam-controller
 ---
@@ -205,13 +205,13 @@ spec:
   template:
     metadata:
       annotations:
-        # Its volumes hold nothing that it needs on another node, so it must not prevent a scale-down.
+        # Its volumes hold only temporary data, so the pod must not block a scale-down.
         cluster-autoscaler.kubernetes.io/safe-to-evict: "true"
       labels:
         app.kubernetes.io/name: weaveipam-controller
     spec:
       serviceAccountName: weaveipam-controller
-      # It works without a pod network, and talks to the daemon on its node.
+      # The controller must work without a pod network, and uses the daemon on its node.
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
       priorityClassName: system-cluster-critical
@@ -220,14 +220,14 @@ spec:
           operator: Exists
         - key: node-role.kubernetes.io/master
           operator: Exists
-        # If all nodes were deleted at once, none is ready until the controller has let another cluster begin.
+        # If all nodes were deleted at once, none becomes Ready until the controller lets a new cluster form.
         - key: node.kubernetes.io/not-ready
           operator: Exists
           effect: NoSchedule
         - key: node.kubernetes.io/network-unavailable
           operator: Exists
           effect: NoSchedule
-        # Pods elsewhere are evicted after 300 s; this one looks after what they leave.
+        # Other pods are evicted after 300 s. The controller must move sooner, to clean up after the node.
         - key: node.kubernetes.io/not-ready
           operator: Exists
           effect: NoExecute
@@ -252,7 +252,7 @@ spec:
       securityContext:
         seccompProfile:
           type: RuntimeDefault
-        # Hosts that enforce SELinux let other containers use no socket of the host.
+        # On hosts that enforce SELinux, other container types cannot use host sockets.
         seLinuxOptions:
           level: s0
           type: spc_t
@@ -275,8 +275,8 @@ spec:
               host: 127.0.0.1
               port: 6786
               path: /healthz
-            # Another controller on this node shares the port, and may have answered the startup probe.
-            # So this probe waits as long as that one would have.
+            # Another controller on this node shares the port, and may have responded to the startup probe, so
+            # this probe allows as much time as the startup probe.
             initialDelaySeconds: 300
             periodSeconds: 10
             timeoutSeconds: 5
@@ -289,7 +289,7 @@ spec:
               memory: 256Mi
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
-            # The daemon's socket belongs to the node's root; nothing of root's power is needed beyond that.
+            # Runs as root, without capabilities, because root owns the daemon's socket.
             runAsUser: 0
             runAsGroup: 0
             allowPrivilegeEscalation: false

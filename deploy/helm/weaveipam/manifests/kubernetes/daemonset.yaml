@@ -1,4 +1,4 @@
-# Runs two programs on every node: the daemon, which allocates addresses, and `weaveipam routes`.
+# Runs two containers on every node: the daemon, which allocates addresses, and `weaveipam routes`.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -13,18 +13,18 @@ spec:
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
-      # Pods keep their network during the update.
+      # Pods keep their connectivity during the update.
       maxUnavailable: 10%
   template:
     metadata:
       labels:
         app.kubernetes.io/name: weaveipam
       annotations:
-        # The daemon must outlast the other pods of its node, to transfer their addresses and its vote.
+        # The daemon must outlive the node's other pods, to hand over their addresses and its vote.
         cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"
     spec:
-      # Pods need it to get addresses.  So it runs on every node, before other pods, in the network of the
-      # node.
+      # Pods need the daemon to get addresses, so it runs on every node, with high priority, in the host
+      # network.
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
       priorityClassName: system-node-critical
@@ -38,13 +38,13 @@ spec:
       securityContext:
         seccompProfile:
           type: RuntimeDefault
-        # With SELinux, containers of other types cannot use the directories below.
+        # On SELinux hosts, other container types cannot access the host paths below.
         seLinuxOptions:
           level: s0
           type: spc_t
       initContainers:
-        # Installs only the programs.  The container `routes` writes the network configuration when pods can
-        # get addresses, which makes the node ready.  Both stay on the node, so it stays ready during
+        # Installs only the binaries. The `routes` container writes the CNI configuration once pods can get
+        # addresses, which makes the node Ready. Both stay on the host, so the node stays Ready during
         # restarts.
         - name: cni-install
           image: weaveipam:0.4.0
@@ -65,7 +65,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              # On some distributions, /opt/cni/bin belongs to another user than root.
+              # On some distributions, a user other than root owns /opt/cni/bin.
               add: [DAC_OVERRIDE]
           volumeMounts:
             - name: cni-bin
@@ -88,7 +88,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.hostIP
-            # For the probes below, and metrics.  All other paths need a token there.
+            # Serves the probes below and the metrics. All other paths require a token.
             - name: WEAVEIPAM_HTTP
               value: 127.0.0.1:6784
             - name: WEAVEIPAM_HTTP_PUBLIC
@@ -100,7 +100,7 @@ spec:
             - name: gossip-tcp
               containerPort: 6783
               protocol: TCP
-          # No probe fails because other daemons or the API server cannot be reached.
+          # The probes do not fail when other daemons or the API server are unreachable.
           startupProbe:
             httpGet:
               host: 127.0.0.1
@@ -125,15 +125,14 @@ spec:
             timeoutSeconds: 5
           resources:
             requests:
-              # An idle daemon needs a tenth of this.  But when a node starts, all its pods wait for the
-              # daemon.
+              # An idle daemon needs a tenth of this, but all pods depend on it when a node starts.
               cpu: 100m
               memory: 64Mi
             limits:
               memory: 256Mi
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
-            # The directories of the node belong to root.  The daemon needs no capability.
+            # Runs as root, without capabilities, because root owns the host directories.
             runAsUser: 0
             runAsGroup: 0
             allowPrivilegeEscalation: false
@@ -154,7 +153,7 @@ spec:
             - name: netns
               mountPath: /run/netns
               readOnly: true
-        # Keeps routes to pods on other nodes and firewall rules, and writes the network configuration.
+        # Manages routes to pods on other nodes and firewall rules, and writes the CNI configuration.
         - name: routes
           image: weaveipam:0.4.0
           args:
@@ -162,7 +161,7 @@ spec:
             - --config=/etc/weaveipam/config.toml
             - --install-cni
             - --cni-network=veth
-          # The same as `weaveipam routes --check`, but without starting Python.
+          # Equivalent to `weaveipam routes --check`, but avoids starting Python.
           readinessProbe:
             exec:
               command:
@@ -186,7 +185,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              # For routes, tunnel and firewall rules.  NET_RAW is for gratuitous ARP and iptables-legacy.
+              # NET_ADMIN: routes, the tunnel and firewall rules. NET_RAW: gratuitous ARP and iptables-legacy.
               add: [NET_ADMIN, NET_RAW]
           volumeMounts:
             - name: config
@@ -204,8 +203,8 @@ spec:
         - name: config
           configMap:
             name: weaveipam
-        # The sockets; and the database, with the deletions that the CNI program stores while the daemon is
-        # down. The CNI program runs on the node, so both directories need the same path here as on the node.
+        # The sockets, the database, and the CNI DEL calls that the plugin queues while the daemon is down.
+        # The plugin runs on the host, so both directories must have the same path in the container.
         - name: run
           hostPath:
             path: /run/weaveipam
@@ -214,7 +213,7 @@ spec:
           hostPath:
             path: /var/lib/weaveipam
             type: DirectoryOrCreate
-        # Here the daemon notices pods that are gone although the container runtime did not delete them.
+        # Lets the daemon detect pods that are gone, but for which the runtime never called CNI DEL.
         - name: cni-results
           hostPath:
             path: /var/lib/cni/results
@@ -231,12 +230,12 @@ spec:
           hostPath:
             path: /etc/cni/net.d
             type: DirectoryOrCreate
-        # To turn on the forwarding of packets. A container cannot write its own /proc/sys.
+        # To enable IP forwarding, because the container's own /proc/sys is read-only.
         - name: net-settings
           hostPath:
             path: /proc/sys/net
             type: Directory
-        # The lock that kube-proxy and others use when they change firewall rules.
+        # The iptables lock, which is shared with kube-proxy and other programs.
         - name: xtables-lock
           hostPath:
             path: /run/xtables.lock

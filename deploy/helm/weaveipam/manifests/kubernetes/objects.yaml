@@ -1,5 +1,5 @@
-# Pools and reserved addresses as objects.  `kubectl explain weavepool.spec` describes the settings, and
-# docs/kubernetes.md the daily work.
+# The CRDs for WeavePool and WeaveReservation. `kubectl explain weavepool.spec` describes the settings, and
+# docs/kubernetes/pools.md explains how to use them.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -27,7 +27,7 @@ spec:
           jsonPath: .status.ranges
         - name: Size
           type: string
-          description: Addresses that the cluster can allocate, for IPv4 and IPv6.
+          description: The number of allocatable addresses, for IPv4 and IPv6.
           jsonPath: .status.size
         - name: Used
           type: string
@@ -37,7 +37,7 @@ spec:
           jsonPath: .status.free
         - name: State
           type: string
-          description: Ready, Disabled, Deleting, ChangeWaits, or why the cluster refuses these settings.
+          description: Ready, Disabled, Deleting, ChangeWaits, or the reason why the spec was rejected.
           jsonPath: .status.conditions[?(@.type=="Ready")].reason
         - name: Age
           type: date
@@ -49,8 +49,8 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: A pool of addresses for pods. It is the same pool that `weaveipam pools` shows.
-            Deleting the object deletes the pool, once no pod has an address from it.
+          description: An IP address pool, as listed by `weaveipam pools`. Deleting the resource deletes the
+            pool once none of its addresses is in use.
           required: [spec]
           properties:
             apiVersion:
@@ -61,8 +61,9 @@ spec:
               type: object
             spec:
               type: object
-              description: The settings of the pool. A change replaces all settings of the pool, if all
-                members of the cluster agree. Settings that are not here have their defaults.
+              description: The pool's settings. Each change replaces all settings, so omitted ones revert to
+                their defaults. A change requires a quorum of the electors (voting members), and the owners of
+                any addresses that it removes from the pool.
               properties:
                 # `make generate` writes the following lines from the settings of pools.
                 name:
@@ -91,8 +92,8 @@ spec:
                   type: string
                   pattern: ^(none|[0-9a-fA-F:.]+(, ?[0-9a-fA-F:.]+)*)$
                 prefixLength:
-                  description: 'The prefix length of the subnet that the addresses are in. Default: that of
-                    the CIDR.'
+                  description: 'The prefix length of the subnet that contains the ranges. Default: the
+                    CIDR''s.'
                   type: integer
                   minimum: 0
                   maximum: 128
@@ -130,12 +131,12 @@ spec:
                   type: object
                   properties:
                     nameservers:
-                      description: Addresses of name servers.
+                      description: The IP addresses of the DNS servers.
                       type: array
                       items:
                         type: string
                     domain:
-                      description: The domain of the pods.
+                      description: The pods' DNS domain.
                       type: string
                     search:
                       description: DNS search domains.
@@ -143,7 +144,7 @@ spec:
                       items:
                         type: string
                     options:
-                      description: Options as in resolv.conf.
+                      description: Resolver options, as in resolv.conf.
                       type: array
                       items:
                         type: string
@@ -159,7 +160,7 @@ spec:
                         description: The destination, a CIDR.
                       gw:
                         type: string
-                        description: 'The gateway. Default: that of the pool.'
+                        description: The gateway. Defaults to the pool's gateway.
                 vlan:
                   description: The VLAN that pods get with their address.
                   type: integer
@@ -179,11 +180,11 @@ spec:
                   type: string
                   enum: [local, remote, auto, none]
                 serviceSelector:
-                  description: Which Services the pool serves, by their labels.
+                  description: A label selector for the Services that the pool serves.
                   type: string
                 announcerSelector:
-                  description: Which nodes announce the addresses of its Services, by their labels. By
-                    default, nodeSelector decides.
+                  description: A label selector for the nodes that announce the pool's Service addresses.
+                    Defaults to nodeSelector.
                   type: string
                 announcerInterfaces:
                   description: The interfaces on which nodes announce local addresses, as names or as regular
@@ -197,18 +198,18 @@ spec:
                   type: boolean
                 masquerade:
                   description: 'Whether traffic from its pods to other networks is masqueraded (SNAT) to the
-                    node''s address. Default: the setting "masquerade" in the table [routes], whose default is
-                    true.'
+                    node''s address. Default: the "masquerade" setting in the [routes] table, which defaults
+                    to true.'
                   type: boolean
                 nodeSelector:
-                  description: Which nodes the pool serves, by the labels of their daemons. Selectors are
-                    written as for `kubectl -l`, for example "zone in (a, b), !gpu".
+                  description: A label selector for the nodes that the pool serves. Selectors use the syntax
+                    of `kubectl -l`, for example "zone in (a, b), !gpu".
                   type: string
                 namespaceSelector:
-                  description: Which namespaces the pool serves, by their labels.
+                  description: A label selector for the namespaces that the pool serves.
                   type: string
                 podSelector:
-                  description: Which pods the pool serves, by their labels.
+                  description: A label selector for the pods that the pool serves.
                   type: string
                 restricted:
                   description: Whether the selectors also apply to pods and Services that request this pool,
@@ -221,41 +222,40 @@ spec:
                   description: Whether the pool has stopped allocating. Pods keep their existing addresses.
                   type: boolean
                 limit:
-                  description: The most addresses per IP family that the pool allocates. Quote numbers of 2^63
-                    or more.
+                  description: The maximum number of addresses per IP family that the pool allocates. Quote
+                    numbers of 2^63 or more.
                   x-kubernetes-int-or-string: true
                   pattern: ^[1-9][0-9]*$
                   minimum: 1
                 nodeLimit:
-                  description: The most addresses per IP family that one node allocates. Quote numbers of 2^63
-                    or more.
+                  description: The maximum number of addresses per IP family that one node allocates. Quote
+                    numbers of 2^63 or more.
                   x-kubernetes-int-or-string: true
                   pattern: ^[1-9][0-9]*$
                   minimum: 1
                 perNode:
-                  description: 'Gives each node one block: its prefix length, such as "/24", and a second one
-                    if the pool has both families.'
+                  description: Assigns one block to each node. Specify one prefix length per IP family, such
+                    as "/24".
                   type: array
                   maxItems: 2
                   items:
                     type: string
                     pattern: ^/?[0-9]{1,3}$
                 podCIDR:
-                  description: Whether the block of each node is the one that Kubernetes has assigned to it,
-                    in spec.podCIDRs of its Node.
+                  description: Whether each node uses the spec.podCIDRs of its Node as its block.
                   type: boolean
                 blockSize:
-                  description: 'Nodes own whole blocks of this size, so that routes stay few: a prefix length
-                    such as "/26", and a second one if the pool has both families. A busy node owns several
-                    blocks.'
+                  description: Transfers addresses between nodes in whole blocks, which keeps routing tables
+                    small. Specify one prefix length per IP family, such as "/26". A busy node owns several
+                    blocks.
                   type: array
                   maxItems: 2
                   items:
                     type: string
                     pattern: ^/?[0-9]{1,3}$
                 order:
-                  description: 'Which free address comes next: any ("spread", the default), or the lowest one
-                    of the whole pool ("sequential").'
+                  description: The allocation order. "spread" (the default) allocates any free address, and
+                    "sequential" allocates the lowest free address of the whole pool.
                   type: string
                   enum: [spread, sequential]
                 cooldown:
@@ -269,8 +269,7 @@ spec:
                   type: string
                   enum: [aggregate, network, pool, loopback]
                 subnets:
-                  description: More ranges, each with settings of its own. They override the settings of the
-                    pool.
+                  description: Additional ranges, each with its own settings, which override the pool's.
                   type: array
                   items:
                     type: object
@@ -288,8 +287,8 @@ spec:
                         type: string
                         pattern: ^(none|[0-9a-fA-F:.]+(, ?[0-9a-fA-F:.]+)*)$
                       prefixLength:
-                        description: 'The prefix length of the subnet that the addresses are in. Default: that
-                          of the CIDR.'
+                        description: 'The prefix length of the subnet that contains the ranges. Default: the
+                          CIDR''s.'
                         type: integer
                         minimum: 0
                         maximum: 128
@@ -318,12 +317,12 @@ spec:
                         type: object
                         properties:
                           nameservers:
-                            description: Addresses of name servers.
+                            description: The IP addresses of the DNS servers.
                             type: array
                             items:
                               type: string
                           domain:
-                            description: The domain of the pods.
+                            description: The pods' DNS domain.
                             type: string
                           search:
                             description: DNS search domains.
@@ -331,7 +330,7 @@ spec:
                             items:
                               type: string
                           options:
-                            description: Options as in resolv.conf.
+                            description: Resolver options, as in resolv.conf.
                             type: array
                             items:
                               type: string
@@ -347,7 +346,7 @@ spec:
                               description: The destination, a CIDR.
                             gw:
                               type: string
-                              description: 'The gateway. Default: that of the pool.'
+                              description: The gateway. Defaults to the pool's gateway.
                       vlan:
                         description: The VLAN that pods get with their address.
                         type: integer
@@ -356,19 +355,19 @@ spec:
                 # End of the generated lines.
             status:
               type: object
-              description: What the cluster has. The controller writes it.
+              description: The observed state of the pool, written by the controller.
               properties:
                 observedGeneration:
                   type: integer
                   format: int64
-                  description: The `metadata.generation` of the last spec that the controller has seen.
+                  description: The `metadata.generation` that the controller last observed.
                 cluster:
                   type: string
-                  description: The id of the cluster that has the pool.
+                  description: The ID of the weaveipam cluster that has the pool.
                 conditions:
                   type: array
-                  description: Ready is true if the cluster has these settings. Otherwise its message
-                    says why not.
+                  description: The Ready condition is true if the spec has been applied. Otherwise its message
+                    gives the reason.
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
                   items:
@@ -377,25 +376,25 @@ spec:
                     properties:
                       type:
                         type: string
-                        description: The name of the condition.
+                        description: The type of the condition.
                       status:
                         type: string
-                        description: Whether it holds.
+                        description: The status of the condition.
                         enum: ['True', 'False', Unknown]
                       reason:
                         type: string
-                        description: One word for programs.
+                        description: A machine-readable reason for the status.
                       message:
                         type: string
-                        description: A sentence for people.
+                        description: A human-readable explanation of the status.
                       observedGeneration:
                         type: integer
                         format: int64
-                        description: The generation of the object that the condition is about.
+                        description: The `metadata.generation` that the condition is based on.
                       lastTransitionTime:
                         type: string
                         format: date-time
-                        description: When the condition began to hold, or stopped.
+                        description: When the condition last changed its status.
                 draining:
                   type: array
                   description: Ranges that were removed from the spec, and remain in the pool until unused.
@@ -403,66 +402,66 @@ spec:
                     type: string
                 reserved:
                   type: array
-                  description: Addresses of the pool that WeaveReservations reserve.
+                  description: The pool's addresses that are reserved by WeaveReservations.
                   items:
                     type: string
                 ranges:
                   type: string
-                  description: The first ranges, for people.
+                  description: The first few ranges, for display.
                 size:
                   type: string
-                  description: How many addresses the cluster can allocate, for people. Large numbers
-                    are rounded. Programs read `ipv4` and `ipv6`.
+                  description: The number of allocatable addresses, for display. Large numbers are rounded, so
+                    programs should read `ipv4` and `ipv6`.
                 used:
                   type: string
-                  description: As `size`, of addresses that pods have.
+                  description: The number of allocated addresses, for display.
                 free:
                   type: string
-                  description: As `size`, of addresses that any pod can get now.
+                  description: The number of available addresses, for display.
                 ipv4:
                   type: object
-                  description: Counts of IPv4 addresses in the whole cluster.
+                  description: Cluster-wide counts of IPv4 addresses.
                   properties:
                     size:
                       type: integer
                       format: int64
-                      description: How many addresses the cluster can allocate.
+                      description: The number of allocatable addresses.
                     used:
                       type: integer
                       format: int64
-                      description: How many are allocated.
+                      description: The number of allocated addresses.
                     free:
                       type: integer
                       format: int64
-                      description: How many any pod can get now.
+                      description: The number of addresses that are available to any request.
                     cooling:
                       type: integer
                       format: int64
-                      description: How many were released a short time ago.
+                      description: The number of released addresses that are in their cooldown.
                     unreachable:
                       type: integer
                       format: int64
-                      description: How many belong to nodes that do not answer.
+                      description: The number of addresses that are owned by unreachable nodes.
                 ipv6:
                   type: object
-                  description: Exact counts of IPv6 addresses. They are texts, because numbers can be
-                    too large.
+                  description: Cluster-wide counts of IPv6 addresses. They are strings, because they can
+                    exceed 64 bits.
                   properties:
                     size:
                       type: string
-                      description: How many addresses the cluster can allocate.
+                      description: The number of allocatable addresses.
                     used:
                       type: string
-                      description: How many are allocated.
+                      description: The number of allocated addresses.
                     free:
                       type: string
-                      description: How many any pod can get now.
+                      description: The number of addresses that are available to any request.
                     cooling:
                       type: string
-                      description: How many were released a short time ago.
+                      description: The number of released addresses that are in their cooldown.
                     unreachable:
                       type: string
-                      description: How many belong to nodes that do not answer.
+                      description: The number of addresses that are owned by unreachable nodes.
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -494,7 +493,7 @@ spec:
           jsonPath: .status.pools
         - name: State
           type: string
-          description: Reserved, or what is in the way.
+          description: Reserved, or the reason why the addresses are not reserved.
           jsonPath: .status.conditions[?(@.type=="Ready")].reason
         - name: Age
           type: date
@@ -506,8 +505,8 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: Addresses that no pod gets, unless it asks for exactly that address. Pods that
-            have one keep it.
+          description: Reserves addresses, so that they are assigned only as static IPs. Pods that already
+            have one of the addresses keep it.
           required: [spec]
           properties:
             apiVersion:
@@ -532,21 +531,21 @@ spec:
                     pattern: '^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$'
                 network:
                   type: string
-                  description: 'The network of the addresses. Default: the network "default".'
+                  description: The network that contains the addresses. Defaults to the network "default".
                   maxLength: 63
                   pattern: '^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$'
             status:
               type: object
-              description: What the controller has done.
+              description: The observed state of the reservation, written by the controller.
               properties:
                 observedGeneration:
                   type: integer
                   format: int64
-                  description: The `metadata.generation` of the last spec that the controller has seen.
+                  description: The `metadata.generation` that the controller last observed.
                 conditions:
                   type: array
-                  description: Ready is true if the cluster has these settings. Otherwise its message
-                    says why not.
+                  description: The Ready condition is true if the spec has been applied. Otherwise its message
+                    gives the reason.
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
                   items:
@@ -555,28 +554,28 @@ spec:
                     properties:
                       type:
                         type: string
-                        description: The name of the condition.
+                        description: The type of the condition.
                       status:
                         type: string
-                        description: Whether it holds.
+                        description: The status of the condition.
                         enum: ['True', 'False', Unknown]
                       reason:
                         type: string
-                        description: One word for programs.
+                        description: A machine-readable reason for the status.
                       message:
                         type: string
-                        description: A sentence for people.
+                        description: A human-readable explanation of the status.
                       observedGeneration:
                         type: integer
                         format: int64
-                        description: The generation of the object that the condition is about.
+                        description: The `metadata.generation` that the condition is based on.
                       lastTransitionTime:
                         type: string
                         format: date-time
-                        description: When the condition began to hold, or stopped.
+                        description: When the condition last changed its status.
                 addresses:
                   type: string
-                  description: The first addresses, for people.
+                  description: The first few addresses, for display.
                 pools:
                   type: string
-                  description: The names of the pools that have the addresses, separated by commas.
+                  description: The names of the pools that contain the addresses, separated by commas.

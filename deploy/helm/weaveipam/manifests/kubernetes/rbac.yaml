@@ -1,5 +1,5 @@
-# The rights of the daemons at the API server.  They read it to find each other, and to learn the labels and
-# annotations of pods.  They allocate addresses without it.
+# RBAC permissions for the daemons. They use the API server to discover each other, and to read the labels and
+# annotations of pods. They keep allocating addresses while it is unreachable.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -16,46 +16,46 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam
 rules:
-  # To find the other daemons.
+  # To discover the other daemons.
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list]
-  # To know how many daemons there will be, because the first cluster waits for all of them.
+  # To learn how many daemons to expect, because a new cluster waits for all of them.
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [weaveipam]
     verbs: [get]
-  # To choose the daemon that begins the cluster.  No daemon may create or delete the object.
+  # To elect the daemon that bootstraps the cluster. Daemons cannot create or delete this ConfigMap.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [weaveipam-cluster]
     verbs: [get, update]
-  # To record on which Node a new daemon runs, in case that the node vanishes while no controller is running.
+  # To record a new daemon's Node, in case the Node is deleted while no controller is running.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [weaveipam-nodes]
     verbs: [patch]
-  # To share the key that seals packets between daemons.
+  # To share the gossip encryption key.
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [weaveipam-gossip]
     verbs: [get, update]
-  # `weaveipam check` sees whether a controller leads.
+  # For `weaveipam check`: whether the controller has a leader.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [weaveipam-controller]
     verbs: [get]
-  # It also sees whether the enforcer of NetworkPolicies is ready.
+  # For `weaveipam check`: whether the NetworkPolicy enforcer is ready.
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [weaveipam-network-policy]
     verbs: [get]
-  # It also sees whether the controller is scaled to 0.
+  # For `weaveipam check`: whether the controller is scaled to 0.
   - apiGroups: [apps]
     resources: [deployments]
     resourceNames: [weaveipam-controller]
     verbs: [get]
-  # It also sees which Services the controller serves, and why a change of pools is not applied.
+  # For `weaveipam check`: which Services the controller serves, and why a pool change is not applied.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [weaveipam-services, weaveipam-pools]
@@ -96,39 +96,38 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam
 rules:
-  # To know the labels of the node, and to let a daemon that has left join again when its node is created
-  # anew.
+  # To read the node's labels, and to let a daemon that has left rejoin when its Node is recreated.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list, watch]
-  # To choose the addresses of pods by their labels and annotations.  The UID of the daemons' namespace also
-  # shows whether a host's state comes from another Kubernetes cluster.
+  # To select pools by the labels and annotations of pods and namespaces. The UID of the daemons' namespace
+  # also shows whether a host's state comes from another Kubernetes cluster.
   - apiGroups: [""]
     resources: [pods, namespaces]
     verbs: [get, list, watch]
-  # To warn of pods that got wrong addresses while the API server did not answer.
+  # To warn about pods that got the wrong addresses while the API server was unreachable.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]
-  # To show in IPAMClaims which addresses virtual machines keep.
+  # To read the IPAMClaims of virtual machines with persistent IPs.
   - apiGroups: [k8s.cni.cncf.io]
     resources: [ipamclaims]
     verbs: [get]
-  # To write these addresses.
+  # To record those IPs in the IPAMClaims.
   - apiGroups: [k8s.cni.cncf.io]
     resources: [ipamclaims/status]
     verbs: [patch]
-  # To notice when deploy/services is applied or deleted.
+  # To detect when deploy/services is applied or deleted.
   - apiGroups: [rbac.authorization.k8s.io]
     resources: [clusterrolebindings]
     resourceNames: [weaveipam-announce]
     verbs: [list, watch]
-  # `weaveipam check` counts the policies that have no effect.
+  # For `weaveipam check`: NetworkPolicies that are not enforced.
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list]
-  # It also finds Services that wait for an address, or have a duplicate one.
-  # Do not add `watch`: that turns on their announcement.
+  # For `weaveipam check`: Services that are pending or have a duplicate IP.
+  # Do not add `watch`, because that makes the daemons announce Services.
   - apiGroups: [""]
     resources: [services]
     verbs: [list]
@@ -148,7 +147,7 @@ subjects:
     name: weaveipam
     namespace: kube-system
 ---
-# To say in the events of a Node why it waits for its daemon.  These events are in the namespace `default`.
+# Events for Nodes are stored in the `default` namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -157,7 +156,7 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam
 rules:
-  # To say why a node waits.
+  # To report why a node is waiting for its daemon.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]

@@ -1,4 +1,5 @@
-# Lists all daemons, also those that are not ready: they have to find each other before they can be.
+# A headless Service for peer discovery. It includes daemons that are not ready, because they must find each
+# other to become ready.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,8 +1,7 @@
-# The controller, with a daemon in the same pod.  Two pods run, and one works at a time.  They need no volume
-# that lasts: a new leader reads from the objects which addresses are in use.
+# The controller, with a daemon as a sidecar. The two replicas elect a leader. They need no persistent volume,
+# because a new leader reads the allocated addresses from the Kubernetes resources.
 #
-# The names are those in deploy/kubernetes.  So a cluster has only one of both controllers, and applying one
-# replaces the other.
+# The names are the same as in deploy/kubernetes, so applying one of the two controllers replaces the other.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -19,7 +18,7 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-controller
 rules:
-  # With create and patch, it makes the Lease if that is missing.  Argo CD applies no Leases.
+  # `create` and `patch` let the controller create a missing Lease, because Argo CD does not apply Leases.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [weaveipam-controller]
@@ -64,13 +63,14 @@ spec:
   template:
     metadata:
       annotations:
-        # Its volumes hold nothing that it needs on another node, so it must not prevent a scale-down.
+        # Its volumes hold only temporary data, so the pod must not block a scale-down.
         cluster-autoscaler.kubernetes.io/safe-to-evict: "true"
       labels:
         app.kubernetes.io/name: weaveipam-controller
     spec:
       serviceAccountName: weaveipam-controller
-      # It has no priority class: GKE allows the critical ones only in kube-system, and it can run elsewhere.
+      # No priority class, because GKE allows critical ones only in kube-system, and this pod can run
+      # elsewhere.
       tolerations:
         - key: node-role.kubernetes.io/control-plane
           operator: Exists
@@ -101,7 +101,7 @@ spec:
           args:
             - controller
             - --only-claims
-            # For sites with the same private network, add --address-spaces=namespace or =pool.
+            # For sites with overlapping subnets, add --address-spaces=namespace or =pool.
             - --http=[$(POD_IP)]:6786
             - --log-format=json
           env:
@@ -138,7 +138,7 @@ spec:
           volumeMounts:
             - name: run
               mountPath: /run/weaveipam
-        # It belongs to this pod alone, and talks to no other daemon.
+        # This daemon is private to the pod, and has no peers.
         - name: daemon
           image: weaveipam:0.4.0
           args:

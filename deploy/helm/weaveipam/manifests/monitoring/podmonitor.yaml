@@ -1,4 +1,4 @@
-# For the Prometheus Operator, which ignores annotations.  Install the operator first.
+# For the Prometheus Operator, which ignores annotations. Install the operator first.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

@@ -1,9 +1,10 @@
-# Network instances, prefixes and claims (ipam.resource.nephio.org/v1alpha1), with the fields of k8s-ipam.
+# The CRDs of network instances, prefixes and claims (ipam.resource.nephio.org/v1alpha1), compatible with
+# k8s-ipam.
 #
 #   kubectl apply -f deploy/nephio/network-instances.yaml
 #
-# `kubectl delete -f` would delete all these objects with their definitions.  To uninstall, see
-# docs/network-instances.md.  No kustomization includes this file, so that `kubectl delete -k` keeps them.
+# `kubectl delete -f` would delete the CRDs and all their resources. To uninstall, see
+# docs/network-instances.md. No kustomization includes this file, so that `kubectl delete -k` keeps them.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -42,7 +43,7 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: An address space of its own. Other instances can have the same addresses.
+          description: An independent address space, whose prefixes can overlap those of other instances.
           properties:
             apiVersion: {type: string}
             kind: {type: string}
@@ -52,7 +53,7 @@ spec:
               properties:
                 prefixes:
                   type: array
-                  description: The outermost aggregates.
+                  description: The top-level aggregate prefixes.
                   items:
                     type: object
                     required: [prefix]
@@ -62,14 +63,14 @@ spec:
                         description: A CIDR without host bits, such as 10.0.0.0/8.
                       labels:
                         type: object
-                        description: Labels by which claims can select it.
+                        description: Labels that claim selectors can match.
                         additionalProperties: {type: string}
             status:
               type: object
               properties:
                 prefixes:
                   type: array
-                  description: The aggregates that it has.
+                  description: The aggregate prefixes that have been created.
                   items:
                     type: object
                     required: [prefix]
@@ -79,11 +80,12 @@ spec:
                         description: A CIDR without host bits, such as 10.0.0.0/8.
                       labels:
                         type: object
-                        description: Labels by which claims can select it.
+                        description: Labels that claim selectors can match.
                         additionalProperties: {type: string}
                 conditions:
                   type: array
-                  description: Ready says whether it is served, Synced whether the daemons answer.
+                  description: Ready shows whether the resource is served, and Synced shows whether the
+                    daemons are reachable.
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
                   items:
@@ -141,7 +143,7 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: A prefix in a network instance, in which others can claim.
+          description: A prefix in a network instance, from which claims can allocate.
           required: [spec]
           properties:
             apiVersion: {type: string}
@@ -153,12 +155,12 @@ spec:
               properties:
                 kind:
                   type: string
-                  description: What the addresses are for.
+                  description: The purpose of the addresses.
                   enum: [network, loopback, pool, aggregate]
                   default: network
                 networkInstance:
                   type: object
-                  description: The NetworkInstance. Its namespace is `default` unless you name one.
+                  description: The NetworkInstance. Its namespace defaults to `default`.
                   required: [name]
                   properties:
                     name: {type: string}
@@ -167,20 +169,21 @@ spec:
                     kind: {type: string}
                 labels:
                   type: object
-                  description: Labels by which claims can select it.
+                  description: Labels that claim selectors can match.
                   additionalProperties: {type: string}
                 prefix:
                   type: string
-                  description: A CIDR. That of a network can have a host part, such as 10.0.1.1/24.
+                  description: A CIDR. A prefix of the kind `network` can have host bits, such as 10.0.1.1/24.
             status:
               type: object
               properties:
                 prefix:
                   type: string
-                  description: What it has.
+                  description: The observed state, written by the controller.
                 conditions:
                   type: array
-                  description: Ready says whether it is served, Synced whether the daemons answer.
+                  description: Ready shows whether the resource is served, and Synced shows whether the
+                    daemons are reachable.
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
                   items:
@@ -241,7 +244,7 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: Asks for an address or a prefix of a network instance.
+          description: A request for an address or a prefix from a network instance.
           required: [spec]
           properties:
             apiVersion: {type: string}
@@ -253,12 +256,12 @@ spec:
               properties:
                 kind:
                   type: string
-                  description: What the addresses are for.
+                  description: The purpose of the addresses.
                   enum: [network, loopback, pool, aggregate]
                   default: network
                 networkInstance:
                   type: object
-                  description: The NetworkInstance. Its namespace is `default` unless you name one.
+                  description: The NetworkInstance. Its namespace defaults to `default`.
                   required: [name]
                   properties:
                     name: {type: string}
@@ -267,31 +270,32 @@ spec:
                     kind: {type: string}
                 labels:
                   type: object
-                  description: Labels by which claims can select it.
+                  description: Labels that claim selectors can match.
                   additionalProperties: {type: string}
                 prefix:
                   type: string
-                  description: Exactly this address or prefix, such as 10.0.1.10/24. By default, any.
+                  description: A specific address or prefix, such as 10.0.1.10/24. By default, any free one is
+                    used.
                 createPrefix:
                   type: boolean
-                  description: Whether it claims a prefix, in which others can claim.
+                  description: Whether to claim a prefix from which other claims can allocate.
                 prefixLength:
                   type: integer
-                  description: The length of the prefix, with createPrefix.
+                  description: The length of the prefix, if createPrefix is set.
                   minimum: 0
                   maximum: 128
                 addressFamily:
                   type: string
-                  description: By default IPv4, if a matching prefix has it.
+                  description: The IP family. Defaults to IPv4 if a matching prefix is IPv4.
                   enum: [ipv4, ipv6]
                 index:
                   type: integer
-                  description: The number of the address or prefix in its parent, from 0.
+                  description: The zero-based index of the address or prefix in its parent.
                   format: int64
                   minimum: 0
                 selector:
                   type: object
-                  description: The labels of the prefix to claim from, or of a static address.
+                  description: Selects the parent prefix or a static address by its labels.
                   properties:
                     matchLabels:
                       type: object
@@ -310,16 +314,17 @@ spec:
               properties:
                 prefix:
                   type: string
-                  description: What it has.
+                  description: The observed state, written by the controller.
                 gateway:
                   type: string
-                  description: The gateway of its network, if that has one.
+                  description: The gateway of the claim's network, if it has one.
                 expiryTime:
                   type: string
-                  description: Not used. The claim of an object never expires.
+                  description: Unused, because IPClaim resources never expire.
                 conditions:
                   type: array
-                  description: Ready says whether it is served, Synced whether the daemons answer.
+                  description: Ready shows whether the resource is served, and Synced shows whether the
+                    daemons are reachable.
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys: [type]
                   items:
@@ -333,7 +338,7 @@ spec:
                       observedGeneration: {type: integer, format: int64}
                       lastTransitionTime: {type: string, format: date-time}
 ---
-# What the Deployment weaveipam-controller may do.  Without these rights, it leaves the objects alone.
+# RBAC permissions for the Deployment weaveipam-controller. Without them, it ignores these resources.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -347,7 +352,7 @@ rules:
   - apiGroups: [ipam.resource.nephio.org]
     resources: [networkinstances/status, ipprefixes/status, ipclaims/status]
     verbs: [patch]
-  # `kubectl describe` shows why a claim waits.
+  # To emit events that explain why a claim is pending.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]

@@ -1,4 +1,4 @@
-# One process for the cluster.  It talks to the daemon on its node, and has no rights at the API server.
+# Runs one replica per cluster. It uses the daemon on its node, and has no RBAC permissions.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -15,14 +15,14 @@ spec:
   template:
     metadata:
       annotations:
-        # Its volumes hold nothing that it needs on another node, so it must not prevent a scale-down.
+        # Its volumes hold only temporary data, so the pod must not block a scale-down.
         cluster-autoscaler.kubernetes.io/safe-to-evict: "true"
       labels:
         app.kubernetes.io/name: weaveipam-netbox
     spec:
       automountServiceAccountToken: false
-      # It must start while the pool of pods is full, so it needs neither an address nor the cluster's DNS.
-      # If NetBox is a Service of this cluster, set ClusterFirstWithHostNet.
+      # The pod must start even if the pod pool is full, so it uses neither a pod IP nor cluster DNS.
+      # If NetBox is a Service in this cluster, use ClusterFirstWithHostNet.
       hostNetwork: true
       dnsPolicy: Default
       tolerations:
@@ -37,7 +37,7 @@ spec:
       securityContext:
         seccompProfile:
           type: RuntimeDefault
-        # Hosts that enforce SELinux let other containers use no socket of the host.
+        # On hosts that enforce SELinux, other container types cannot use host sockets.
         seLinuxOptions:
           level: s0
           type: spc_t
@@ -49,7 +49,7 @@ spec:
             - sync
             - --http=127.0.0.1:6790
           env:
-            # A variable, so that `kubectl exec ... -- weaveipam netbox diff` has the settings too.
+            # Set as a variable, so that it also applies to `kubectl exec ... -- weaveipam netbox diff`.
             - name: WEAVEIPAM_CONFIG
               value: /etc/weaveipam/config/netbox.toml
           startupProbe:
@@ -76,7 +76,7 @@ spec:
               memory: 512Mi
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
-            # The daemon's socket belongs to the node's root; nothing of root's power is needed beyond that.
+            # Runs as root, without capabilities, because root owns the daemon's socket.
             runAsUser: 0
             runAsGroup: 0
             allowPrivilegeEscalation: false

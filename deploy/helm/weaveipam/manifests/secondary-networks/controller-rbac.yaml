@@ -5,11 +5,11 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-controller
 rules:
-  # To create pools for their ranges.
+  # To create pools for the ranges of NetworkAttachmentDefinitions.
   - apiGroups: [k8s.cni.cncf.io]
     resources: [network-attachment-definitions]
     verbs: [list, watch]
-  # To know whether Multus and whereabouts are installed.
+  # To detect whether Multus and whereabouts are installed.
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
     resourceNames:

@@ -1,9 +1,9 @@
-# The controller serves Services while this ConfigMap exists.  It can have these settings, which stay if you
-# apply this file again:
+# The controller serves Services while this ConfigMap exists. You can add these settings, which are kept when
+# you reapply this file:
 #
 #   without-class: ignore                     leave Services without loadBalancerClass to another controller
 #   other-classes: metallb                    also serve Services with these values of loadBalancerClass
-#   group-namespaces: purelb, purelb-system   whose ServiceGroups count, beside those of kube-system
+#   group-namespaces: purelb, purelb-system   also use ServiceGroups from these namespaces
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -68,11 +68,11 @@ rules:
   - apiGroups: [""]
     resources: [services/status]
     verbs: [patch]
-  # Pools select namespaces by their labels.  The UID of kube-system marks this cluster's addresses in NetBox.
+  # To select pools by namespace labels. The UID of kube-system also marks this cluster's addresses in NetBox.
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [get, list, watch]
-  # `kubectl describe` shows why a Service has no address.
+  # To emit events that explain why a Service has no address.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]
@@ -82,7 +82,7 @@ rules:
   - apiGroups: [purelb.io]
     resources: [servicegroups/status]
     verbs: [patch]
-  # They choose the nodes and interfaces for the addresses of groups.
+  # To read which nodes and interfaces announce the addresses of ServiceGroups.
   - apiGroups: [purelb.io]
     resources: [lbnodeagents]
     verbs: [list]
@@ -90,7 +90,7 @@ rules:
     resources: [customresourcedefinitions]
     resourceNames: [servicegroups.purelb.io, lbnodeagents.purelb.io]
     verbs: [get]
-  # The token of a NetBox group is in the namespace of the group.
+  # To read the NetBox token in the namespace of a ServiceGroup.
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [netbox-client]

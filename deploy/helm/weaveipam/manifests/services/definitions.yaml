@@ -1,11 +1,11 @@
-# The ServiceGroups of PureLB, in the versions v1 and v2.
+# The CRD for PureLB's ServiceGroups, in versions v1 and v2.
 #
 #   kubectl apply -f deploy/services/definitions.yaml
 #
-# You can apply it over PureLB's own definition: all groups stay.  `kubectl delete -f` would delete them.
+# You can apply it over PureLB's own CRD without losing groups. `kubectl delete -f` would delete all groups.
 #
-# Both versions have the same fields, so none is lost between them.  They differ in one default: a `local`
-# group that was written or stored as v1 gets `announce: auto`.
+# Both versions have the same fields, so conversion is lossless. Only one default differs: a `local` group
+# that was written or stored as v1 gets `announce: auto`.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -41,33 +41,34 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: Addresses for Services of type LoadBalancer.
+          description: An address pool for Services of type LoadBalancer.
           required: [spec]
           properties:
             spec:
               type: object
-              description: Write exactly one of local, remote, external and netbox.
+              description: Specify exactly one of local, remote, external and netbox.
               properties:
                 local:
                   type: object
-                  description: One node answers ARP and neighbour discovery for each address.
+                  description: Layer 2 mode, in which one node responds to ARP and NDP for each address.
                   properties:
                     announce:
                       type: string
-                      description: With "auto", addresses outside the networks of a node are remote.
+                      description: With "auto", addresses outside a node's subnets are announced as remote.
                       enum: [local, auto]
                     pool: &pool
                       type: string
                       description: A CIDR, or a range such as 192.0.2.10-192.0.2.19. All addresses are used.
                     subnet: &subnet
                       type: string
-                      description: The network that the pool is in, as a CIDR.
+                      description: The subnet that contains the pool, as a CIDR.
                     aggregation: &aggregation
                       type: string
                       description: The prefix length on the interface, such as /32, or "default".
                     v4pool: &range
                       type: object
-                      description: One range. It is used after those in the list of its family.
+                      description: A single range, which is used after the ranges in the list for its IP
+                        family.
                       required: [pool, subnet]
                       properties:
                         pool: *pool
@@ -76,21 +77,21 @@ spec:
                     v6pool: *range
                     v4pools: &ranges
                       type: array
-                      description: Ranges, in the order in which they are used up.
+                      description: Address ranges, in the order in which they are used.
                       items: *range
                     v6pools: *ranges
                     skipIPv6DAD: &skip
                       type: boolean
-                      description: Whether nodes use an IPv6 address without detecting duplicates first.
+                      description: Whether nodes skip IPv6 duplicate address detection.
                     multiPool: &multi
                       type: boolean
-                      description: Whether each Service gets one address of every range.
+                      description: Whether each Service gets one address from every range.
                     balancePools: &balance
                       type: boolean
                       description: Whether the range with the fewest Services is used first.
                 remote: &remote
                   type: object
-                  description: All nodes have each address, for a BGP daemon to export.
+                  description: BGP mode, in which all nodes have each address for a BGP daemon to advertise.
                   properties:
                     v4pool: *range
                     v6pool: *range
@@ -100,43 +101,44 @@ spec:
                     balancePools: *balance
                 external: &external
                   type: object
-                  description: A gRPC server in the controller's pod decides the addresses.
+                  description: An external IPAM allocates the addresses, through a gRPC server in the
+                    controller's pod.
                   required: [provider, announce]
                   properties:
                     provider:
                       type: string
-                      description: The name of the other system, for people.
+                      description: The display name of the external IPAM.
                     socket:
                       type: string
                       description: 'The socket of the server. Default: /var/run/purelb/ipam.sock.'
                     announce:
                       type: string
-                      description: As in local groups, or as in remote groups.
+                      description: Whether addresses are announced as in local groups or as in remote groups.
                       enum: [local, remote]
                 netbox: &netbox
                   type: object
-                  description: The addresses of a tenant in NetBox that have the status reserved. The token
-                    is in the Secret netbox-client of this namespace, under the key user-token.
+                  description: Allocates a NetBox tenant's addresses that have the status reserved. The API
+                    token is in the Secret netbox-client in this namespace, under the key user-token.
                   required: [url, tenant]
                   properties:
                     url:
                       type: string
-                      description: Of NetBox, such as https://netbox.example.com/.
+                      description: The URL of NetBox, such as https://netbox.example.com/.
                     tenant:
                       type: string
                       description: The slug of the tenant.
                     vrf:
                       type: string
-                      description: The name of the only VRF whose addresses are allocated. Empty means the
-                        global table. Without it, an address that is in several VRFs is allocated once.
+                      description: Allocates only from the VRF with this name, or from the global table if the
+                        name is empty. If omitted, an address that is in several VRFs is allocated only once.
                     customFields:
                       type: object
-                      description: Values for the custom fields that an address lacks when it is changed.
+                      description: Values for custom fields that are unset when an address is updated.
                       x-kubernetes-preserve-unknown-fields: true
                     aggregation: *aggregation
                 namespaces: &namespaces
                   type: array
-                  description: Namespaces whose Services use this group, unless they name another one.
+                  description: The namespaces whose Services use this group, unless they request another one.
                   items:
                     type: string
                 enforceNamespaces: &enforce
@@ -148,10 +150,10 @@ spec:
                   description: Whether this group is chosen if several groups list a namespace.
             status: &status
               type: object
-              description: The controller writes it.
+              description: The observed state of the group, written by the controller.
               properties:
                 announce: {type: string, description: 'Local, Remote or Auto.'}
-                ipam: {type: string, description: Which system decides the addresses.}
+                ipam: {type: string, description: The IPAM that allocates the addresses.}
                 addresses: {type: array, items: {type: string}, description: The ranges.}
                 boundNamespaces: {type: array, items: {type: string}, description: The namespaces in use.}
                 allocatedIPv4: &used {type: integer, format: int64, description: Addresses in use.}
@@ -160,10 +162,11 @@ spec:
                 availableIPv6: *free
                 pendingReleases:
                   type: integer
-                  description: Services whose addresses the other system has not released yet.
+                  description: The Services whose addresses the external IPAM has not released yet.
                 conditions:
                   type: array
-                  description: Ready is true if the group can be used. Otherwise its message says why not.
+                  description: The Ready condition is true if the group can be used. Otherwise its message
+                    gives the reason.
                   items:
                     type: object
                     required: [type, status]
@@ -183,20 +186,21 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: Addresses for Services of type LoadBalancer.
+          description: An address pool for Services of type LoadBalancer.
           required: [spec]
           properties:
             spec:
               type: object
-              description: Write exactly one of local, remote, external and netbox.
+              description: Specify exactly one of local, remote, external and netbox.
               properties:
                 local:
                   type: object
-                  description: Addresses are local inside the networks of a node, and otherwise remote.
+                  description: Addresses in a node's subnets are announced as local, and all others as remote.
                   properties:
                     announce:
                       type: string
-                      description: With "local", addresses outside the networks of nodes are local too.
+                      description: With "local", addresses outside the nodes' subnets are also announced as
+                        local.
                       enum: [local, auto]
                       default: auto
                     pool: *pool

@@ -1,4 +1,4 @@
-# With these rights, the daemons begin to announce the addresses of Services.  They need no restart.
+# The daemons start to announce Service addresses as soon as they have these permissions, without a restart.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -6,11 +6,11 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam
 rules:
-  # To know the addresses.
+  # To read the addresses to announce.
   - apiGroups: [""]
     resources: [services]
     verbs: [list, watch]
-  # To know which nodes have endpoints, which have a daemon, and the addresses of the API server.
+  # To find the nodes with endpoints, the nodes with a daemon, and the API server's addresses.
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch]

@@ -36,7 +36,7 @@ spec:
           level: s0
           type: spc_t
       initContainers:
-        # Its log shows which pods are in the way, and what it has removed.
+        # The log shows which pods block the cleanup, and what has been removed.
         - name: uninstall
           image: weaveipam:0.4.0
           args:
@@ -56,7 +56,7 @@ spec:
             - name: xtables-lock
               mountPath: /run/xtables.lock
       containers:
-        # Runs when the node is clean.
+        # Starts once the node is clean.
         - name: done
           image: weaveipam:0.4.0
           command: [sleep, infinity]

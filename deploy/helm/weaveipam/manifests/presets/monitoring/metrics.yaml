@@ -1,4 +1,4 @@
-# Serves health and metrics on all addresses of the node, without a token.  All other paths need one.
+# Serves health checks and metrics on all node addresses without a token. All other paths require one.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:

@@ -1,4 +1,4 @@
-# Ends the warnings about NetworkPolicies, and makes `weaveipam check` watch the enforcer instead.
+# Silences the NetworkPolicy warnings, and makes `weaveipam check` monitor the enforcer instead.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:

@@ -15,15 +15,15 @@ metadata:
   labels:
     app.kubernetes.io/name: weaveipam-network-policy
 rules:
-  # To read the addresses of its node.
+  # To read the node's addresses.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list, watch]
-  # To find the pods that a policy selects. It waits for the list of Services in every mode.
+  # To find the pods that a policy selects. kube-router also waits for the list of Services in every mode.
   - apiGroups: [""]
     resources: [namespaces, pods, services]
     verbs: [list, watch]
-  # It also waits for this list in every mode.
+  # kube-router waits for this list in every mode too.
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch]
@@ -61,7 +61,7 @@ spec:
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
-      # The rules stay in force during the update.
+      # The rules stay in effect during the update.
       maxUnavailable: 10%
   template:
     metadata:

@@ -76,7 +76,7 @@ def options_of(context: click.Context) -> Options:
 
 def table(heading: str, rows: Iterable[tuple[str, str]]) -> str:
     """Returns a Markdown table of names and their descriptions."""
-    lines = [f"| {heading} | description |", "| --- | --- |"]
+    lines = [f"| {heading} | Description |", "| --- | --- |"]
     for row in rows:
         name, description = (cell.replace("|", "\\|") for cell in row)
         lines.append(f"| {name} | {description} |")
@@ -85,7 +85,7 @@ def table(heading: str, rows: Iterable[tuple[str, str]]) -> str:
 
 def option_table(options: Options) -> str:
     """Returns a Markdown table of options."""
-    return table("option", ((f"`{flags}`", description) for flags, description in options.items()))
+    return table("Option", ((f"`{flags}`", description) for flags, description in options.items()))
 
 
 def command_section(context: click.Context, global_options: Options) -> Iterator[str]:
@@ -119,7 +119,7 @@ def reference() -> Iterator[str]:
         name = context.command_path.removeprefix("weaveipam ")
         index.append((f"[`{name}`](#{context.command_path.replace(' ', '-')})", paragraphs(context)[0]))
     yield "## All commands"
-    yield table("command", index)
+    yield table("Command", index)
 
     for context in commands:
         yield from command_section(context, global_options)

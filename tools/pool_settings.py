@@ -114,7 +114,7 @@ def yaml_lines(schema: Schema, indent: str) -> Iterator[str]:
 
 def key_table(words: Words) -> Iterator[str]:
     """The lines for the table of keys in config.md."""
-    yield "| `[[pool]]` setting | description | default |"
+    yield "| `[[pool]]` setting | Description | Default |"
     yield "| --- | --- | --- |"
     for key, texts in words.items():
         yield one_line(f"| `{key}` | {texts['manual']} | {texts.get('default', '')} |")
@@ -122,7 +122,7 @@ def key_table(words: Words) -> Iterator[str]:
 
 def flag_table(words: Words) -> Iterator[str]:
     """The lines for the table of flags in cli.md."""
-    yield "| option of `pool create` and `pool change` | [key in the configuration](config.md#pools) |"
+    yield "| Option of `pool create` and `pool change` | [Key in the configuration](config.md#pools) |"
     yield "| --- | --- |"
     for key in words:
         setting = SETTINGS[key]

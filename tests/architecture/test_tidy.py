@@ -160,6 +160,6 @@ def test_every_dependency_is_justified() -> None:
     ]
     rows = re.findall(r"^\| ([a-z0-9, -]+) \|", (ROOT / "docs" / "dependencies.md").read_text(), re.MULTILINE)
 
-    justified = {name.strip() for row in rows for name in row.split(",")} - {"package", "---"}
+    justified = {name.strip() for row in rows for name in row.split(",")} - {"---"}
 
     assert {re.split(r"[<>=]", requirement)[0] for requirement in asked} == justified

@@ -108,7 +108,10 @@ def test_it_shows_the_progress_until_the_end(daemon: Callable[..., Daemon]) -> N
     ran = remove(it, "c")
 
     assert 0 == ran.exit_code
-    assert ["weaveipam: waiting for b", "weaveipam: all agree; waiting for b"] == ran.stderr.splitlines()
+    assert [
+        "weaveipam: waiting for b",
+        "weaveipam: the removal is agreed; waiting for b",
+    ] == ran.stderr.splitlines()
     assert ["NAME  INCARNATION", "c     0000000000000001"] == ran.stdout.splitlines()
     assert ["/v1/peers/c/remove", *["/v1/peers/c%230000000000000001/remove"] * 3] == [
         path for path, _ in it.asked
@@ -117,11 +120,11 @@ def test_it_shows_the_progress_until_the_end(daemon: Callable[..., Daemon]) -> N
 
 def test_a_timeout_names_what_is_missing(daemon: Callable[..., Daemon]) -> None:
     """The exit status is 1, and the message says that the removal goes on."""
-    it = daemon(view(detail="d has heard from c just now; if it is gone for good use --force"))
+    it = daemon(view(detail="c is still running"))
     ran = remove(it, "c", "--timeout", "0")
 
     assert 1 == ran.exit_code
-    assert "not removed yet: waiting for b; d has heard from c just now" in ran.stderr
+    assert "not removed yet: waiting for b; c is still running" in ran.stderr
     assert "the removal continues in the background" in ran.stderr
     assert "" == ran.stdout
 
@@ -203,8 +206,8 @@ def test_a_later_identity_that_has_stopped_is_a_failure(daemon: Callable[..., Da
         ({"awaited": ["b#0000000000000001", "d"]}, "add it to the command"),
         ({"awaited": [], "agreed": True}, "the removal continues in the background"),
         (
-            {"awaited": [], "detail": "a has heard from c just now"},
-            "just now; repeat the command to continue",
+            {"awaited": [], "detail": "c is still running"},
+            "not removed yet: c is still running; repeat the command to continue",
         ),
         ({"awaited": ["c"], "fenced": []}, "waiting for c; repeat the command to continue"),
         ({"awaited": ["c"], "needs_survivors": True}, "with all remaining daemons in --survivors"),

@@ -90,7 +90,7 @@ def test_a_closed_identity_waits_only_for_its_addresses(build_cluster: Callable[
     switch_off(cluster, "c", "d")
 
     with start(a, "peer", "remove", "c", "--timeout", "120") as removing:
-        told = read_until(removing, "the freeing of the addresses is waiting for d; nothing else is blocked")
+        told = read_until(removing, "will be freed after a response from d; nothing else is blocked")
         told += read_until(removing, "run weaveipam check on d")
         removing.terminate()
     status, printed = run(a, "peer", "remove", "c", "--timeout", "0")

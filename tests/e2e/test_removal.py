@@ -82,7 +82,7 @@ def test_a_daemon_that_is_there_is_removed_by_force_alone(trio: Cluster) -> None
     before = life(a, "c")
     ran = remove(a, "c", "--timeout", "2")
     assert 1 == ran.returncode
-    assert "c" in ran.stderr.partition("has heard from")[2]
+    assert "c is still running" in ran.stderr
     assert 1 == remove(a, "c", "--force", typed="b\n").returncode
     assert before == life(b, "c"), "nothing was done"
 

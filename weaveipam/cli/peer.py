@@ -251,12 +251,16 @@ def _closed_progress(view: Mapping[str, Any], names: Sequence[str]) -> str:
     closed = f"the removal of {', '.join(names)} is decided"
     if not view["awaited"]:
         return f"{closed}, and the addresses are being freed"
-    return f"{closed}. Only the freeing of the addresses is waiting for {', '.join(view['awaited'])}"
+    return f"{closed}. The addresses will be freed after a response from {', '.join(view['awaited'])}"
 
 
 def _progress(view: Mapping[str, Any]) -> str:
     """The progress in one sentence."""
-    waits = f"waiting for {', '.join(view['awaited'])}" if view["awaited"] else "asking"
+    parts = []
     if view["agreed"]:
-        waits = f"all agree; {waits}"
-    return f"{waits}; {view['detail']}" if view["detail"] else waits
+        parts.append("the removal is agreed")
+    if view["awaited"]:
+        parts.append(f"waiting for {', '.join(view['awaited'])}")
+    if view["detail"]:
+        parts.append(view["detail"])
+    return "; ".join(parts) or "waiting for the other members to agree"

@@ -159,7 +159,7 @@ def test_a_member_that_was_heard_is_not_removed() -> None:
     desk = Desk()
     desk.acceptor.hear(DEAD, 0.0)
     assert [] == desk.remove(1.0)
-    assert "a has heard from dead" in desk.it.progress.obstacles(desk.it.proposal, 0.0)
+    assert "dead is still running" in desk.it.progress.obstacles(desk.it.proposal, 0.0)
     assert not desk.it.busy
 
     assert {"b", "c"} == sent(desk.remove(20.0), Prepare).keys()
@@ -170,7 +170,7 @@ def test_a_member_that_runs_is_not_removed() -> None:
     """The request is dropped, as it may be a mistake."""
     desk = Desk()
     assert [] == desk.it.remove([DEAD], None, 100.0, forced=False)
-    assert "a has heard from dead" in desk.it.progress.obstacles(desk.it.proposal, 0.0)
+    assert "dead is still running" in desk.it.progress.obstacles(desk.it.proposal, 0.0)
     assert not desk.it.busy
 
     assert {"b", "c"} == sent(desk.remove(100.0), Prepare).keys()

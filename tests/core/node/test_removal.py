@@ -63,7 +63,7 @@ def test_a_running_member_is_not_removed(three: Cluster) -> None:
     view = removed(it, "a", "c", wait_s=5)
 
     assert () == view.removed
-    assert "has heard from c" in view.detail
+    assert "c is still running" in view.detail
     assert "c" in owners(it, "a")
 
 

@@ -35,7 +35,7 @@ def objection(member: Peer, declined: Declined) -> str:
     named = ", ".join(peer.name for peer in declined.fenced)
     match declined.why:
         case Objection.HEARD:
-            return has_heard(member, declined.fenced)
+            return still_running(declined.fenced)
         case Objection.CLOSED:
             return f"{member.name} knows that {named} is to be removed too"
         case Objection.BALLOT:
@@ -46,10 +46,12 @@ def objection(member: Peer, declined: Declined) -> str:
             return f"{member.name} knows more or fewer decisions than this daemon"
 
 
-def has_heard(member: Peer, running: Iterable[Peer]) -> str:
-    """A sentence about a member that delays a removal, as it has heard from the daemons to remove."""
-    named = ", ".join(peer.name for peer in running)
-    return f"{member.name} has heard from {named} just now, so it does not agree yet"
+def still_running(daemons: Collection[Peer]) -> str:
+    """Explains that a removal is delayed because some member has recently heard from these daemons."""
+    named = ", ".join(peer.name for peer in daemons)
+    if len(daemons) == 1:
+        return f"{named} is still running, or has only just stopped. Stop it before you remove it"
+    return f"{named} are still running, or have only just stopped. Stop them before you remove them"
 
 
 def owners_away(owners: Mapping[Peer, Iterable[RingRanges]], neighbours: MembershipView) -> str:

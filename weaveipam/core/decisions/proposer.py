@@ -38,7 +38,7 @@ from weaveipam.core.decisions.candidacies import Candidacies
 from weaveipam.core.decisions.change_queue import CHANGES_MAX, ChangeQueue, QueuedChange
 from weaveipam.core.decisions.housekeeping import Housekeeping
 from weaveipam.core.decisions.name_lists import NameLists
-from weaveipam.core.decisions.obstacles import has_heard, objection
+from weaveipam.core.decisions.obstacles import objection, still_running
 from weaveipam.core.decisions.progress import Progress, in_use, survivors_problem
 from weaveipam.core.decisions.unanimous import proposal_class
 from weaveipam.core.protocol.decisions import Ballot
@@ -319,7 +319,7 @@ class Proposer:
         self.proposal = self.proposal.add_promise(member, promise)
         self.progress.objections.pop(member, None)
         if promise.heard:
-            self.progress.objections[member] = has_heard(member, promise.heard)
+            self.progress.objections[member] = still_running(promise.heard)
 
     def _not_yet_fenced(self) -> frozenset[Peer]:
         """The members whose removal this proposer refuses if it has just heard from them."""

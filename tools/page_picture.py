@@ -76,7 +76,7 @@ async def play(cluster: Cluster, page: Page) -> None:
         daemon.ask("DELETE", f"/v1/allocations/{key}")
     await page.wait_text(f"{len(started) - len(ended)} used", "#pools")
     await asyncio.sleep(2 * ROUND_S)  # the map asks every five seconds
-    await page.wait_text("all is well", "#verdict")
+    await page.wait_text("healthy", "#verdict")
 
 
 async def point_at_pod(page: Page) -> None:

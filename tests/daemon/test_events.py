@@ -43,7 +43,7 @@ def test_a_cluster_tells_its_story(eventful: Cluster) -> None:
 
     expected = [
         "The daemon can allocate addresses.",
-        "c does not answer. It keeps its addresses.",
+        "c is unreachable. It keeps its addresses.",
         "b has left the cluster.",
     ]
     assert expected == [text for text in story if text in expected]
@@ -113,7 +113,7 @@ def test_only_the_latest_are_kept() -> None:
 
     kept = recent.after(0)
     assert len(kept) == EVENTS_MAX
-    assert kept[0].text == "n1 does not answer. It keeps its addresses."
+    assert kept[0].text == "n1 is unreachable. It keeps its addresses."
 
 
 @pytest.mark.parametrize("routine", sorted(ROUTINE))

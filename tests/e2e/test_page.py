@@ -46,10 +46,11 @@ async def test_an_operator_sees_the_cluster(trio: Cluster, page: Page) -> None:
     ask("POST", "/v1/allocations", {"key": HOSTILE, "labels": {"namespace": "x", "pod": HOSTILE}})
     with serving_ui(trio.daemons["a"].socket) as url:
         await page.open(url)
-        await page.wait_text("all is well", "#verdict")
+        await page.wait_text("healthy", "#verdict")
         await page.wait_text("2 used", "#pools")
         names = "[...document.querySelectorAll('td.name')].map(cell => cell.innerText.trim())"
-        assert ["a (asked)", "b", "c"] == await page.evaluate(names)
+        assert ["a (this node)", "b", "c"] == await page.evaluate(names)
+        await page.wait_text("yes", "td.elector")
         assert "token" not in await page.evaluate("location.href")
 
         await page.click("#find")
@@ -78,7 +79,7 @@ async def test_an_operator_sees_who_had_an_address(trio: Cluster, page: Page) ->
     ask("DELETE", "/v1/allocations/k")
     with serving_ui(trio.daemons["a"].socket) as url:
         await page.open(url)
-        await page.wait_text("all is well", "#verdict")
+        await page.wait_text("healthy", "#verdict")
         await page.evaluate(f"location.hash = 'find={pod['addresses'][0]['address']}'")
         await page.click("#past summary")
         await page.wait_text(HOSTILE, "#past table")
@@ -95,7 +96,7 @@ async def test_the_search_needs_no_exact_key(trio: Cluster, page: Page) -> None:
     trio.daemons["b"].ask("POST", "/v1/allocations", body)
     with serving_ui(trio.daemons["a"].socket) as url:
         await page.open(url)
-        await page.wait_text("all is well", "#verdict")
+        await page.wait_text("healthy", "#verdict")
         for text in ("Front", "4f2a", "::ffff:10.32.0.18", "10.32.0.18:443"):
             await page.evaluate("location.hash = 'find=nothing'")
             await page.wait_text("No current allocation matches nothing", "#found")
@@ -127,17 +128,19 @@ async def test_a_cut_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
     """While a member is unreachable, the page says so, with the addresses that are unavailable."""
     with serving_ui(trio.daemons["a"].socket) as url:
         await page.open(url)
-        await page.wait_text("all is well", "#verdict")
+        await page.wait_text("healthy", "#verdict")
         relay.cut("c")
-        await page.wait_text("c has not answered for", "#story")
+        await page.wait_text("c has been unreachable for", "#story")
         await page.wait_text("weaveipam peer remove c", "#story")
+        assert "causes duplicate IPs" in await page.text("#story")
+        await page.wait_text("2 of 3 electors", "#totals")
         await page.wait_text("unreachable", "#pools")
-        await page.wait_text("c does not answer", "#events")
+        await page.wait_text("c is unreachable", "#events")
         relay.heal("c")
         # The cut-off member may bring back a suspicion of b. Then both answer again, in one line.
-        again = r"/c answers again\.|b answers again\. The same goes for c\./"
+        again = r"/c is reachable again\.|b is reachable again\. This also applies to c\./"
         await page.wait(f"{again}.test(document.querySelector('#events').innerText)")
-        await page.wait_text("all is well", "#verdict")
+        await page.wait_text("healthy", "#verdict")
 
 
 @pytest.mark.usefixtures("program")
@@ -173,14 +176,14 @@ async def test_transfers_do_not_crowd_out_other_events(
         await page.wait_text("small", "#pools")
         a.ask("POST", "/v1/allocations", {"key": "last", "pools": ["small"]})
         c.kill()
-        await page.wait_text("c does not answer", "#events")
+        await page.wait_text("c is unreachable", "#events")
         for last in range(2, 252):  # a owns them
             b.ask("POST", "/v1/allocations", {"key": f"k{last}", "address": f"10.32.0.{last}"})
         await page.wait("parseInt(document.querySelector('#routine summary').innerText) >= 250")
         await page.wait_text("Pool small is full.", "#events")
 
         seen = "\n".join(await page.in_sight("#events li"))
-        assert "c does not answer." in seen
+        assert "c is unreachable." in seen
         assert "Pool small is full." in seen
         assert "transferred" not in await page.text()
         await page.evaluate("document.querySelector('#routine summary').focus()")
@@ -193,24 +196,27 @@ async def test_a_drain_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
     """The page says that a member is leaving, and what it waits for."""
     with serving_ui(trio.daemons["a"].socket) as url:
         await page.open(url)
-        await page.wait_text("all is well", "#verdict")
+        await page.wait_text("healthy", "#verdict")
         relay.cut("b")
         relay.cut("c")
         trio.daemons["a"].ask("POST", "/v1/leave")
-        await page.wait_text("a is leaving, and transfers its addresses to others. No member", "#story")
+        await page.wait_text(
+            "a is leaving, and transferring its addresses to other nodes. No member", "#story"
+        )
         await page.wait_text("leaving", "#members")
+        await page.wait_text("No quorum", "#story")
 
 
 async def test_a_stopped_daemon_is_no_quiet_cluster(trio: Cluster, page: Page) -> None:
     """The page keeps its data, and says that the daemon does not answer until it is back."""
     with serving_ui(trio.daemons["a"].socket) as url:
         await page.open(url)
-        await page.wait_text("all is well", "#verdict")
+        await page.wait_text("healthy", "#verdict")
         trio.daemons["a"].kill()
-        await page.wait_text("Nothing answers. The daemon does not answer at", "#story")
+        await page.wait_text("The daemon is unreachable.", "#story")
         assert "3 members" in await page.text("#title")
         trio.daemons["a"].start()
-        await page.wait_text("all is well", "#verdict")
+        await page.wait_text("healthy", "#verdict")
 
 
 async def test_the_address_works_once(trio: Cluster) -> None:

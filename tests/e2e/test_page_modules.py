@@ -75,6 +75,14 @@ async def test_pools_for_names_are_recognised(tmp_path: Path) -> None:
         assert await call(page, "model", expression, [pools, counts]) == [True, False]
 
 
+async def test_the_busiest_pool_opens_first(tmp_path: Path) -> None:
+    """The map stays on that pool when another one overtakes it."""
+    rounds = [[{"name": "a", "used": used}, {"name": "b", "used": 5}] for used in (0, 9)]
+    expression = "(model => x.map(counts => (model.setCounts(counts), model.poolOf({}).name)))(new m.Model())"
+    async with showing(MadeCluster(3), tmp_path) as page:
+        assert await call(page, "model", expression, rounds) == ["b", "b"]
+
+
 async def test_shares_tell_members_apart(tmp_path: Path) -> None:
     """A thousandth has two digits, and nothing is 100% while anything is missing."""
     shares = [[0, 10], [1, 10**6], [9, 10**4], [52, 10**4], [999, 1000], [5, 5]]
@@ -130,22 +138,28 @@ IDLE = {"busy": False, "awaited": [], "detail": "", "fenced": []}
 POOL = {"name": "p", "family": 4, "size": 100, "used": 10, "free": 90, "unreachable": 0}
 STORIES: list[tuple[dict[str, Any], list[str]]] = [
     ({"members": [member("a")], "decisions": IDLE, "counts": [POOL]}, []),
+    # Of two electors, only the first one has a quorum on its own.
+    ({"members": [member("a")], "electors": [member("a"), member("b")]}, []),
+    (
+        {"members": [member("b")], "electors": [member("a"), member("b")]},
+        ["bad No quorum: 1 of 2 electors reachable."],
+    ),
     (
         {"members": [member("a"), member("b"), member("c", "dead", 200)]},
-        ["bad c has not answered for 3 minutes."],
+        ["bad c has been unreachable for 3 minutes."],
     ),
     (
         {"members": [*map(member, "abc"), member("d", "dead", 70), member("e", "suspect", 61)]},
-        ["bad d and e stopped answering together, 1 minute ago."],
+        ["bad d and e became unreachable at the same time, 1 minute ago."],
     ),
     (
         {"members": [member("a"), member("b", "dead", 9), member("c", "dead", 9)]},
         [
             (
-                "bad This node hears only 1 of 3 members, itself included. "
-                "Probably it is this side that is cut off."
+                "bad This node can reach only 1 of 3 members, including itself. "
+                "It may be isolated by a network partition."
             ),
-            "bad b and c stopped answering together, 9 seconds ago.",
+            "bad b and c became unreachable at the same time, 9 seconds ago.",
         ],
     ),
     (
@@ -169,7 +183,7 @@ STORIES: list[tuple[dict[str, Any], list[str]]] = [
     (
         {"check": {"members": [report("a", state="leaving"), report("b", version="2.0")]}},
         [
-            "warn a is leaving, and transfers its addresses to others.",
+            "warn a is leaving, and transferring its addresses to other nodes.",
             "news Members run different versions: 1.0 (1) and 2.0 (1).",
         ],
     ),
@@ -198,6 +212,15 @@ STORIES: list[tuple[dict[str, Any], list[str]]] = [
         ["bad a.", "bad b.", "bad c."],
     ),
     ({"counts": [{**POOL, "used": 100, "free": 0}]}, ["bad Pool p has no free address."]),
+    (
+        {
+            "counts": [{**POOL, "used": 100, "free": 0}],
+            "check": {
+                "members": [report("a", problems=[{"kind": "requests-refused", "detail": "pool p is full"}])]
+            },
+        },
+        ["bad Pool p has no free address."],
+    ),
     ({"counts": [{**POOL, "size": 1, "used": 1, "free": 0}]}, ["news Pool p has no free address."]),
     (
         {
@@ -231,7 +254,7 @@ async def test_equal_events_are_one(tmp_path: Path) -> None:
     async with showing(MadeCluster(3), tmp_path) as page:
         texts = await call(page, "events", "m.daemonEvents(x).map(event => event.text)", events)
     assert texts == [
-        "a is away. The same goes for b.",
+        "a is away. This also applies to b.",
         "Pool p was created.",
         "a is away.",
         "c is away.",

@@ -23,10 +23,10 @@ async def test_a_cut_through_300_members(tmp_path: Path) -> None:
     They come first in the table, which can be sorted and filtered.
     """
     async with showing(MadeCluster(300, "cut"), tmp_path) as page:
+        await page.wait_text("node-002, node-005, node-008 and 97 others became unreachable", "#story")
         await page.wait_text(
-            "node-002, node-005, node-008 and 97 others stopped answering together", "#story"
+            "node-002 is unreachable. It keeps its addresses. This also applies to 99 others."
         )
-        await page.wait_text("node-002 does not answer. It keeps its addresses. The same goes for 99 others.")
         assert await page.evaluate("document.querySelectorAll('#members tr').length") == 50
         assert "node-002" in await page.text("#members tr")
         await page.click("#member-table button[data-sort=name]")
@@ -42,7 +42,7 @@ async def test_many_members_fit_the_window(tmp_path: Path, nodes: int) -> None:
     """At 1400 by 900, the map, a tile of each member, and the first silent ones need no scrolling."""
     async with showing(MadeCluster(nodes, "cut"), tmp_path) as page:
         await page.look(1400, 900)
-        await page.wait_text("stopped answering together", "#story")
+        await page.wait_text("became unreachable", "#story")
         await page.wait_text("node-002", "#members")
         assert await page.in_sight("#map")
         assert len(await page.in_sight(".tile")) == nodes

@@ -104,7 +104,7 @@ class MadeCluster:
         at = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self.began - CUT_S))
         kind = {"at": at, "level": "warning", "event": "member-dead"}
         events = [
-            {"id": place, **kind, "text": f"{self.names[place]} does not answer. It keeps its addresses."}
+            {"id": place, **kind, "text": f"{self.names[place]} is unreachable. It keeps its addresses."}
             for place in range(self.nodes)
             if self.is_silent(place)
         ]
@@ -169,10 +169,11 @@ def application(made: MadeCluster) -> web.Application:
     """A server for these documents."""
     counts = made.counts()
     idle = {"decisions": 0, "busy": False, "awaited": [], "detail": "", "fenced": [], "removed": []}
+    electors = [made.peer(place) for place in range(min(made.nodes, 7))]
     documents = {
         "status": lambda _: {"name": made.names[0]},
         "members": lambda _: made.members(),
-        "decisions": lambda _: idle,
+        "decisions": lambda _: {**idle, "electors": electors},
         "events": lambda request: {"events": [], "last": made.nodes} if request.query else made.events(),
         "pools": lambda _: made.pools(),
         "ring": lambda _: made.ring(),

@@ -96,7 +96,7 @@ async def _pass_on(request: web.Request) -> web.StreamResponse:
         why = f"the connection broke ({getattr(error, 'strerror', None) or type(error).__name__})"
     else:
         return response
-    detail = f"The daemon does not answer at {endpoint.path}: {why}. See its log."
+    detail = f"Cannot connect to {endpoint.path}: {why}. Check the daemon's log."
     return _refusal(502, "unreachable", detail)
 
 

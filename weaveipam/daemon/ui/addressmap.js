@@ -49,7 +49,7 @@ export class AddressMap {
     this.canvas.setAttribute("aria-label", words);
     get("map-used").textContent = this.grid.single
       ? "in use"
-      : "filled as far as the owner has its addresses in use";
+      : "share of the owner's addresses in use";
     const wanted = this.wanted !== null && this.grid.of(this.wanted);
     if (wanted) this.wanted = null;
     this.mark(wanted || this.cursor, false);
@@ -157,12 +157,12 @@ export class AddressMap {
     else if (!owner) lines.push("no owner yet");
     else if (grid.single) {
       const never = data.isNever(range.start);
-      lines.push(never ? "set apart" : data.loaded ? "not in use" : "", `owner ${owner}`);
+      lines.push(never ? "reserved" : data.loaded ? "not in use" : "", `owner ${owner}`);
     } else {
       const {used: busy, owned} = data.countOf(owner);
-      lines.push(`owner ${owner}`, `has ${count(busy)} of its ${noun(owned, "address", "addresses")} in use`);
+      lines.push(`owner ${owner}`, `uses ${count(busy)} of its ${noun(owned, "address", "addresses")}`);
     }
-    if (silent) lines.push(`${owner} does not answer`);
+    if (silent) lines.push(`${owner} is unreachable`);
     return lines.filter(Boolean).join("\n");
   }
 

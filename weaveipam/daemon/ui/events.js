@@ -122,7 +122,7 @@ export function daemonEvents(events) {
   return groups.map(({at, level, text, members}) => {
     const others = [...members].slice(1),
       who = others.length > NAMED_MAX ? noun(others.length, "other") : names(others);
-    return {at, level, text: others.length ? `${text} The same goes for ${who}.` : text};
+    return {at, level, text: others.length ? `${text} This also applies to ${who}.` : text};
   });
 }
 
@@ -141,7 +141,7 @@ export function fillEvents(before, after) {
     else if (!pool.unreachable && old.unreachable) back.add(pool.name);
   }
   const pools = some => `${some.size > 1 ? "pools" : "pool"} ${names([...some])}`;
-  if (lost.size) told.push({level: "info", text: `Some addresses of ${pools(lost)} cannot be reached.`});
-  if (back.size) told.push({level: "info", text: `All of ${pools(back)} can be reached again.`});
+  if (lost.size) told.push({level: "info", text: `Some addresses of ${pools(lost)} are unreachable.`});
+  if (back.size) told.push({level: "info", text: `All addresses of ${pools(back)} are reachable again.`});
   return told;
 }

@@ -65,9 +65,9 @@ export function trouble(feeds) {
   const failures = feeds.map(feed => feed.failure).filter(Boolean);
   const lost = failures.find(error => !(error instanceof Refused) || error.problem.type === "unreachable");
   // A TypeError: there was no answer at all.
-  const why = lost instanceof TypeError ? "Is `weaveipam ui`, or the tunnel, still running?" : lost?.message;
-  if (lost) return {level: "bad", text: "Nothing answers.", more: why};
+  const why = lost instanceof TypeError ? "Are weaveipam ui and the port forward running?" : lost?.message;
+  if (lost) return {level: "bad", text: "The daemon is unreachable.", more: why};
   if (feeds.some(feed => feed.waits_s > LATE_S))
-    return {level: "bad", text: "The daemon takes long to answer."};
+    return {level: "bad", text: "The daemon is slow to respond."};
   return failures.length ? {level: "warn", text: failures[0].message} : undefined;
 }

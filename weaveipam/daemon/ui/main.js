@@ -98,7 +98,7 @@ const feeds = {
   }),
   decisions: feed("decisions", 3, answer => {
     if (model.decisions?.decisions !== answer.decisions) feeds.pools.now();
-    model.decisions = answer;
+    model.setDecisions(answer);
   }),
   events: feed(
     () => (last ? `events?wait=0&after=${last}` : "events"),
@@ -112,7 +112,7 @@ const feeds = {
     const counts = answer.pools.filter(counted => !model.isForNames(counted));
     events.count(counts, answer.unanswered);
     const first = !model.counts.length;
-    model.counts = counts;
+    model.setCounts(counts);
     model.unanswered = answer.unanswered;
     if (first) feeds.ring.now(); // it needs the family, and the network from `pools`
   }),
@@ -178,7 +178,7 @@ function show() {
     now = Date.now();
   header();
   pools.show(model.counts, pool);
-  if (isNew("members", model.members, model.check, pool, view.members, view.sort))
+  if (isNew("members", model.members, model.check, model.electors, pool, view.members, view.sort))
     members.show(model, pool, view.members, view.sort);
   get("map-name").textContent = pool ? `Addresses of ${pool.name}` : "Addresses";
   get("map-box").hidden = get("history-box").hidden = !data;

@@ -1,7 +1,7 @@
 // The members: a tile for each if there are many, and a table that begins with those that need a look.
 
 import {Rows, el, get} from "./dom.js";
-import {isSilent} from "./story.js";
+import {isSame, isSilent} from "./story.js";
 import {age, count, noun, percent} from "./words.js";
 
 const SHOWN = 50,
@@ -80,8 +80,8 @@ function sorting(order) {
   return (a, b) => (order.startsWith("-") ? wanted(b, a) : wanted(a, b)) || byName(a, b);
 }
 
-const signature = ({name, shown, began, version, share, used, endpoint, why}) =>
-  JSON.stringify([name, shown, began, version, share, used, endpoint, why]);
+const signature = ({name, shown, began, version, share, used, endpoint, why, elector}) =>
+  JSON.stringify([name, shown, began, version, share, used, endpoint, why, elector]);
 
 function described(model, pool) {
   const reports = new Map(model.check?.members.map(member => [member.incarnation, member]));
@@ -94,6 +94,7 @@ function described(model, pool) {
     return {
       ...member,
       shown,
+      elector: model.electors.some(elector => isSame(elector, member)),
       version: report?.version ?? "",
       why: report?.why_not_ready ?? "",
       began: model.begins.get(member.incarnation),
@@ -127,7 +128,7 @@ function row(member) {
           "span",
           {},
           member.name,
-          member.self && el("small", {title: "This page asks this member"}, " (asked)"),
+          member.self && el("small", {title: "The web UI gets its data from this node"}, " (this node)"),
         ),
       ),
     ),
@@ -137,6 +138,7 @@ function row(member) {
     el("td", {class: "num"}, member.share),
     el("td", {class: "num"}, member.used),
     el("td", {class: "endpoint"}, member.endpoint),
+    el("td", {class: "elector"}, member.elector ? "yes" : "no"),
   );
 }
 

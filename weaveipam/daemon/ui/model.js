@@ -20,6 +20,8 @@ export class Model {
       used: new Map(),
       loaded: "",
       decisions: undefined,
+      electors: [],
+      defaultPool: undefined,
       check: undefined,
       status: undefined,
     });
@@ -47,6 +49,19 @@ export class Model {
     this.colours = new Map(names.map((name, place) => [name, COLOURS[place % COLOURS.length]]));
   }
 
+  setDecisions(decisions) {
+    this.decisions = decisions;
+    // Keep the same array while nothing changes, so that the table of members is not redrawn.
+    if (JSON.stringify(decisions.electors) !== JSON.stringify(this.electors))
+      this.electors = decisions.electors;
+  }
+
+  // The default pool has the most allocations. It is chosen once, so that the map never switches by itself.
+  setCounts(counts) {
+    this.counts = counts;
+    this.defaultPool ??= [...counts].sort((a, b) => b.used - a.used)[0]?.name;
+  }
+
   colourOf(name) {
     return this.colours.get(name) ?? "#888888";
   }
@@ -61,7 +76,7 @@ export class Model {
   }
 
   poolOf({pool, family}) {
-    const there = this.counts.filter(count => count.name === pool);
+    const there = this.counts.filter(count => count.name === (pool || this.defaultPool));
     return there.find(count => count.family === family) ?? there[0] ?? this.counts[0];
   }
 

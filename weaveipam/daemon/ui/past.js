@@ -27,7 +27,7 @@ export function past(subject) {
     "details",
     {id: "past", ontoggle: event => event.target.open && show()},
     el("summary", {}, "History"),
-    el("label", {}, "Only at ", minute),
+    el("label", {}, "Filter by time ", minute),
     result,
   );
 }
@@ -46,7 +46,7 @@ function tell({entries, more, gaps = [], why_empty}) {
       "p",
       {class: "note"},
       `The table and the time field use the time zone ${zone}.`,
-      more && " Older entries are left out: choose their time.",
+      more && " To see older entries, filter by time.",
     ),
   ];
 }

@@ -9,7 +9,7 @@ const WORDS = {
   used: "used",
   cooling: "cooling",
   free: "free",
-  set_apart: "set apart",
+  set_apart: "reserved",
   unreachable: "unreachable",
 };
 const SHOWN = 4;
@@ -36,7 +36,7 @@ export class Pools {
       pool => JSON.stringify([...PARTS.map(part => pool[part]), pool.size, pool.chosen, pool.several]),
     );
     get("more-pools").hidden = counts.length <= SHOWN;
-    get("more-pools").textContent = this.all ? "Show the fullest" : `Show all ${noun(counts.length, "pool")}`;
+    get("more-pools").textContent = this.all ? "Show fewer" : `Show all ${noun(counts.length, "pool")}`;
   }
 
   row(pool, choose) {

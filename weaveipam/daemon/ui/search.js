@@ -39,7 +39,7 @@ export class Search {
     const box = get("found");
     box.hidden = !text;
     if (!text) return;
-    box.replaceChildren(el("p", {class: "note"}, `Looking for ${text} …`));
+    box.replaceChildren(el("p", {class: "note"}, `Searching for ${text} …`));
     const subject = text.split("/").map(encodeURIComponent).join("/");
     let told;
     try {
@@ -75,7 +75,7 @@ export class Search {
       [first] = unanswered;
     return [
       rows.length
-        ? table(["Address", "Pool", "Name", "Key", "Node", "For"], rows)
+        ? table(["Address", "Pool", "Name", "Key", "Node", "Age"], rows)
         : el(
             "p",
             {},
@@ -91,7 +91,7 @@ export class Search {
         el(
           "p",
           {class: "incomplete"},
-          `${names(silent)} did not answer, and may know more.`,
+          `The result may be incomplete, because ${names(silent)} did not respond.`,
           first.seconds_in_state && first.state !== "alive" &&
             ` ${first.name} has been ${first.state} for ${duration(first.seconds_in_state)}.`,
         ),

@@ -4,27 +4,63 @@ import {count, duration, names, noun} from "./words.js";
 
 const TOGETHER_S = 15;
 const FULL = 0.9;
+const REMOVAL_RISK = "Warning: removing a node whose pods are still running causes duplicate IPs.";
+const REMOVAL = /(weaveipam peer remove|kubectl delete node) .*/;
 
 export const isMember = member => !member.removed && !member.closed && member.state !== "left";
 export const isSilent = member => !member.removed && (member.state === "suspect" || member.state === "dead");
+export const isSame = (a, b) => a.name === b.name && a.incarnation === b.incarnation;
 
-export function sentences({members = [], decisions, counts = [], pools = [], check, unanswered = []}) {
+// Counts the electors as the daemon does: of two equal halves, the one with the first elector has the quorum.
+export function quorumOf({members = [], electors = []}) {
+  if (!members.length || !electors.length) return null;
+  const running = members.filter(member => member.state === "alive" || member.state === "suspect");
+  const reachable = electors.filter(elector => running.some(member => isSame(elector, member)));
+  const isLost = 2 * reachable.length + (reachable[0] === electors[0]) <= electors.length;
+  return {electors: electors.length, reachable: reachable.length, isLost};
+}
+
+export function sentences(model) {
+  const {members = [], decisions, counts = [], pools = [], check, unanswered = []} = model;
   const findings = check?.findings ?? [];
   const explained = new Set(findings.filter(({kind}) => kind === "no-answer").flatMap(({nodes}) => nodes));
   const isTold = members.some(isSilent) || unanswered.some(member => member.earlier) || explained.size > 0;
+  const quorum = quorumOf(model),
+    usage = fills(counts, pools, findings);
+  const isRepeat = ({kind, detail}) =>
+    TOLD.includes(kind) ||
+    (kind === "identity-left-over" && isTold) ||
+    (kind === "no-quorum" && quorum?.isLost) ||
+    (kind === "requests-refused" && usage.some(({full}) => full && detail.includes(`pool ${full} is full`)));
   return [
+    ...lostQuorum(quorum),
     ...removals(decisions, members),
     ...silences(members, decisions, unanswered, explained),
     ...findings.map(finding),
     ...earlierIdentities(unanswered.filter(member => !explained.has(member.name))),
     ...states(check?.members ?? []),
-    ...fills(counts, pools, findings),
+    ...usage,
     ...refusals(members, unanswered),
     ...differences(check?.members ?? []),
-    ...problems(check?.members ?? [], isTold ? [...TOLD, "identity-left-over"] : TOLD),
+    ...problems(check?.members ?? [], isRepeat),
   ]
     .sort((a, b) => LEVELS.indexOf(a.level) - LEVELS.indexOf(b.level))
-    .map(withoutRepeatedAdvice);
+    .map(withoutRepeatedAdvice)
+    .map(withRemovalWarning);
+}
+
+function lostQuorum(quorum) {
+  if (!quorum?.isLost) return [];
+  const text = `No quorum: ${quorum.reachable} of ${noun(quorum.electors, "elector")} reachable.`;
+  const more = "Pools cannot be changed, and new nodes cannot join. Nodes still allocate their addresses.";
+  return [{level: "bad", text, more}];
+}
+
+// A command that removes a node is never shown without its risk.
+function withRemovalWarning(sentence) {
+  const shown = [sentence.text, sentence.more, sentence.cure, sentence.command].join(" ");
+  if (!REMOVAL.test(shown) || shown.includes("duplicate IP")) return sentence;
+  return {...sentence, warning: REMOVAL_RISK};
 }
 
 // One command removes all silent members, so only the first sentence shows it.
@@ -37,8 +73,14 @@ const LEVELS = ["bad", "warn", "news"];
 
 // What the daemon has found in Kubernetes. Only the cure has commands: the cause can quote users.
 function finding({kind, cure, cause}) {
-  const [, text, rest] = cause.match(/^(.*?\.)(?: (.*))?$/s) ?? [null, cause];
-  return {level: kind === "kubernetes-unchecked" ? "warn" : "bad", text: ended(text), more: rest, cure};
+  const [text, more] = headline(cause);
+  return {level: kind === "kubernetes-unchecked" ? "warn" : "bad", text, more, cure};
+}
+
+// Splits a text into its first sentence and the rest.
+function headline(whole) {
+  const [, first, rest = ""] = whole.match(/^(.*?\.)(?: (.*))?$/s) ?? [null, whole];
+  return [ended(first), rest];
 }
 
 function removals(decisions, members) {
@@ -48,7 +90,7 @@ function removals(decisions, members) {
   const left = new Set(members.filter(member => member.state === "left").map(member => member.incarnation));
   const owners = closed.filter(peer => !left.has(peer.incarnation));
   const told = owners.length ? [freeing(owners, decisions)] : [];
-  if (decisions?.stalled) told.push({level: "warn", text: "A decision waits.", more: decisions.stalled});
+  if (decisions?.stalled) told.push({level: "warn", text: "A change is blocked.", more: decisions.stalled});
   if (!leaving.length)
     return decisions?.busy && !told.length ? [{level: "news", text: pending(decisions)}] : told;
   const waits = decisions.awaited.length ? ` Waiting for ${names(decisions.awaited)}.` : "";
@@ -57,17 +99,17 @@ function removals(decisions, members) {
 }
 
 function freeing(closed, {awaited}) {
-  const when = awaited.length ? `after an answer from ${names(awaited)}` : "in a moment";
+  const when = awaited.length ? `after a response from ${names(awaited)}` : "shortly";
   return {
     level: "warn",
     text: `The removal of ${names(closed.map(peer => peer.name))} is decided.`,
-    more: `The addresses are freed ${when}. Nothing else waits for this.`,
+    more: `The addresses will be freed ${when}. Nothing else is blocked.`,
   };
 }
 
 function pending(decisions) {
   const waits = decisions.awaited.length ? ` Waiting for ${names(decisions.awaited)}.` : "";
-  return `The members are deciding on a change.${waits}`;
+  return `A change is in progress.${waits}`;
 }
 
 const ended = text => (/[.?!]$/.test(text) ? text : text + ".");
@@ -87,8 +129,8 @@ function silences(members, decisions, unanswered, explained) {
     told.unshift({
       level: "bad",
       text:
-        `This node hears only ${count(heard)} of ${noun(there.length, "member")},` +
-        " itself included. Probably it is this side that is cut off.",
+        `This node can reach only ${count(heard)} of ${noun(there.length, "member")},` +
+        " including itself. It may be isolated by a network partition.",
     });
   }
   return told;
@@ -111,15 +153,15 @@ function silence(group, unanswered) {
   if (group.length > 1) {
     return {
       level: "bad",
-      text: `${names(which)} stopped answering together, ${ago} ago.`,
-      more: "Probably the network is cut. Both sides allocate from their own addresses until it heals.",
+      text: `${names(which)} became unreachable at the same time, ${ago} ago.`,
+      more: "This suggests a network partition, during which each side allocates from its own addresses.",
     };
   }
   const [member] = group,
-    text = `${member.name} has not answered for ${ago}.`;
+    text = `${member.name} has been unreachable for ${ago}.`;
   if (member.state === "suspect") return {level: "warn", text};
   const advice = unanswered.find(other => other.incarnation === member.incarnation)?.advice;
-  return {level: "bad", text, ...advised("Others cannot allocate its addresses.", advice)};
+  return {level: "bad", text, ...advised("Other nodes cannot allocate its addresses.", advice)};
 }
 
 // Their daemons may run, so the table of members does not have them.
@@ -127,15 +169,15 @@ function earlierIdentities(unanswered) {
   const earlier = unanswered.filter(member => member.earlier && !member.closed);
   if (!earlier.length) return [];
   const text = `An earlier identity of ${names(earlier.map(member => member.name))} was never removed.`;
-  return [{level: "warn", text, ...advised("Nobody can allocate its addresses.", earlier[0].advice)}];
+  return [{level: "warn", text, ...advised("No node can allocate its addresses.", earlier[0].advice)}];
 }
 
 // A sentence and the advice of the daemon. The command at its end is set apart, so that it can be copied.
 function advised(sentence, advice) {
   if (!advice) return {more: sentence};
-  const at = advice.lastIndexOf("weaveipam "),
-    words = advice.slice(0, at).replace(/:? $/, ":");
-  return {more: `${sentence} What to do: ${words}`, command: advice.slice(at)};
+  const command = advice.match(REMOVAL)?.[0];
+  if (!command) return {more: `${sentence} What to do: ${ended(advice)}`};
+  return {more: `${sentence} What to do: ${advice.slice(0, -command.length).trimEnd()}:`, command};
 }
 
 function states(members) {
@@ -150,8 +192,8 @@ function states(members) {
       return {
         level: "warn",
         text:
-          `${names(which)} ${are(which)} leaving, and ` +
-          `${some.length === 1 ? "transfers its" : "transfer their"} addresses to others.`,
+          `${names(which)} ${are(which)} leaving, and transferring ` +
+          `${some.length === 1 ? "its" : "their"} addresses to other nodes.`,
         more: why && ended(asSentence(why)),
       };
     });
@@ -177,7 +219,7 @@ function fills(counts, pools, findings) {
     told = [],
     nearly = [];
   for (const pool of counts) {
-    const name = `Pool ${pool.name}${several(counts, pool) ? `, IPv${pool.family},` : ""}`;
+    const name = `Pool ${pool.name}${several(counts, pool) ? ` (IPv${pool.family})` : ""}`;
     if (off.has(pool.name)) {
       if (pool.used)
         told.push({
@@ -191,8 +233,10 @@ function fills(counts, pools, findings) {
       const mayBeFull = (forServices.has(pool.name) || pool.size === 1) && !pool.unreachable;
       told.push({
         level: mayBeFull ? "news" : "bad",
+        full: !mayBeFull && pool.name,
         text: `${name} has no free address.`,
-        more: pool.unreachable ? `${count(pool.unreachable)} belong to members that do not answer.` : "",
+        more: pool.unreachable ? `Unreachable nodes own ${count(pool.unreachable)} of its addresses.` : "",
+        cure: mayBeFull || pool.unreachable ? "" : "Release addresses, or add a range to the pool.",
       });
     } else if (pool.used >= FULL * pool.size) {
       nearly.push({
@@ -214,7 +258,7 @@ function refusals(members, unanswered) {
   const others = unanswered.filter(member => !silent.has(member.name) && member.state === "alive");
   if (!others.length) return [];
   return [
-    {level: "warn", text: `The counts lack ${names(others.map(member => member.name))}: ${others[0].why}.`},
+    {level: "warn", text: `The counts omit ${names(others.map(member => member.name))}: ${others[0].why}.`},
   ];
 }
 
@@ -225,10 +269,10 @@ function differences(members) {
     const parts = [...versions].sort().map(([version, some]) => `${version} (${count(some.length)})`);
     told.push({level: "news", text: `Members run different versions: ${names(parts, 5)}.`});
   }
-  const keys = grouped(members, member => member.keys[0] ?? "plain");
+  const keys = grouped(members, member => member.keys[0] ?? "none");
   if (keys.size > 1) {
     const parts = [...keys].sort().map(([key, some]) => `${key} (${count(some.length)})`);
-    told.push({level: "warn", text: `Members send with different keys: ${names(parts, 5)}.`});
+    told.push({level: "warn", text: `Members use different encryption keys: ${names(parts, 5)}.`});
   }
   for (const key of new Set(members.flatMap(member => Object.keys(member.routes ?? {})))) {
     const values = grouped(
@@ -246,19 +290,18 @@ const TOLD = ["not-ready", "owner-away"]; // kinds that other sentences are abou
 
 const OF_A_KIND = 3; // each node of a large cluster can have its own sentence
 
-function problems(members, toldKinds) {
+function problems(members, isRepeat) {
   const all = members.flatMap(member => member.problems.map(problem => ({...problem, by: member.name})));
   const kinds = grouped(
-    all.filter(problem => !toldKinds.includes(problem.kind)),
+    all.filter(problem => !isRepeat(problem)),
     problem => problem.kind,
   );
   return [...kinds.values()].flatMap(alike => {
     const details = [...grouped(alike, problem => problem.detail)];
-    const told = details.slice(0, OF_A_KIND).map(([detail, some]) => ({
-      level: "bad",
-      text: detail.replace(/\.?$/, "."),
-      more: `Reported by ${names(some.map(problem => problem.by))}.`,
-    }));
+    const told = details.slice(0, OF_A_KIND).map(([detail, some]) => {
+      const [text, steps] = headline(ended(detail));
+      return {level: "bad", text, more: `${steps} Reported by ${names(some.map(({by}) => by))}.`.trim()};
+    });
     const rest = details.length - told.length;
     if (rest) told.at(-1).more += ` \`weaveipam check --all\` shows ${count(rest)} more like this.`;
     return told;

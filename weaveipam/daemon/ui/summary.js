@@ -1,7 +1,7 @@
-// The top of the page: whether all is well, what is wrong or under way, and the totals.
+// The top of the page: the verdict, current problems and activity, and the totals.
 
 import {Rows, command, el, get} from "./dom.js";
-import {isMember, sentences} from "./story.js";
+import {isMember, quorumOf, sentences} from "./story.js";
 import {clock, count, noun, percent} from "./words.js";
 
 const words = ({text, more, cure}) => [el("b", {}, text), " ", more ?? "", ...(cure ? [helping(cure)] : [])];
@@ -14,13 +14,15 @@ function helping(cure) {
 
 function item(sentence) {
   const help = sentence.command && command(sentence.command);
-  return el("li", {class: sentence.level}, el("p", {}, words(sentence)), help);
+  const risk = el("strong", {class: "risk"}, sentence.warning);
+  return el("li", {class: sentence.level}, el("p", {}, words(sentence)), help, risk);
 }
 
 // In place, so that the focus stays on the button of the command.
 function changed(element, sentence) {
   element.className = sentence.level;
   element.firstChild.replaceChildren(...words(sentence));
+  element.lastChild.textContent = sentence.warning ?? "";
   return element;
 }
 
@@ -51,9 +53,9 @@ export class Summary {
     verdict.textContent = text;
     document.title = there.length ? `${text}: weaveipam` : "weaveipam";
     const me = model.members.find(member => member.self);
-    get("asked").textContent = me ? `weaveipam, as ${me.name} sees it at ${clock(answered)}` : "weaveipam";
+    get("asked").textContent = me ? `weaveipam on ${me.name}, updated ${clock(answered)}` : "weaveipam";
     this.totals.show(
-      totals(there, model.counts),
+      totals(there, quorumOf(model), model.counts),
       ([name]) => name,
       tile => tile.join(),
     );
@@ -64,13 +66,17 @@ function judged(story) {
   const bad = story.filter(sentence => sentence.level === "bad").length;
   if (bad) return ["bad", noun(bad, "problem")];
   return story.some(sentence => sentence.level === "warn")
-    ? ["warn", "needs a look"]
-    : ["good", "all is well"];
+    ? ["warn", "needs attention"]
+    : ["good", "healthy"];
 }
 
-function totals(members, counts) {
+function totals(members, quorum, counts) {
   const alive = members.filter(member => member.state === "alive").length;
-  const tiles = [["members that answer", `${count(alive)} of ${count(members.length)}`, ""]];
+  const tiles = [["reachable nodes", `${count(alive)} of ${count(members.length)}`, ""]];
+  if (quorum) {
+    const electors = `${quorum.reachable} of ${noun(quorum.electors, "elector")}`;
+    tiles.push(["quorum", quorum.isLost ? "lost" : "ok", electors]);
+  }
   for (const family of [4, 6]) {
     const pools = counts.filter(pool => pool.family === family);
     const [used, free, size] = ["used", "free", "size"].map(part =>

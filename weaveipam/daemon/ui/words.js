@@ -8,16 +8,9 @@ const UNITS = [
   ["second", 1],
 ];
 
-// 12,345; and 1.8e19 as 2^64, because the counts of IPv6 are powers of two, or nearly.
+// 12,345. Large counts of IPv6 addresses are rounded as in the CLI: 1.8e19.
 export function count(value) {
-  if (value < 1e9) return NUMBERS.format(value);
-  const bits = Math.log2(value),
-    nearest = Math.round(bits);
-  return (
-    (Math.abs(bits - nearest) < 1e-4 ? "" : "about ") +
-    "2^" +
-    (Math.abs(bits - nearest) < 1e-4 ? nearest : bits.toFixed(1))
-  );
+  return value < 1e11 ? NUMBERS.format(value) : value.toExponential(1).replace("e+", "e");
 }
 
 export function noun(value, name, plural = name + "s") {

@@ -12,6 +12,7 @@ import re
 import sys
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from itertools import zip_longest
 from shutil import get_terminal_size
 from textwrap import wrap
@@ -38,6 +39,15 @@ class Table(NamedTuple):
     they are empty in every row.
     """
     rows: Sequence[Mapping[str, Any]]
+    caption: str = ""
+    """A line above the table."""
+
+
+@dataclass(frozen=True, slots=True)
+class Lines:
+    """A table cell with several lines."""
+
+    lines: Sequence[str]
 
 
 class StepCounter:
@@ -113,6 +123,8 @@ def _print(document: object, tables: Sequence[Table], facts: Mapping[str, Any]) 
             for index, table in enumerate(tables):
                 if index or facts:
                     print()
+                if table.caption:
+                    print(table.caption)
                 _print_table(table, wide=shown == "wide")
 
 
@@ -156,8 +168,11 @@ def _is_shown(column: str, rows: Sequence[Mapping[str, Any]]) -> bool:
 
 
 def _print_plain(heads: list[str], rows: list[list[str]], numeric: list[bool]) -> None:
-    widths = [max(len(row[index]) for row in (heads, *rows)) for index in range(len(heads))]
-    for row in (heads, *rows):
+    lines = [heads]
+    for row in rows:
+        lines += map(list, zip_longest(*(cell.split("\n") for cell in row), fillvalue=""))
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    for row in lines:
         cells = (
             cell.rjust(width) if right else cell.ljust(width)
             for cell, width, right in zip(row, widths, numeric, strict=True)
@@ -188,11 +203,10 @@ def _cells_below_each_other(heads: list[str], row: list[str], width: int) -> str
     indent = max(map(len, heads)) + 2
     lines: list[str] = []
     for head, cell in zip(heads, row, strict=True):
-        folded = [
-            line
-            for part in cell.split("\n")
-            for line in wrap(part, max(1, width - indent), break_on_hyphens=False)
-        ]
+        folded: list[str] = []
+        for part in cell.split("\n"):
+            hanging = "  " if part.startswith("- ") else ""
+            folded += wrap(part, max(3, width - indent), subsequent_indent=hanging, break_on_hyphens=False)
         lines += [f"{label:{indent}}{line}" for label, line in zip_longest([head], folded, fillvalue="")]
     return "\n".join(lines)
 
@@ -238,6 +252,8 @@ def _cell(value: object) -> str:
     match value:
         case None | "" | [] | ():
             return "-"
+        case Lines(lines):
+            return "\n".join(map(printable, lines))
         case bool():
             return "yes" if value else "no"
         case float():

@@ -53,8 +53,8 @@ def test_equal_problems_are_listed_once() -> None:
     ("since_s", "expected"),
     [
         (None, "c (upgrade it)"),
-        (0, "c (dead); run weaveipam check on that node"),
-        (7300, "c (dead for 2h); run weaveipam check on that node"),
+        (0, "c (dead). Run weaveipam check on that node"),
+        (7300, "c (dead for 2h). Run weaveipam check on that node"),
     ],
 )
 def test_a_silent_member_is_a_problem(since_s: float | None, expected: str) -> None:
@@ -63,7 +63,7 @@ def test_a_silent_member_is_a_problem(since_s: float | None, expected: str) -> N
     (problem,) = member_problems({"members": [], "unanswered": [silent]})
 
     assert ["c"] == problem["nodes"]
-    assert f"no response from {expected}" in problem["detail"]
+    assert problem["detail"].startswith(f"No response from {expected}")
 
 
 AWAY = {"kind": "owner-away", "detail": "Start c, d again"}
@@ -98,7 +98,7 @@ def test_members_that_differ_are_named() -> None:
     version, preset = member_problems({"members": members, "unanswered": []})
 
     assert ("different-version", ["a"]) == (version["kind"], version["nodes"])
-    assert "1 on b, c; 2 on a" in version["detail"]
+    assert version["detail"].startswith("The members differ in version: 1 on b, c; 2 on a. Run ")
     assert ("different-preset", ["c"]) == (preset["kind"], preset["nodes"])
     assert "--preset" in preset["detail"]
 

@@ -116,8 +116,9 @@ def _as_seen_by(asked: str, checked: Mapping[str, Any]) -> Iterator[Problem]:
     elif seen and not checked["unanswered"]:
         names = short_names(list(seen))
         detail = (
-            f"Wait a minute, and then check the network of {names}. All members respond to this daemon, but "
-            f"some do not respond to {names}. To see which, run weaveipam members there"
+            f"Some members do not respond to {names}, although they all respond to this daemon. "
+            f"Run weaveipam members on {names} to see which ones. "
+            "If the problem lasts more than a minute, check the network between those nodes."
         )
         yield _problem(list(seen), next(iter(seen.values()))[0]["kind"], detail)
 
@@ -129,15 +130,19 @@ def silent_problems(unanswered: Iterable[Mapping[str, Any]]) -> Iterator[Problem
         alike.setdefault(_advice(member), []).append(member)
     for advice, members in alike.items():
         nodes = list(dict.fromkeys(member["name"] for member in members))
-        yield _problem(nodes, "no-answer", f"no response from {names_of(members)}{advice}")
+        yield _problem(nodes, "no-answer", f"No response from {names_of(members)}.{advice}")
 
 
 def _advice(member: Mapping[str, Any]) -> str:
     if member["state"] == "alive":
-        return ". Upgrade it if it runs an older release. Otherwise, check its log."
+        return " If it runs an older release, upgrade it. Otherwise, check its log."
     if member["state"] == "suspect":
-        return ". Check its log."
-    return "" if member["seconds_in_state"] is None else f"; {advice_for([member])}"
+        return " Check its log."
+    if member["seconds_in_state"] is None:
+        return ""
+    # The advice ends with a command, so it gets no final period.
+    steps = advice_for([member]).split("; ")
+    return " " + ". ".join(step[0].upper() + step[1:] for step in steps)
 
 
 def _differences(
@@ -149,7 +154,7 @@ def _differences(
     if len(names) > 1:
         groups = sorted(names.items(), key=lambda group: -len(group[1]))
         listed = "; ".join(f"{found} on {short_names(nodes)}" for found, nodes in groups)
-        detail = f"{advice} The members differ in {what}: {listed}"
+        detail = f"The members differ in {what}: {listed}. {advice}"
         nodes = [name for _, others in groups[1:] for name in others]
         yield _problem(nodes, f"different-{what.replace('_', '-').replace('.', '-')}", detail)
 
@@ -182,20 +187,22 @@ def with_full_pools(
         lacks = f"{pool['name']} has no free IPv{pool['family']} address"
         remedy = (
             "Add a range to the pool's definition in your Helm values, configuration file or WeavePool, or "
-            f"see `weaveipam pool change {pool['name']} --help`"
+            f"see `weaveipam pool change {pool['name']} --help`."
         )
         cause = f"Pool {lacks}: {pool['used']} in use"
         if pool["unreachable"]:
-            remedy = "See no-answer, or add a range"
+            remedy = "Bring those members back (see no-answer), or add a range to the pool."
             cause += f", and {pool['unreachable']} belong to unreachable members"
         waiting = [it for it in others if it["kind"] == "service-pending" and f"pool {lacks}" in it["detail"]]
         if (pool["name"] in for_services or pool["size"] == 1) and not (waiting or pool["unreachable"]):
             continue
         others = [problem for problem in others if problem not in waiting]
-        problem = _problem([node["name"] for node in pool["nodes"]], "pool-full", f"{remedy}. {cause}")
-        if services := [name for each in waiting for name in each["services"]]:
+        services = [name for each in waiting for name in each["services"]]
+        if services:
+            cause += f". These Services are waiting for an address: {short_names(services)}"
+        problem = _problem([node["name"] for node in pool["nodes"]], "pool-full", f"{cause}. {remedy}")
+        if services:
             problem["services"] = services
-            problem["detail"] += f". These Services are waiting for an address: {short_names(services)}"
         full.append(problem)
     return others + full
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
@@ -21,8 +22,17 @@ from weaveipam.cli.check.cluster_problems import (
 )
 from weaveipam.cli.check.network_probes import network_document, probe_problems, probe_tables
 from weaveipam.cli.check.notices import notices
-from weaveipam.cli.common import EXIT_PROBLEMS, Failure, Refused, ask, ask_entries, common, reads_bundle
-from weaveipam.cli.output import Table, emit
+from weaveipam.cli.common import (
+    EXIT_PROBLEMS,
+    Failure,
+    Refused,
+    ask,
+    ask_entries,
+    common,
+    output_format,
+    reads_bundle,
+)
+from weaveipam.cli.output import Lines, Table, emit
 from weaveipam.cli.watch_and_wait import repeat_until, wait_options, watchable
 from weaveipam.client.blocking import query_of
 
@@ -33,6 +43,8 @@ AUDIT_S = 300.0
 """Seconds for which the daemon may list the pods and allocations of a large cluster."""
 TWICE_MAX = 100
 """Most addresses in use twice that `check --all` names."""
+_SENTENCE = re.compile(r"(?=\S)(?:`[^`]*`|.)+?(?:(?<=[^.][.?])(?=\s)|$)", re.MULTILINE)
+"""Text up to a line break, or up to a period or question mark that is followed by a space and not quoted."""
 
 
 @common(
@@ -57,6 +69,9 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
     IPs, addresses leaked by deleted pods, owners that no longer exist, inconsistent address counts, and host
     settings that block pod traffic. On Kubernetes, it also detects a failed controller, a missing encryption
     key, Services without an address, and nodes without a daemon.
+
+    Each entry states the problem, followed by one explanation or step per line. With -o wide, each entry is
+    a single line.
 
     With --all, it collects the problems of every daemon. It also detects unresponsive members, duplicate IPs
     anywhere in the cluster, full pools, and daemons whose version, preset or encryption keys differ. On
@@ -89,8 +104,7 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
         return "there are problems" if document else ""
 
     repeat_until(attempt, timeout if wait else 0)
-    rows = [{**problem, "node": _one_or_number(problem.get("nodes"))} for problem in document]
-    tables = [Table(PROBLEM_COLUMNS, rows)] if document else []
+    tables = [problem_table(document, wide=output_format() == "wide")] if document else []
     facts = {} if document else {"problems": "none"}
     if network:
         facts["times"] = (
@@ -108,6 +122,18 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
         print(f"notice: {notice}", file=sys.stderr)
     if document:
         raise click.exceptions.Exit(EXIT_PROBLEMS)
+
+
+def problem_table(problems: Iterable[Mapping[str, Any]], *, wide: bool) -> Table:
+    """Returns the table of problems. Unless it is `wide`, each sentence has a line of its own."""
+    rows = []
+    for problem in problems:
+        row = {**problem, "node": _one_or_number(problem.get("nodes"))}
+        if not wide:
+            first, *steps = _SENTENCE.findall(problem["detail"]) or [""]
+            row["detail"] = Lines([first, *(f"- {step}" for step in steps)])
+        rows.append(row)
+    return Table(PROBLEM_COLUMNS, rows)
 
 
 def _one_or_number(nodes: Sequence[str] | None) -> str | None:

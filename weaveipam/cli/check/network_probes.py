@@ -38,7 +38,7 @@ def probe_problems(answer: Mapping[str, Any]) -> Iterator[Problem]:
     for member in answer["members"]:
         whys = [probe["skipped"] for probe in member["probes"] if probe["skipped"] and probe["to"] in able]
         if member["probing"] == "unfinished":
-            whys = ["the probes did not finish in time. Check the log of weaveipam routes, and try again"]
+            whys = ["The probes did not finish in time. Check the log of weaveipam routes, and try again."]
         for why in whys:
             nodes.setdefault(why, {})[member["name"]] = None
     return ({"nodes": list(some), "kind": "not-probed", "detail": why} for why, some in nodes.items())

@@ -1,0 +1,32 @@
+"""The table of `weaveipam check`."""
+
+from __future__ import annotations
+
+import click
+import pytest
+
+from weaveipam.cli.check.command import problem_table
+from weaveipam.cli.output import emit
+
+DETAIL = "10.0.0.1 is down. Is it running? Run `echo a. b`. Otherwise run weaveipam peer remove \x1b"
+
+
+def test_each_step_has_its_own_line(capsys: pytest.CaptureFixture[str]) -> None:
+    """Addresses and quoted commands are not split, and control characters are still escaped."""
+    with click.Context(click.Command("check")).scope():
+        emit([], problem_table([{"kind": "lost", "nodes": ["a"], "detail": DETAIL}], wide=False))
+
+    assert capsys.readouterr().out.splitlines() == [
+        "KIND  NODE  DETAIL",
+        "lost  a     10.0.0.1 is down.",
+        "            - Is it running?",
+        "            - Run `echo a. b`.",
+        "            - Otherwise run weaveipam peer remove \\x1b",
+    ]
+
+
+def test_wide_keeps_a_problem_on_one_line() -> None:
+    """Line-based tools such as grep then see the kind together with the whole text."""
+    (row,) = problem_table([{"kind": "lost", "detail": DETAIL}], wide=True).rows
+
+    assert row["detail"] == DETAIL

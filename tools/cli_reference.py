@@ -25,13 +25,15 @@ Options = dict[str, str]
 
 
 def subcommands(parent: click.Context) -> Iterator[click.Context]:
-    """Yields a context for every command below `parent`, depth first and in the order of `--help`."""
+    """Yields a context for every command below `parent`, depth first and sorted, except hidden ones."""
     group = parent.command
     if not isinstance(group, click.Group):
         return
     for name in group.list_commands(parent):
         command = group.get_command(parent, name)
         assert command is not None
+        if command.hidden:
+            continue
         context = click.Context(command, parent=parent, info_name=name)
         yield context
         yield from subcommands(context)
@@ -90,7 +92,7 @@ def option_table(options: Options) -> str:
 
 def command_section(context: click.Context, global_options: Options) -> Iterator[str]:
     """Yields the Markdown blocks for one command, without repeating the global options."""
-    usage = " ".join([context.command_path, *context.command.collect_usage_pieces(context)])
+    usage = " ".join([context.command_path, *context.command.collect_usage_pieces(context)]).rstrip()
     yield f"### {context.command_path}"
     yield f"```text\n{usage}\n```"
     yield from paragraphs(context)

@@ -19,8 +19,8 @@ import yaml
 from cni.annotations import ANNOTATIONS, read_annotations
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from weaveipam.cli.pool_usage import NODE_COLUMNS
 from weaveipam.cli.program import program
-from weaveipam.cli.status import NODE_COLUMNS
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.routes import RoutesConfig, load_routes
 from weaveipam.controller.pools.spec import address_set, table_of

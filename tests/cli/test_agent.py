@@ -300,7 +300,7 @@ def waiting_request(agent: Agent) -> socket.socket:
         f"POST /v1/allocations?wait=3600 HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"
     )
     client.sendall(head.encode() + body)
-    agent.wait(lambda: "waiting requests  1" in agent.run("status").stdout)
+    agent.wait(lambda: " 1 waiting" in agent.run("status").stdout)
     return client
 
 
@@ -329,7 +329,7 @@ def test_a_killed_client_cancels_its_request(agent: Agent, loop: str) -> None:
 
     waiting_request(agent).close()
 
-    agent.wait(lambda: "waiting requests  0" in agent.run("status").stdout)
+    agent.wait(lambda: " 0 waiting" in agent.run("status").stdout)
 
 
 def test_a_damaged_store_is_a_new_identity(agent: Agent) -> None:

@@ -20,6 +20,19 @@ def run(socket: Path, *words: str, typed: str = "") -> tuple[int, Any, str]:
     return ran.returncode, json.loads(ran.stdout) if ran.stdout else None, ran.stderr
 
 
+def test_a_full_family_is_not_hidden(place: Path) -> None:
+    """`status` and `pool show` have one row per family, so free IPv6 addresses do not hide a full range."""
+    run(place, "pool", "create", "dual", "--range", "10.9.0.0/30", "--range", "fd00:9::/64")
+    assert run(place, "allocate", "--key", "k", "--pool", "dual")[0] == 0
+
+    for command in (("pool", "show", "dual"), ("status",)):
+        output = forks.run("--socket", str(place), *command).stdout
+        heads, *rows = (line.split() for line in output.splitlines() if line.startswith(("NAME", "dual")))
+        shown = [[row[heads.index(column)] for column in ("RANGES", "FREE", "FAMILY")] for row in rows]
+        assert shown == [["10.9.0.0/30", "0", "4"], ["fd00:9::/64", "1.8e19", "6"]]
+    assert "DEGRADED (pool-full)" in output.splitlines()[0]
+
+
 def test_a_pool_is_created_used_and_deleted(place: Path) -> None:
     """This includes disabling and draining it. Creating it twice is no error."""
     made = run(place, "pool", "create", "q", "--range", "10.9.0.0/28", "--gateway", "10.9.0.1")

@@ -79,6 +79,16 @@ def test_the_list_has_the_description_of_each_command() -> None:
     assert {} == wrong
 
 
+def test_aliases_and_hidden_commands_work() -> None:
+    """The help does not list them."""
+    context = click.Context(program)
+    known = dict(commands())
+
+    assert [program.get_command(context, name) for name in ("nodes", "peers")] == [known["members"]] * 2
+    assert "resolve" not in known["conflicts"].get_help(click.Context(known["conflicts"]))
+    assert "conflicts resolve" in known
+
+
 def test_every_command_has_examples_and_the_common_options() -> None:
     """The common options are --socket, --output and --version."""
     for name, command in commands():
@@ -96,7 +106,9 @@ def test_agent_has_a_flag_for_every_option() -> None:
     assert [] == [option.flag for option in OPTIONS.values() if option.flag not in flags]
 
 
-@pytest.mark.parametrize("arguments", [["--version"], ["status", "--version"], ["-o", "json", "--version"]])
+@pytest.mark.parametrize(
+    "arguments", [["--version"], ["status", "--version"], ["-o", "json", "--version"], ["version"]]
+)
 def test_version_works_before_and_after_a_command(arguments: list[str]) -> None:
     """It needs no daemon."""
     ran = weaveipam(*arguments)

@@ -141,6 +141,11 @@ def test_pools_and_ring_count_the_whole_cluster(trio: Cluster) -> None:
     assert ["pods", "4", "1"] == [table[1].split()[index] for index in (0, 1, 3)]
     assert ["a", "b", "c"] == [line.split()[0] for line in wide[4:]]
     assert (0, 1) == (pool["used"], pool["cluster"][0]["used"])
+    assert table == run(trio, "a", "pool", "list").stdout.splitlines()
+    heads, cells = map(str.split, run(trio, "a", "pool", "show", "pods").stdout.splitlines())
+    assert cells[heads.index("USED")] == "1"
+    heads, cells = map(str.split, run(trio, "a", "status").stdout.splitlines()[-2:])
+    assert cells[heads.index("USED")] == "0", "status counts only this node"
     assert all(4 <= node["refill_below"] <= node["owned"] for node in pool["cluster"][0]["nodes"])
     shares = [line.split()[-1] for line in run(trio, "c", "ring").stdout.splitlines()[-3:]]
     assert 100 == pytest.approx(sum(map(float, shares)), abs=0.2)
@@ -171,6 +176,23 @@ def test_every_daemon_is_checked(trio: Cluster) -> None:
     checked = run(trio, "b", "check", "--all", "-o", "json")
     twice = [problem for problem in json.loads(checked.stdout) if problem["kind"] == "in-use-twice"]
     assert [address] == [problem["detail"].split()[0] for problem in twice]
+
+
+def test_status_shows_the_quorum(trio: Cluster) -> None:
+    """The verdict comes first. A daemon without a quorum is still ready, so the exit status stays 0."""
+    a, b, c = trio.daemons.values()
+    a.wait(lambda: run(trio, "a", "status").stdout.split()[:2] == ["status", "OK"], "healthy")
+    assert [member["elector"] for member in ask(trio, "a", "peers")] == [True] * 3
+
+    c.kill()
+    a.wait(lambda: "c is unreachable" in run(trio, "a", "status").stdout, "aware that c is dead")
+    assert "ok (2 of 3 electors reachable)" in run(trio, "a", "status").stdout
+
+    b.kill()
+    a.wait(lambda: "LOST (1 of 3 electors reachable)" in run(trio, "a", "status").stdout, "without a quorum")
+    shown = run(trio, "a", "status")
+    assert (shown.returncode, shown.stdout.split()[:2]) == (0, ["status", "DEGRADED"])
+    assert run(trio, "a", "status", "-o", "name").stdout == "a\n"
 
 
 def test_silent_members_are_named(trio: Cluster) -> None:

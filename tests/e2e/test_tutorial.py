@@ -67,9 +67,9 @@ def timeless(text: str) -> str:
 
 
 def compare(shell: Shell, command: str, shown: str) -> None:
-    """Run a command. `...` stands for the rest of its output. The page says to wait before `pools`."""
+    """Run a command. `...` stands for the rest of its output. `pools` and `status` may need time."""
     shown, more, _ = timeless(shown).partition("...\n")
-    deadline = time.monotonic() + (PATIENCE_S if command.endswith(" pools") else 0)
+    deadline = time.monotonic() + (PATIENCE_S if command.endswith((" pools", " status")) else 0)
     while True:
         output = timeless(shell.run(command))
         output = output[: len(shown)] if more else output

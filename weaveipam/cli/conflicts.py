@@ -20,9 +20,8 @@ LENT_COLUMNS = "lent network key holder holder_incarnation+"
 @common(
     "weaveipam conflicts",
     "weaveipam conflicts -o json | jq -r '.twice[].range'",
-    "weaveipam conflicts resolve 10.32.0.8/29 --owner node-2",
 )
-@click.group(invoke_without_command=True)
+@click.group(invoke_without_command=True, subcommand_metavar="")
 @click.pass_context
 def conflicts(context: click.Context) -> None:
     """
@@ -48,7 +47,7 @@ def conflicts(context: click.Context) -> None:
     "weaveipam conflicts resolve 10.32.0.8/29 --owner node-2",
     "weaveipam conflicts resolve fd00:32::10 --owner node-3 --network blue",
 )
-@conflicts.command("resolve")
+@conflicts.command("resolve", hidden=True)
 @click.argument("contested", metavar="RANGE")
 @click.option(
     "--owner",

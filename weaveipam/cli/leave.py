@@ -15,8 +15,8 @@ import click
 
 from weaveipam.cli.allocations import allocation_table
 from weaveipam.cli.common import Failure, Refused, Unreachable, ask, common
+from weaveipam.cli.health import show_status
 from weaveipam.cli.output import Table, emit, print_progress
-from weaveipam.cli.status import show_status
 from weaveipam.core.protocol.wording import same_reason
 
 PATH = "/v1/leave"

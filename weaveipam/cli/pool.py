@@ -12,7 +12,8 @@ from weaveipam.cli.common import Failure, Refused, ask, ask_members, common, not
 from weaveipam.cli.completion import complete_network, complete_pool
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.pool_flags import CLEARABLE, pool_options, table_of_options
-from weaveipam.cli.status import POOL_COLUMNS
+from weaveipam.cli.pool_usage import POOL_COLUMNS, cluster_rows, node_tables, read_cluster_counts, with_counts
+from weaveipam.cli.status import pools
 from weaveipam.client.blocking import path_of
 from weaveipam.config.pool_warnings import node_in_pool
 
@@ -29,11 +30,14 @@ _drain = click.option(
 @click.group()
 def pool() -> None:
     """
-    Create, change and delete pools.
+    Create, change, delete and list pools.
 
     Changes require a quorum of the electors (voting members). If a change removes addresses from a pool, the
     daemons that own those addresses must also agree.
     """
+
+
+pool.add_command(pools, "list")
 
 
 @common(
@@ -149,15 +153,25 @@ def enable(*, name: str, timeout: float) -> None:
     _change("POST", path_of("v1", "pools", name, "enable"), timeout)
 
 
-@common("weaveipam pool show blue -o json")
+@common("weaveipam pool show blue", "weaveipam pool show blue -o json | jq .definition")
 @pool.command()
 @click.argument("name", metavar="NAME", shell_complete=complete_pool)
 def show(*, name: str) -> None:
-    """Show a pool and its usage."""
+    """
+    Show a pool and its cluster-wide usage.
+
+    The table has one row per IP family. OWNED counts the addresses of all daemons that responded, and
+    UNREACHABLE counts the rest. With -o wide, a second table shows the usage per node.
+
+    In JSON and YAML output, the "cluster" field has the cluster-wide counts, and the other fields describe
+    only this daemon.
+    """
     found = [pool for pool in ask("GET", "/v1/pools") if pool["name"] == name]
     if not found:
         raise Failure(f"no-such-pool: there is no pool {name}. To list the pools: weaveipam pools")
-    emit(found[0], Table(POOL_COLUMNS, found))
+    found = with_counts(found, read_cluster_counts())
+    rows = cluster_rows(found)
+    emit(found[0], Table(POOL_COLUMNS, rows), *node_tables(rows))
 
 
 def _change(method: str, path: str, timeout: float, body: object = None, *, drain: bool = False) -> None:

@@ -51,7 +51,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
     "netbox": ("netbox", "Get address blocks from NetBox, and record allocations in it."),
     "network": ("network", "Create, delete and list networks."),
     "peer": ("peer", "Remove daemons that are permanently gone."),
-    "pool": ("pool", "Create, change and delete pools."),
+    "pool": ("pool", "Create, change, delete and list pools."),
     "pools": ("status", "List the pools and their cluster-wide usage."),
     "release": ("allocate", "Release an allocation by key or by address."),
     "reload": ("config", "Reload the daemon's configuration."),
@@ -61,7 +61,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
         "routes",
         "Maintain this host's routes to pods on other nodes, and announce Service addresses.",
     ),
-    "status": ("status", "Show the status of this daemon."),
+    "status": ("status", "Show the health of this daemon and its cluster."),
     "support-bundle": (
         "support_bundle",
         "Collect diagnostics from this daemon and the cluster into an archive.",
@@ -69,8 +69,22 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
     "token": ("tokens", "Create, list and revoke API tokens for remote clients."),
     "ui": ("ui", "Serve a read-only web UI for the cluster on localhost."),
     "uninstall": ("uninstall", "Remove weaveipam's files and network configuration from this host."),
+    "version": ("version", "Print the version of this program."),
 }
 """Module and description of each command."""
+ALIASES: Mapping[str, str] = {"nodes": "members", "peers": "members"}
+"""Other names that users try. The help of the command mentions them."""
+SECTIONS: Mapping[str, str] = {
+    "Inspect the cluster": (
+        "status check members pools lookup allocations announcements history events conflicts ring ui "
+        "support-bundle"
+    ),
+    "Allocate addresses": "allocate claim release idle-names fill import",
+    "Manage the cluster": "pool network peer leave join backup restored keyring token config reload",
+    "Run or install a component": "agent controller routes cni docker grpc netbox uninstall",
+    "Other commands": "demo completion version",
+}
+"""The commands in each section of the help, the most common ones first."""
 
 
 class LazyGroup(click.Group):
@@ -82,6 +96,7 @@ class LazyGroup(click.Group):
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Imports a command."""
+        cmd_name = ALIASES.get(cmd_name, cmd_name)
         if cmd_name not in COMMANDS:
             return super().get_command(ctx, cmd_name)
         module = importlib.import_module(f"weaveipam.cli.{COMMANDS[cmd_name][0]}")
@@ -90,8 +105,10 @@ class LazyGroup(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's
         """Writes the list of commands for the help, without importing them."""
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, COMMANDS[name][1]) for name in sorted(COMMANDS)])
+        width = max(map(len, COMMANDS))
+        for title, names in SECTIONS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), COMMANDS[name][1]) for name in names.split()])
 
 
 @common()

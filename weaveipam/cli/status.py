@@ -8,28 +8,26 @@ from typing import Any
 
 import click
 
-from weaveipam.cli.cluster_requests import ask_cluster, short_names
-from weaveipam.cli.common import Failure, Refused, ask, common, note, output_format
+from weaveipam.cli.common import Failure, ask, common
 from weaveipam.cli.completion import complete_network
+from weaveipam.cli.health import show_status
 from weaveipam.cli.output import Table, emit
+from weaveipam.cli.pool_usage import (
+    cluster_rows,
+    node_tables,
+    read_cluster_counts,
+    with_counts,
+    without_name_pools,
+)
+from weaveipam.cli.quorum import peer_of, read_quorum
 from weaveipam.cli.watch_and_wait import repeat_until, wait_options, watchable
 from weaveipam.client.blocking import query_of
-from weaveipam.core.protocol.name_pools import are_names
 
-POOL_COLUMNS = (
-    "name ranges size owned used cooling free unreachable network+ withheld+ kind+ parent+ gateways+ "
-    "excluded+ blocks+ disabled?"
-)
-"""The columns for pools as this daemon sees them."""
 CLUSTER_POOL_COLUMNS = (
     "name family size used free cooling unreachable set_apart+ network+ ranges+ kind+ parent+ gateways+ "
     "excluded+ blocks+ disabled?"
 )
-_UNCOUNTED = {"used": None, "free": None, "cooling": None, "set_apart": None, "family": None, "nodes": ()}
-"""The counts of a pool while this daemon cannot ask the others."""
-NODE_COLUMNS = "node pool family owned used free refill_below cooling incarnation"
-"""The columns for the addresses that a node owns of a pool."""
-MEMBER_COLUMNS = "name endpoint state seconds_in_state owned self incarnation+ closed?"
+MEMBER_COLUMNS = "name endpoint state seconds_in_state owned self incarnation+ closed? elector"
 RING_COLUMNS = (
     "range size owner family network+ generation+ epoch+ author+ owner_incarnation+ author_incarnation+"
 )
@@ -46,10 +44,14 @@ SHARE_COLUMNS = "owner network family owned percent owner_incarnation+"
 @watchable
 def status(*, wait: bool, timeout: float) -> None:
     """
-    Show the status of this daemon.
+    Show the health of this daemon and its cluster.
 
-    The output includes the daemon's identity, its readiness, the number of members, pool usage, and
-    conflicts.
+    The first line is the verdict: OK, DEGRADED with the kinds of problems, NOT READY with the reason, or
+    UNKNOWN if the cluster could not be checked. The verdict does not affect the exit status. Use weaveipam
+    check --all for details, or to also search all allocations for duplicate IPs.
+
+    The table shows this node's share of each pool, with one row per IP family. JSON and YAML output describe
+    only this daemon.
     """
     document: dict[str, Any] = {}
 
@@ -63,36 +65,6 @@ def status(*, wait: bool, timeout: float) -> None:
         raise Failure(f"the daemon is not ready after {timeout:g} s: {document['why_not_ready']}")
 
 
-def show_status(document: Mapping[str, Any]) -> None:
-    """Prints the status of a daemon."""
-    facts = {
-        "name": document["name"],
-        "incarnation": document["incarnation"],
-        "cluster": document["cluster_id"],
-        "state": document["state"],
-    }
-    if not document["ready"]:
-        facts["not ready"] = document["why_not_ready"]
-    facts |= {
-        "members": f"{document['members_alive']} alive of {document['members_total']}",
-        "waiting requests": document["pending"],
-        "grants under way": document["outgoing"],
-        "conflicts": _conflict_counts(document),
-        "packets": "sealed"
-        if document["sealed"]
-        else "NOT SEALED (gossip is not encrypted): see weaveipam keyring --help",
-        "version": document["version"],
-    }
-    tables = [Table(POOL_COLUMNS, _shown(document["pools"]))]
-    if closed := [f"{peer['name']}#{peer['incarnation']}" for peer in document.get("closed", ())]:
-        facts["being removed"] = (
-            f"{short_names(closed)}; weaveipam check shows when the addresses will be freed"
-        )
-    if document["conflicts"]:
-        tables.append(Table("conflict", [{"conflict": sentence} for sentence in document["conflicts"]]))
-    emit(document, *tables, facts=facts)
-
-
 @common(
     "weaveipam members",
     "weaveipam members -o json | jq -r '.[] | select(.state != \"alive\") | .name'",
@@ -103,9 +75,15 @@ def members() -> None:
     """
     List the cluster's members, as seen by this daemon.
 
+    ELECTOR marks the voting members. Pool changes, new nodes and removals need a quorum (a majority) of them.
     CLOSED marks a daemon whose removal has been agreed, but whose addresses have not yet been freed.
+
+    You can also run this command as weaveipam nodes or weaveipam peers.
     """
     document = ask("GET", "/v1/members")
+    electors = read_quorum(document).electors
+    for member in document:
+        member["elector"] = peer_of(member) in electors if electors else None
     emit(document, Table(MEMBER_COLUMNS, document))
 
 
@@ -148,41 +126,17 @@ def pools() -> None:
     """
     List the pools and their cluster-wide usage.
 
-    UNREACHABLE counts the addresses of daemons that are not responding. With -o wide, a second table shows
-    the usage per node. When a node's FREE count drops below REFILL_BELOW, it requests more addresses from
-    other nodes.
+    UNREACHABLE counts the addresses of daemons that are not responding. SIZE also includes gateways and
+    reserved addresses, which -o wide shows as SET_APART. With -o wide, a second table shows the usage per
+    node. When a node's FREE count drops below REFILL_BELOW, it requests more addresses from other nodes.
 
     In JSON and YAML output, the "cluster" field has the cluster-wide counts, and the other fields describe
     only this daemon.
     """
     document = ask("GET", "/v1/pools")
-    counted = _cluster_pools() if document else []
-    for pool in document:
-        pool["cluster"] = [counts for counts in counted if counts["name"] == pool["name"]]
-    rows = [{**pool, **counts} for pool in _shown(document) for counts in pool["cluster"] or [_UNCOUNTED]]
-    tables = [Table(CLUSTER_POOL_COLUMNS, rows)]
-    if output_format() == "wide":
-        parts = [
-            {**part, "node": part["name"], "pool": row["name"], "family": row["family"]}
-            for row in rows
-            for part in row["nodes"]
-        ]
-        tables.append(Table(NODE_COLUMNS, parts))
-    emit(document, *tables)
-
-
-def _shown(pools: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
-    """The pools for a table: all but those for names."""
-    return [pool for pool in pools if not are_names(pool["ranges"])]
-
-
-def _cluster_pools() -> list[dict[str, Any]]:
-    """The counts of the whole cluster. If this daemon cannot ask the others now, a sentence says why."""
-    try:
-        return list(ask_cluster("GET", "/v1/cluster/pools")["pools"])
-    except Refused as refused:
-        note(f"cannot count the whole cluster: {refused.message}")
-        return []
+    document = with_counts(document, read_cluster_counts() if document else [])
+    rows = cluster_rows(without_name_pools(document))
+    emit(document, Table(CLUSTER_POOL_COLUMNS, rows), *node_tables(rows))
 
 
 def _shares(runs: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
@@ -203,11 +157,3 @@ def _shares(runs: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
         }
         for (network, family, owner, incarnation), size in sorted(owned.items())
     ]
-
-
-def _conflict_counts(status: Mapping[str, Any]) -> str:
-    """The number of conflicts, as `weaveipam conflicts` lists them."""
-    counts = [f"{status[name]} {name}" for name in ("contested", "foreign", "lent") if status[name]]
-    counts += [f"{status['unadopted']} of the foreign not adopted yet"] if status["unadopted"] else []
-    counts += [f"{status['twice']} IN USE TWICE"] if status["twice"] else []
-    return ", ".join(counts) or ("see below" if status["conflicts"] else "none")

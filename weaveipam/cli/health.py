@@ -1,0 +1,95 @@
+"""Prints the output of `weaveipam status`: a verdict, one line per component, and this node's pool usage."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from weaveipam.cli.check.cluster_problems import member_problems, with_full_pools
+from weaveipam.cli.cluster_requests import short_names
+from weaveipam.cli.common import Failure, ask, output_format, reads_bundle
+from weaveipam.cli.output import Table, emit
+from weaveipam.cli.pool_usage import local_table, with_counts, without_name_pools
+from weaveipam.cli.quorum import read_quorum
+
+WAIT_S = 2
+"""Seconds for which the daemon waits for the other members, so that a hung one barely delays the command."""
+
+
+def show_status(document: Mapping[str, Any]) -> None:
+    """Prints a response of `/v1/status`. Only the table formats need further requests."""
+    if output_format() not in {"table", "wide"}:
+        emit(document, facts={"name": document["name"]})
+        return
+    verdict, counts = _assess(document)
+    members = _members()
+    facts = {
+        "status": verdict,
+        "node": f"{document['name']} ({document['state']}), version {document['version']}",
+        "members": _describe_members(document, members),
+        "quorum": read_quorum(members).describe(),
+        "encryption": "enabled" if document["sealed"] else "disabled; see weaveipam keyring --help",
+        "conflicts": _describe_conflicts(document),
+        "requests": f"{document['pending']} waiting",
+        "transfers": f"{document['outgoing']} in progress",
+        "cluster": document["cluster_id"],
+        "incarnation": document["incarnation"],
+    }
+    if closed := [f"{peer['name']}#{peer['incarnation']}" for peer in document.get("closed", ())]:
+        facts["being removed"] = (
+            f"{short_names(closed)}; weaveipam check shows when the addresses will be freed"
+        )
+    tables = [local_table(with_counts(without_name_pools(document["pools"]), counts), document["name"])]
+    if document["conflicts"]:
+        tables.append(Table("conflict", [{"conflict": sentence} for sentence in document["conflicts"]]))
+    emit(document, *tables, facts=facts)
+
+
+def _assess(status: Mapping[str, Any]) -> tuple[str, list[dict[str, Any]]]:
+    """
+    Returns the verdict, and the cluster-wide counts of the pools if they are available.
+
+    The verdict covers the problems of `check --all`, except those that require listing every allocation.
+    """
+    if not status["ready"]:
+        return f"NOT READY: {status['why_not_ready']}", []
+    if any("definition" not in pool for pool in status["pools"]):  # COMPAT(0.1.0, stored): support bundles
+        return "UNKNOWN: this release is too old to be checked", []
+    query = "" if reads_bundle() else f"?wait={WAIT_S}&cached=true"
+    try:
+        counts = ask("GET", f"/v1/cluster/pools?wait={WAIT_S}")["pools"]
+        checked = ask("GET", f"/v1/cluster/check{query}")
+    except Failure as failure:
+        return f"UNKNOWN: cannot check the cluster: {failure.message}", []
+    definitions = [pool["definition"] for pool in status["pools"]]
+    problems = with_full_pools(member_problems(checked, status["name"]), counts, definitions)
+    if not problems:
+        return "OK", counts
+    kinds = short_names(list(dict.fromkeys(problem["kind"] for problem in problems)))
+    return f"DEGRADED ({kinds}); run weaveipam check --all", counts
+
+
+def _members() -> list[dict[str, Any]]:
+    """Returns the members, or none if the client's token may not list them."""
+    try:
+        return list(ask("GET", "/v1/members"))
+    except Failure:
+        return []
+
+
+def _describe_members(status: Mapping[str, Any], members: Sequence[Mapping[str, Any]]) -> str:
+    counts = f"{status['members_alive']} of {status['members_total']} alive"
+    dead = [member["name"] for member in members if member["state"] == "dead" and not member["removed"]]
+    if not dead:
+        return counts
+    return f"{counts}; {short_names(dead)} {'is' if len(dead) == 1 else 'are'} unreachable"
+
+
+def _describe_conflicts(status: Mapping[str, Any]) -> str:
+    """Counts the conflicts that `weaveipam conflicts` lists."""
+    counts = [f"{status[name]} {name}" for name in ("contested", "foreign", "lent") if status[name]]
+    if status["unadopted"]:
+        counts.append(f"{status['unadopted']} foreign not yet protected by the owner")
+    if status["twice"]:
+        counts.append(f"{status['twice']} DUPLICATE {'IP' if status['twice'] == 1 else 'IPs'}")
+    return ", ".join(counts) or ("see below" if status["conflicts"] else "none")

@@ -1,0 +1,102 @@
+"""Builds the tables of pool usage. They have one row per IP family, because a sum hides a full IPv4 range."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from weaveipam.cli.cluster_requests import ask_cluster
+from weaveipam.cli.common import Failure, Unreachable, note, output_format
+from weaveipam.cli.output import Table
+from weaveipam.core.protocol.name_pools import are_names
+
+POOL_COLUMNS = (
+    "name ranges size owned used cooling free unreachable network+ withheld+ kind+ parent+ gateways+ "
+    "excluded+ blocks+ disabled? family"
+)
+"""The columns of `status` and `pool show`."""
+NODE_COLUMNS = "node pool family owned used free refill_below cooling incarnation"
+"""The columns for the addresses that a node owns of a pool."""
+_NODE_COUNTS = ("owned", "used", "cooling", "free")
+_UNCOUNTED = {**dict.fromkeys((*_NODE_COUNTS, "set_apart", "family")), "nodes": ()}
+"""The counts of a pool while this daemon cannot ask the others."""
+
+
+def without_name_pools(pools: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Returns the pools that tables list, which excludes the internal pools for names."""
+    return [pool for pool in pools if not are_names(pool["ranges"])]
+
+
+def read_cluster_counts() -> list[dict[str, Any]]:
+    """Returns the cluster-wide counts of all pools. If they are unavailable, prints the reason instead."""
+    try:
+        return list(ask_cluster("GET", "/v1/cluster/pools")["pools"])
+    except Unreachable:
+        raise
+    except Failure as failure:
+        note(f"cannot count the whole cluster: {failure.message}")
+        return []
+
+
+def with_counts(
+    pools: Iterable[Mapping[str, Any]], counts: Iterable[Mapping[str, Any]]
+) -> list[dict[str, Any]]:
+    """Returns the pools with the field `cluster`, which lists their cluster-wide counts by family."""
+    by_name: dict[str, list[Mapping[str, Any]]] = {}
+    for entry in counts:
+        by_name.setdefault(entry["name"], []).append(entry)
+    return [{**pool, "cluster": by_name.get(pool["name"], [])} for pool in pools]
+
+
+def cluster_rows(pools: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
+    """Returns the cluster-wide usage of pools from `with_counts`."""
+    rows: list[dict[str, Any]] = []
+    for pool in pools:
+        rows += ({**row, "owned": sum(node["owned"] for node in row["nodes"])} for row in _family_rows(pool))
+        if not pool["cluster"]:
+            rows.append({**pool, **_UNCOUNTED})
+    return rows
+
+
+def node_tables(rows: Iterable[Mapping[str, Any]]) -> list[Table]:
+    """Returns the table that breaks down `cluster_rows` by node, if the output format is `wide`."""
+    if output_format() != "wide":
+        return []
+    shares = [
+        {**node, "node": node["name"], "pool": row["name"], "family": row["family"]}
+        for row in rows
+        for node in row["nodes"]
+    ]
+    return [Table(NODE_COLUMNS, shares)]
+
+
+def local_table(pools: Iterable[Mapping[str, Any]], node: str) -> Table:
+    """Returns one node's usage of pools from `with_counts`."""
+    rows: list[dict[str, Any]] = []
+    for pool in pools:
+        for row in _family_rows(pool):
+            own: Mapping[str, int] = next((share for share in row["nodes"] if share["name"] == node), {})
+            rows.append({**row, **{count: own.get(count, 0) for count in _NODE_COUNTS}})
+        if not pool["cluster"]:
+            rows.append(_row_without_counts(pool))
+    caption = "Pool usage on this node (only SIZE and UNREACHABLE are cluster-wide):"
+    return Table(POOL_COLUMNS, rows, caption)
+
+
+def _row_without_counts(pool: Mapping[str, Any]) -> dict[str, Any]:
+    """The daemon's own counts add up both families, so they are shown only for a single-stack pool."""
+    for family in (4, 6):
+        if _of_family(pool["ranges"], family) == pool["ranges"]:
+            return {**pool, "family": family}
+    return {**pool, **_UNCOUNTED, "size": None, "unreachable": None}
+
+
+def _family_rows(pool: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
+    for counts in pool["cluster"]:
+        keys = pool.keys() & {"ranges", "gateways", "excluded"}
+        ranges = {key: _of_family(pool[key], counts["family"]) for key in keys}
+        yield {**pool, **counts, **ranges}
+
+
+def _of_family(ranges: Sequence[str], family: int) -> list[str]:
+    return [text for text in ranges if (6 if ":" in text else 4) == family]

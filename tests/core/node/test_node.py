@@ -73,7 +73,7 @@ def test_forms_alone(cluster: MakeCluster, make_pool: MakePool) -> None:
     one = cluster()
     one.add("a", seeds="a", pools=(make_pool("p", "10.0.0.0/24"),))
     one.run(0.1)
-    assert "listening" in one.status("a").why_not_ready
+    assert "an existing cluster" in one.status("a").why_not_ready
     one.run(0.3)
 
     assert one.status("a").ready

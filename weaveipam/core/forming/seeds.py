@@ -49,7 +49,7 @@ class Seeds:
         """Why there is no cluster yet, and what to do."""
         waits = f"waiting for seed {self._init.seeds[0]} to form the cluster"
         if self._init.seeds == (self._me.name,):
-            waits = "listening for some seconds, as this daemon may have belonged to a cluster"
+            waits = "waiting a few seconds in case this daemon belongs to an existing cluster"
         return self._missing(join_others) or waits
 
     def new_birth(self, others: Iterable[Peer] = ()) -> ClusterGenesis:

@@ -14,6 +14,7 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, Quorum
 from weaveipam.core.protocol.requests.pools import PoolList, PoolUse
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount
 from weaveipam.core.protocol.requests.status import GetStatus, Status
@@ -52,6 +53,9 @@ REPORT = MemberReport(
     ),
 )
 
+QUORUM = Quorum((Peer("a", 1),), (Peer("b", 1), Peer("c", 1)), is_lost=True)
+PROGRESS = DecisionProgress(0, False, (), (), False, "", (), quorum=QUORUM)
+
 
 class _Daemon:
     """A node with fixed answers, and the counters of a daemon."""
@@ -69,6 +73,8 @@ class _Daemon:
         self.metrics = Metrics(self.ask, lambda: counts)
 
     async def ask(self, request: Request) -> Answer:
+        if isinstance(request, GetDecisionProgress) and self.answer is STATUS:
+            return PROGRESS
         if isinstance(request, GetReport) and self.answer is STATUS:
             return REPORT
         return STATUS if isinstance(request, GetStatus) and isinstance(self.answer, PoolList) else self.answer
@@ -93,6 +99,9 @@ async def test_the_nodes_state_is_exposed() -> None:
         "weaveipam_state{state=forming}": 0,
         "weaveipam_members{state=alive}": 2,
         "weaveipam_members{state=other}": 1,
+        "weaveipam_quorum": 0,
+        "weaveipam_electors{state=reachable}": 1,
+        "weaveipam_electors{state=unreachable}": 2,
         "weaveipam_conflicts": 1,
         "weaveipam_contested_addresses": 8,
         "weaveipam_foreign_addresses{adopted=yes}": 4,

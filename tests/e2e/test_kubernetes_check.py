@@ -182,7 +182,7 @@ def duplicate_addresses(stage: Stage) -> None:
         stage.administer(run_pod, name, "other", address)  # no daemon there reports them itself
     found = stage.expect("duplicate-ip", "unallocated-ip")
     assert "10.32.0.9 for pod default/one on other, pod default/two on other." in found["duplicate-ip"]
-    assert found["unallocated-ip"].endswith(": 10.32.0.11 of pod default/lost on other.")
+    assert ": 10.32.0.11 of pod default/lost on other. Recreate" in found["unallocated-ip"]
     stage.expect(everywhere=False)
     stage.run("kubectl delete pod two lost")
     stage.expect()

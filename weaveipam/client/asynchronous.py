@@ -127,6 +127,10 @@ class InternalClient(AsyncClient):
         """Replaces the NetBox problems that the daemon's checks list. `details` has a text for each kind."""
         await self._call("PUT", "netbox", "problems", body={"problems": dict(details), "ttl": ttl_s})
 
+    async def report_unserved(self, details: Sequence[str], objects: int) -> None:
+        """Replaces the daemon's `object-unserved` findings, and the number of objects that they cover."""
+        await self._call("PUT", "controller", "problems", body={"problems": [*details], "objects": objects})
+
     # Any request
 
     async def document(self, call: Call[Any]) -> Any:

@@ -9,6 +9,8 @@ Document: TypeAlias = Mapping[str, Any]
 """A JSON object whose fields are not checked."""
 MEMBERS_WAIT_S = 2.0
 """How long the daemon waits for other members to answer, if a request does not say."""
+OUTAGE_S = 30.0
+"""Seconds for which an address must be unannounced to be reported. A failover or restart takes less."""
 ALL_POOLS = "0"
 """The position before all changes of pools."""
 

@@ -41,7 +41,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from weaveipam.client.asynchronous import InternalClient
-from weaveipam.controller import daemon_check, ipam_claims, network_policies, stateful_sets
+from weaveipam.controller import daemon_check, ipam_claims, network_policies, stateful_sets, unserved
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.health import serving
 from weaveipam.controller.leader_election import LeaderElection
@@ -126,6 +126,7 @@ def register(manager: Manager, settings: Settings) -> None:
     """Adds the controllers of a leader. They resign if their daemon does not serve for long."""
     machine_claims.register(manager, settings.address_spaces)
     network_instances.register(manager, is_private=settings.only_claims)
+    unserved.register(manager)
     if settings.only_claims:
         daemon_check.register(manager)
     else:

@@ -9,11 +9,20 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine, Hashable
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Coroutine,
+    Hashable,
+    Iterable,
+    Iterator,
+)
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from weaveipam.client.asynchronous import InternalClient
 from weaveipam.controller.events import EventRecorder
@@ -22,6 +31,7 @@ from weaveipam.controller.pool_cache import PoolCache
 from weaveipam.errors import WeaveipamError
 from weaveipam.kube.client import Client, Object
 from weaveipam.kube.informer import Informer, Key, Source
+from weaveipam.kube.objects import why_not_ready
 from weaveipam.kube.workqueue import LONGEST_RETRY_S, K, Result, WorkQueue, paced
 from weaveipam.system.clock import Backoff, Clock
 
@@ -38,6 +48,15 @@ RETRY_S = (0.5, 5.0)
 """Seconds between the attempts of `Controller.insist`: the first time, and at most."""
 
 T = TypeVar("T")
+
+
+class Unserved(NamedTuple):
+    """An object that a controller cannot serve."""
+
+    kind: str
+    name: str
+    """`NAMESPACE/NAME`, or the name of a cluster-scoped object."""
+    message: str
 
 
 async def _always() -> bool:
@@ -159,6 +178,8 @@ class Controller:
         self.manager = manager
         self.informers: list[Informer] = []
         self.queues: list[WorkQueue[Any]] = []
+        self.unserved: list[Callable[[], Iterable[Unserved]]] = []
+        """Functions that list the objects which this controller cannot serve now, for `weaveipam check`."""
         self.started = asyncio.Event()
         """Set when the queues begin to work."""
         self.cleanup = AsyncExitStack()
@@ -206,6 +227,16 @@ class Controller:
     ) -> None:
         """Subscribes to an informer, as `Informer.subscribed`. Often `changed` is `add` of a queue."""
         self.cleanup.enter_context(informer.subscribed(self._guarded(changed), self._guarded(deleted)))
+
+    def report_unserved(self, informer: Informer, explain: Callable[[Object], str] = why_not_ready) -> None:
+        """Adds an informer to `unserved`. `explain` returns an empty string for an object that is served."""
+
+        def find() -> Iterator[Unserved]:
+            for key, item in informer.objects.items():
+                if "deletionTimestamp" not in item["metadata"] and (message := explain(item)):
+                    yield Unserved(informer.source.kind.name, "/".join(filter(None, key)), message)
+
+        self.unserved.append(find)
 
     def watch_pools(self, changed: Callable[[Collection[str]], None]) -> None:
         """Keeps `manager.pools` current, and subscribes to it, as `PoolCache.subscribed`."""

@@ -31,8 +31,8 @@ SUBJECTS_MAX = 1000
 _ADVICE: Mapping[LossKind, str] = {
     "store-cut": (
         "the journal of the daemon's store was corrupt, so its most recent changes were lost ({}). Addresses "
-        "that are in use may be allocated again. Check the disk, compare `weaveipam allocations` with the "
-        "containers and machines that use addresses from this node, and restore missing allocations with "
+        "that are in use may be allocated again. Check the disk. Compare `weaveipam allocations` with the "
+        "containers and machines that use addresses from this node. Restore missing allocations with "
         "`weaveipam claim`"
     ),
     "records-may-be-lost": (
@@ -45,8 +45,8 @@ _ADVICE: Mapping[LossKind, str] = {
         "another key, or to no pool. If a machine still uses such an address, allocate a new one for it"
     ),
     "name-lost": (
-        "Update DNS records and firewall rules that have the old addresses of {}. These sticky names get "
-        "other addresses, because theirs were allocated to another key or removed from their pool"
+        "these sticky names get other addresses, because theirs were allocated to another key or removed "
+        "from their pool: {}. Update DNS records and firewall rules that have the old addresses"
     ),
 }
 """The text of each finding, with a placeholder for its subjects."""

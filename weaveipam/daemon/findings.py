@@ -26,8 +26,8 @@ class Finding(NamedTuple):
 
     @property
     def detail(self) -> str:
-        """The whole text."""
-        return f"{self.cure} {self.cause}"
+        """The whole text: first the problem, and then the steps."""
+        return f"{self.cause.removesuffix('.')}. {self.cure}"
 
 
 class Find(Protocol):

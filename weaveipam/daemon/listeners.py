@@ -24,6 +24,7 @@ from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PollAnnouncements
 from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
 from weaveipam.daemon.http.check import AUDIT, FIND
+from weaveipam.daemon.http.controller_report import routes as controller_routes
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.netbox_report import NetBoxReport
 from weaveipam.daemon.http.netbox_report import routes as netbox_routes
@@ -92,6 +93,7 @@ async def open_listeners(
         directory=pods,
         waits_for_api=config.wait_for_api_server,
         last_routes=LastRoutes(config.cni_socket, config.data_dir),
+        refusals=metrics.refusals,
         **quick,
     )
     try:
@@ -105,7 +107,7 @@ async def open_listeners(
     local = application(metrics.ask, metrics.exposition, editor, reloader, tokens=tokens)
     polls.attach(local)
     local[EVENTS] = reporter.recent
-    local.add_routes(netbox_routes(polls.netbox))
+    local.add_routes([*netbox_routes(polls.netbox), *controller_routes(metrics.controller_report)])
     api = await serve(local, [listening.socket], reporter)
     stack.push_async_callback(api.cleanup)
     if config.http is not None:

@@ -185,7 +185,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
             "watchdog": notifier.feed_watchdog(),
             **kubernetes.tasks(),
             "addresses": follow(advertised, transport, driver.ask, reporter),
-            "inspector": inspector.run(ask, partial(_findings, stored, guard, kubernetes, polls.netbox)),
+            "inspector": inspector.run(ask, partial(_findings, stored, guard, kubernetes, polls, metrics)),
         }
         await _until_stopped(driving, stop_signal, beside)
         _announce_stop(notifier, reporter)
@@ -282,10 +282,11 @@ def _long_polls(driver: Driver, kubernetes: KubernetesParts) -> LongPolls:
 
 
 def _findings(
-    stored: Findings, guard: Guard, kubernetes: KubernetesParts, netbox: NetBoxReport
+    stored: Findings, guard: Guard, kubernetes: KubernetesParts, polls: LongPolls, metrics: Metrics
 ) -> list[Problem]:
     """The problems of this node that only the daemon can see, and not its state machine."""
-    return [*kubernetes.findings(), *netbox.problems(), *stored.problems(), *guard.problems()]
+    causes = [*kubernetes.findings(), *polls.netbox.problems(), *stored.problems(), *guard.problems()]
+    return [*causes, *metrics.controller_report.problems(), *metrics.refusals.problems()]
 
 
 def _check_pools(config: Config, records: Sequence[Record], reporter: Reporter) -> None:

@@ -20,13 +20,17 @@ from prometheus_client.registry import Collector
 from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, Quorum
 from weaveipam.core.protocol.requests.network import Inspection, NodeNetwork
 from weaveipam.core.protocol.requests.pools import PoolUse
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount
 from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.symptoms import SYMPTOMS
 from weaveipam.daemon.driver import Driver
+from weaveipam.daemon.http.controller_report import ControllerReport
 from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.paging import pieces
+from weaveipam.daemon.refusals import RefusalTracker
 from weaveipam.daemon.transport import Transport
 
 CONTENT_TYPE = CONTENT_TYPE_LATEST
@@ -43,18 +47,18 @@ STATES = ("forming", "joining", "syncing", "ready", "leaving", "left")
 
 
 _COUNTERS: Sequence[tuple[str, str, str, Sequence[str]]] = (
-    ("inputs", "Packets, requests and timers that the node has handled.", "inputs", ("type",)),
-    ("batches", "Batches of inputs.", "batches", ()),
-    ("commits", "Commits to the store.", "commits", ("durability",)),
-    ("commit_seconds", "Time spent in commits.", "commit_seconds", ("durability",)),
-    ("overloaded_requests", "Requests refused because too many wait.", "refused.overloaded", ()),
-    ("gossip_packets", "Packets to and from peers.", "packets", ("dir", "channel")),
-    ("gossip_bytes", "Bytes of packets to and from peers.", "bytes", ("dir", "channel")),
-    ("gossip_dropped", "Packets that were not sent or not read.", "dropped", ("reason",)),
+    ("inputs", "Packets, requests and timers processed.", "inputs", ("type",)),
+    ("batches", "Batches of inputs processed.", "batches", ()),
+    ("commits", "Database commits.", "commits", ("durability",)),
+    ("commit_seconds", "Time spent on database commits.", "commit_seconds", ("durability",)),
+    ("overloaded_requests", "Requests rejected because the queue was full.", "refused.overloaded", ()),
+    ("gossip_packets", "Gossip packets sent and received.", "packets", ("dir", "channel")),
+    ("gossip_bytes", "Gossip bytes sent and received.", "bytes", ("dir", "channel")),
+    ("gossip_dropped", "Gossip packets dropped.", "dropped", ("reason",)),
     ("stream_connections", "TCP connections to and from peers.", "connections", ("dir",)),
-    ("stream_connections_refused", "Connections of peers that were ended early.", "closed", ("reason",)),
-    ("network_errors", "Errors of the network.", "errors", ("errno",)),
-    ("events", "Events that were reported.", "events", ("event",)),
+    ("stream_connections_refused", "Peer connections closed by this daemon.", "closed", ("reason",)),
+    ("network_errors", "Network errors.", "errors", ("errno",)),
+    ("events", "Log events.", "events", ("event",)),
 )
 """For each metric: name, documentation, prefix of the names in `counts_of`, and its labels."""
 
@@ -75,6 +79,9 @@ class Metrics:
         """Counts the addresses of Services that lack a node. None: not known."""
         self.count_findings: Callable[[], Mapping[str, int] | None] = lambda: None
         """Counts the problems at the API server by kind. None: this daemon does not report them."""
+        self.refusals = RefusalTracker()
+        self.controller_report = ControllerReport()
+        """Both are also sources of findings."""
         self._ask = ask
         self.allocate: Callable[[Allocate], Awaitable[Answer]] = ask
         """Receives all allocation requests. On Kubernetes, it is `ServicePledge.allocate`."""
@@ -83,13 +90,13 @@ class Metrics:
         self._registry.register(self._snapshot)
         self._allocate_seconds = Histogram(
             "weaveipam_allocate_duration_seconds",
-            "From a request to allocate until its answer.",
+            "Latency of allocation requests.",
             buckets=ALLOCATE_BUCKETS_S,
             registry=self._registry,
         )
         self._allocations = Counter(
             "weaveipam_allocations",
-            "Requests to allocate, by result.",
+            "Allocation requests, by result.",
             ["result"],
             registry=self._registry,
         )
@@ -104,6 +111,7 @@ class Metrics:
         answer = await self.allocate(request)
         self._allocate_seconds.observe(time.perf_counter() - started)
         self._allocations.labels(answer.reason if isinstance(answer, Refusal) else "ok").inc()
+        self.refusals.note_answer(request, answer)
         return answer
 
     async def exposition(self) -> bytes:
@@ -114,12 +122,16 @@ class Metrics:
         """
         status = await self._ask(GetStatus())
         report = await self._ask(GetReport(all_pools=True, inspection=Inspection()))
+        progress = await self._ask(GetDecisionProgress())
         counts = report.counts if isinstance(report, MemberReport) else ()
         of_pools = await _pool_lines(status.pools, counts) if isinstance(status, Status) else []
         self._snapshot.status = replace(status, pools=()) if isinstance(status, Status) else None
         self._snapshot.network = report.network if isinstance(report, MemberReport) else None
         self._snapshot.unannounced = self.count_unannounced()
         self._snapshot.findings = self.count_findings()
+        self._snapshot.quorum = progress.quorum if isinstance(progress, DecisionProgress) else None
+        self._snapshot.refused = self.refusals.counts()
+        self._snapshot.unserved = self.controller_report.count()
         return b"".join([generate_latest(self._registry), *of_pools])
 
 
@@ -159,6 +171,9 @@ class _Snapshot(Collector):
         self.network: NodeNetwork | None = None
         self.unannounced: int | None = None
         self.findings: Mapping[str, int] | None = None
+        self.quorum: Quorum | None = None
+        self.refused: Mapping[str, int] = {}
+        self.unserved = 0
 
     def describe(self) -> Iterable[Metric]:
         """Returns nothing: the names are fixed, and the node cannot answer yet when this is registered."""
@@ -170,14 +185,20 @@ class _Snapshot(Collector):
         if self.network is not None:
             yield _of_network(self.network)
         if self.unannounced is not None:
-            documentation = "Addresses of Services with a ready endpoint that no node announces."
+            documentation = "Service addresses that have a ready endpoint but are not announced."
             yield _gauge("unannounced_addresses", documentation, self.unannounced)
         if self.findings is not None:
-            documentation = "Problems of weaveipam's parts in Kubernetes, by kind."
+            documentation = "Cluster-wide Kubernetes problems, by kind."
             yield _gauges("kubernetes_findings", documentation, "kind", self.findings)
+        if self.quorum is not None:
+            yield from _of_quorum(self.quorum)
+        documentation = "Recent refusals of allocation requests that keep failing, by reason."
+        yield _gauges("refused_requests", documentation, "reason", self.refused)
+        documentation = "Kubernetes objects that the controller on this node cannot serve."
+        yield _gauge("unserved_objects", documentation, self.unserved)
         counts = self._counts()
-        yield _gauge("pending_requests", "Requests that wait for an answer.", counts["pending"])
-        yield _gauge("event_loop_lag_seconds", "By how much the last timer was late.", counts["lag_s"])
+        yield _gauge("pending_requests", "Requests waiting for a response.", counts["pending"])
+        yield _gauge("event_loop_lag_seconds", "How late the last timer fired.", counts["lag_s"])
         for name, documentation, prefix, labels in _COUNTERS:
             family = CounterMetricFamily(f"weaveipam_{name}", documentation, labels=labels)
             for key in sorted(counts):
@@ -188,33 +209,39 @@ class _Snapshot(Collector):
 
 def _of_node(status: Status) -> Iterable[Metric]:
     alive, foreign = status.members_alive, status.foreign
-    yield _gauge("ready", "Whether the daemon can allocate.", status.ready)
+    yield _gauge("ready", "1 if the daemon can allocate addresses.", status.ready)
     states = {state: state == status.state for state in STATES}
-    yield _gauges("state", "The state of the daemon: 1 for its present one.", "state", states)
+    yield _gauges("state", "1 for the daemon's current state.", "state", states)
     members = {"alive": alive, "other": status.members_total - alive}
-    yield _gauges("members", "Members, including this daemon.", "state", members)
-    yield _gauge("conflicts", "Conflicts in the status, at most 100.", len(status.conflicts))
-    yield _gauge("contested_addresses", "Addresses that another daemon owns too.", status.contested)
-    yield _gauge("addresses_in_use_twice", "Addresses that two keys hold.", status.twice)
+    yield _gauges("members", "Cluster members, including this daemon.", "state", members)
+    yield _gauge("conflicts", "Address conflicts, up to 100.", len(status.conflicts))
+    yield _gauge("contested_addresses", "Addresses with two owners (always 0).", status.contested)
+    yield _gauge("addresses_in_use_twice", "Duplicate IP addresses.", status.twice)
     adopted = {"yes": foreign - status.unadopted, "no": status.unadopted}
-    about = "Addresses in use here that other daemons own, by whether the owners protect them."
+    about = "Addresses in use on this node that other daemons own, by whether the owner protects them."
     yield _gauges("foreign_addresses", about, "adopted", adopted)
-    yield _gauge("lent_addresses", "Addresses of this daemon that are in use at others.", status.lent)
-    yield _gauge("unacknowledged_grants", "Grants that their receivers have not confirmed.", status.outgoing)
-    yield _gauge("waiting_for_space_requests", "Requests that wait for space from peers.", status.pending)
-    yield _gauges("build_info", "Always 1.", "version", {status.version: 1})
+    yield _gauge("lent_addresses", "This daemon's addresses that other nodes use.", status.lent)
+    yield _gauge("unacknowledged_grants", "Address transfers not yet acknowledged.", status.outgoing)
+    yield _gauge("waiting_for_space_requests", "Requests waiting for an address transfer.", status.pending)
+    yield _gauges("build_info", "Always 1, labelled with the version.", "version", {status.version: 1})
+
+
+def _of_quorum(quorum: Quorum) -> Iterable[Metric]:
+    yield _gauge("quorum", "1 if this daemon can reach a quorum of the electors.", not quorum.is_lost)
+    electors = {"reachable": len(quorum.reachable), "unreachable": len(quorum.unreachable)}
+    yield _gauges("electors", "Electors (voting members), as this daemon sees them.", "state", electors)
 
 
 def _of_network(network: NodeNetwork) -> Metric:
-    kinds = [finding.kind for finding in network.findings]
+    kinds = [finding.kind for finding in network.findings if finding.kind not in SYMPTOMS]
     counts = {kind: kinds.count(kind) for kind in kinds}
-    return _gauges("network_findings", "Problems of this node's network, by kind.", "kind", counts)
+    return _gauges("network_findings", "Network problems on this node, by kind.", "kind", counts)
 
 
 def _of_pools(uses: Sequence[PoolUse]) -> Iterable[Metric]:
     for name, documentation, counts in (
-        ("capacity", "Addresses that the whole cluster can allocate.", [use.size for use in uses]),
-        ("unreachable", "Addresses whose owner is not alive.", [use.unreachable for use in uses]),
+        ("capacity", "Allocatable addresses in the whole cluster.", [use.size for use in uses]),
+        ("unreachable", "Addresses whose owner is unreachable.", [use.unreachable for use in uses]),
         ("owned", "Addresses that this daemon owns.", [use.owned for use in uses]),
     ):
         labels = ["pool", "network"]
@@ -222,7 +249,7 @@ def _of_pools(uses: Sequence[PoolUse]) -> Iterable[Metric]:
         for use, count in zip(uses, counts, strict=True):
             family.add_metric([use.pool.name, use.pool.network], count)
         yield family
-    about = "This daemon's addresses, by use."
+    about = "This daemon's addresses, by state."
     by_state = GaugeMetricFamily("weaveipam_pool_addresses", about, labels=["pool", "network", "state"])
     for use in uses:
         for state, number in (
@@ -243,9 +270,9 @@ def _of_families(networks: Mapping[str, str], counts: Iterable[PoolCount]) -> It
     Prometheus adds them up for the cluster: asking all members in each scrape would cost far more.
     """
     labels = ["pool", "network", "family"]
-    about = "Addresses of one family that the whole cluster can allocate."
+    about = "Allocatable addresses in the whole cluster, by IP family."
     capacity = GaugeMetricFamily("weaveipam_pool_family_capacity_addresses", about, labels=labels)
-    about = "This daemon's addresses of one family, by use."
+    about = "This daemon's addresses, by IP family and state."
     by_state = GaugeMetricFamily("weaveipam_pool_family_addresses", about, labels=[*labels, "state"])
     for count in counts:
         if count.pool not in networks:

@@ -38,6 +38,14 @@ def condition_of(item: Mapping[str, Any], name: str) -> Mapping[str, Any]:
     return next((condition for condition in conditions if condition["type"] == name), {})
 
 
+def why_not_ready(item: Mapping[str, Any], name: str = "Ready") -> str:
+    """The reason and the message of an object's condition if it is false; otherwise empty."""
+    condition = condition_of(item, name)
+    if condition.get("status") != "False":
+        return ""
+    return ": ".join(filter(None, (condition.get("reason"), condition.get("message")))) or f"{name} is False"
+
+
 def with_conditions(item: Object, *conditions: Condition) -> list[dict[str, Any]]:
     """
     The value of `status.conditions` for an object, with some conditions added or replaced.

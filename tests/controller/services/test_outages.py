@@ -13,10 +13,11 @@ from simulations.testbeds.hosts.namespaces import why_unavailable
 from support.balancing import serving_services
 from support.machine_claims import DEPLOY
 from weaveipam.client.blocking import Transport
+from weaveipam.client.documents import OUTAGE_S
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services.assignment import ServicePlan
 from weaveipam.controller.services.controller import ANNOUNCEMENTS_S
-from weaveipam.controller.services.outages import OUTAGE_S, Outages
+from weaveipam.controller.services.outages import Outages
 from weaveipam.controller.services.patches import CONDITION
 from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
 from weaveipam.kube.discovery import SLICES

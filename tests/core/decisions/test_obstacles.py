@@ -72,20 +72,18 @@ def test_a_removal_names_all_that_do_not_answer() -> None:
 
 
 def test_all_silent_identities_are_one_problem() -> None:
-    """It begins with a harmless test, counts all their addresses, and ends with the command."""
+    """It counts all their addresses, suggests a harmless test first, and ends with the command."""
     ways = advisor(members((B2, MemberState.ALIVE), (D, MemberState.DEAD), (C, MemberState.DEAD)))
     (problem,) = ways.problems({B: 10, C: 20, D: 30})
 
     assert "owner-away" == problem.kind
-    assert problem.detail.startswith(
-        "Run weaveipam check on c, d. There is no response from c, d; an earlier"
-    )
+    assert problem.detail.startswith("There is no response from c, d; an earlier")
     assert re.search(
         "blocks port 1 .*same address.*not running, start it.*duplicate IPs. Only if", problem.detail
     )
-    assert "No node can allocate 60 addresses" in problem.detail
+    assert "No node can allocate 60 addresses meanwhile. Run weaveipam check on c, d." in problem.detail
     assert problem.detail.endswith(f"run weaveipam peer remove {B} c d --survivors b,me")
-    assert advisor(members((B2, MemberState.ALIVE))).problems({B: 1})[0].detail.startswith(f"Remove {B}.")
+    assert f". Remove {B}." in advisor(members((B2, MemberState.ALIVE))).problems({B: 1})[0].detail
 
 
 def test_the_command_is_one_for_a_shell() -> None:
@@ -127,11 +125,9 @@ def test_a_closed_identity_needs_no_command() -> None:
 
     assert waits.startswith("the removal of b is decided, and frees the addresses after a response from d")
     assert waits.endswith("run weaveipam peer remove d")
-    assert problem.detail.startswith(
-        "Run weaveipam check on d. There is no response from d; the removal of b"
-    )
+    assert problem.detail.startswith("There is no response from d; the removal of b")
     assert advisor(members((B, MemberState.DEAD)), state).advice([B]).endswith("in a moment")
-    assert advisor(members((B, MemberState.DEAD)), state).problems({B: 1})[0].detail.startswith("Wait")
+    assert ". Wait" in advisor(members((B, MemberState.DEAD)), state).problems({B: 1})[0].detail
 
 
 def test_no_command_removes_a_whole_partition() -> None:

@@ -382,8 +382,11 @@ def test_unremoved_identities_are_listed_with_a_command(upgraded: Cluster) -> No
     it = upgraded
     lost = lose_identities(it, "b", "c")
     why = it.status("c").why_not_ready
-    problems = [problem.detail for problem in it.answer("a", GetCheck()).problems]
+    quorum, *others = it.answer("a", GetCheck()).problems
+    problems = [problem.detail for problem in others]
 
+    assert quorum.kind == "no-quorum"
+    assert quorum.detail.startswith("The quorum is lost (1 of 3 electors reachable)")
     for name in lost:
         assert any(name in detail and name in commands(detail)[0][0] for detail in problems), problems
     told = {commands(text)[-1] for text in (why, *problems)}

@@ -108,7 +108,7 @@ def test_a_long_sync_wait_keeps_a_restored_elector_from_voting() -> None:
     refusals = [it.answer(name, ChangePool("green", None, GREEN)) for name in "bc"]
 
     assert [Reason.NOT_READY] * 2 == [refusal.reason for refusal in refusals]
-    assert refusals[0].detail.startswith("Run weaveipam check on a, or restart b with --sync-wait 5")
+    assert "Run weaveipam check on a, or restart b with --sync-wait 5" in refusals[0].detail
     assert "not-voting" in kinds(it, "b")
     assert not it.status("d").ready
 
@@ -247,7 +247,7 @@ def test_the_finding_ends_after_an_hour() -> None:
     meet(it)
     splits = it.running("a")._splits
 
-    assert splits.problems(it.now)[0].detail.startswith("Look at weaveipam pools")
+    assert ". Look at weaveipam pools" in splits.problems(it.now)[0].detail
     assert not splits.problems(it.now + 3600)
 
 

@@ -194,7 +194,7 @@ class KubernetesFinding(TypedDict):
     nodes: list[str]
     """The affected nodes."""
     services: list[str]
-    """The Services that have no address because of it, as `NAMESPACE/NAME`."""
+    """The Services that are pending or unannounced because of it, as `NAMESPACE/NAME`."""
 
 
 class Probe(TypedDict):

@@ -70,8 +70,8 @@ class Problem(TypedDict):
     `not-ready`, `ring-unsound`, `owner-away`, `identity-left-over`, `accounts-wrong`, `not-voting`,
     `decisions-split`, `foreign-cluster`, `pod-gone`, `pod-unallocated`, `in-use-twice`, `foreign`,
     `foreign-unadopted`, `name-lost`, `allocation-lost`, `records-may-be-lost`, `store-cut`, `store-damaged`,
-    `unreplicated`, `restore-unfinished`, `previous-allocations`, or a finding about the network, Kubernetes
-    or NetBox. Later releases can have more.
+    `unreplicated`, `restore-unfinished`, `previous-allocations`, `no-quorum`, `requests-refused`,
+    `object-unserved`, or a finding about the network, Kubernetes or NetBox. Later releases can have more.
     """
     detail: str
     """A sentence with the problem and its remedy."""

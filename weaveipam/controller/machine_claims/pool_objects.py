@@ -45,6 +45,7 @@ class PoolReconciler:
     ) -> None:
         self.form = form
         self.informer = controller.informer(Source(form.kind))
+        controller.report_unserved(self.informer)
         self.queue = controller.queue(self._reconcile, workers=4)
         self._clock = controller.manager.clock
         self._pools = pools

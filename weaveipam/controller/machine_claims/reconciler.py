@@ -32,6 +32,7 @@ from weaveipam.controller.manager import Controller
 from weaveipam.kube.client import ForbiddenError, InvalidError, NotFoundError, Object
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key, Source, key_of
+from weaveipam.kube.objects import why_not_ready
 from weaveipam.kube.workqueue import DONE, Result, RetryError, Topic
 
 WORKERS = 8
@@ -83,6 +84,22 @@ class ClaimReconciler:
         """Claims that `clusterctl move` has deleted, until their address objects are marked."""
         self._restores = Restores()
         controller.watch(self._claims, self.queue.add, self._deleted)
+        controller.report_unserved(self._claims, self._why_unserved)
+
+    def _why_unserved(self, claim: Object) -> str:
+        """Why a claim has no usable address. Empty if it has one, is paused, or belongs to another IPAM."""
+        failure = str((claim.get("status") or {}).get("errorMessage") or why_not_ready(claim))
+        if not failure and self._addresses.has_object(key_of(claim)):
+            return ""
+        pool = self._pools.find(self._form.pool_of(claim))
+        if pool is None or self._form.name not in pool.form.claim_finalizers:
+            return ""
+        if is_paused(claim) or (pool.item and is_paused(pool.item)):
+            return ""
+        names = {self._form.cluster_of(claim), pool.form.cluster_of(pool.item) if pool.item else ""}
+        if any(_is_cluster_paused(self._clusters.get((key_of(claim)[0], name))) for name in names):
+            return ""
+        return failure or "no address has been assigned. Run kubectl describe to see the claim's events"
 
     def _line_up(self, key: Key) -> bool:
         """

@@ -96,6 +96,8 @@ class InstanceController:
         self._queue = controller.queue(self._reconcile, workers=AT_ONCE, is_urgent=self._urgent.__contains__)
         self._queue.add_all(outdated)
         controller.watch(self._informers[INSTANCES], self._note_instance)
+        for informer in self._informers.values():
+            controller.report_unserved(informer)
         for kind in (PREFIXES, CLAIMS):
             controller.watch(self._informers[kind], partial(self._enter, kind))
         check_soon = controller.every(RESYNC_S, self._check_revision, pause_s=CHECK_PAUSE_S)

@@ -72,6 +72,7 @@ class PoolController:
         self._manager = manager = controller.manager
         self._pools = manager.pools
         self._objects = controller.informer(Source(POOLS, with_appliers))
+        controller.report_unserved(self._objects)
         self._queue = controller.queue(self._reconcile, workers=4)
         self._counts = PoolCounts(manager.daemon, self._enqueue)
         self._reservations = Reservations(controller, self._enqueue)

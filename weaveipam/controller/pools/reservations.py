@@ -48,6 +48,7 @@ class Reservations:
         """The pools that have addresses of each object, and these addresses, sorted."""
         self._pools: dict[str, NetworkRanges] = {}
         self._objects = controller.informer(Source(RESERVATIONS))
+        controller.report_unserved(self._objects)
         self._queue = controller.queue(self._reconcile, workers=4)
         controller.watch(self._objects, self._queue.add, self._note_deleted)
 

@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 from functools import partial
 
 from weaveipam.client.errors import RefusedError
-from weaveipam.controller.manager import Controller, Manager
+from weaveipam.controller.manager import Controller, Manager, Unserved
 from weaveipam.controller.pool_cache import WAITS, refusal_of
 from weaveipam.controller.pools.derived import is_derived, widened
 from weaveipam.controller.pools.spec import AddressSet, Table, addresses_in, texts_of, without
@@ -64,7 +64,9 @@ async def _setup(controller: Controller, kinds: tuple[Kind, ...]) -> None:
     cluster = ClusterAccess(controller)
     # The interval renews events before the API server deletes them.
     every = partial(controller.every, REPEAT_S / 2, at_start=True, pause_factor=PAUSE_FACTOR)
-    reconcile_soon = every(NadReconciler(cluster).run, pause_s=PAUSE_S)
+    reconciler = NadReconciler(cluster)
+    controller.unserved.append(lambda: reconciler.unserved)
+    reconcile_soon = every(reconciler.run, pause_s=PAUSE_S)
     collect_soon = every(
         SurplusCollector(cluster, has_whereabouts=WHEREABOUTS_POOLS in kinds).run, pause_s=GRACE_S
     )
@@ -84,6 +86,8 @@ class NadReconciler:
     def __init__(self, cluster: ClusterAccess) -> None:
         self._cluster = cluster
         self._manager = cluster.manager
+        self.unserved: list[Unserved] = []
+        """The warnings of the last pass, except for NADs that whereabouts still serves."""
 
     async def run(self) -> Result | None:
         """Makes one pass over all NADs. Returns when to run again if something unwatched may change."""
@@ -106,6 +110,11 @@ class NadReconciler:
         for name, namespace in unlabelled_imports(layout).items():
             await self._manager.pools.patch(name, {"labels": {NAD_NAMESPACE_LABEL: namespace}})
         problems = [(str(nad), nad.ipam, it) for nad in events for it in events[nad] if it.is_warning]
+        self.unserved = [
+            Unserved(NADS.name, nad, f"{event.reason}: {event.message}")
+            for nad, _, event in problems
+            if event.reason != NOT_IMPORTED
+        ]
         is_published = await ProblemPublisher(self._manager).publish(problems)
         if rangeless or not is_published or any(event.reason in _RETRIED for *_, event in problems):
             return Result(RETRY_S)

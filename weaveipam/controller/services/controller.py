@@ -18,6 +18,8 @@ from weaveipam.controller.services.service import Service
 from weaveipam.controller.services.settings import ServiceSettings, read_settings
 from weaveipam.kube.client import Object
 from weaveipam.kube.informer import Key
+from weaveipam.kube.objects import why_not_ready
+from weaveipam.kube.service_status import ASSIGNED, FOREIGN_STATUS
 from weaveipam.kube.workqueue import Result
 
 WORKERS = 16
@@ -70,10 +72,21 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
     inventory.subscribe()
     fence = Fence(manager, inventory.services, partial(_may_get_address, settings, inventory))
     await controller.insist(partial(allocator.begin, fence))
+    controller.report_unserved(inventory.services, partial(_why_partly_served, settings))
     if inventory.groups:
+        controller.report_unserved(inventory.groups)
         groups = GroupReconciler(manager, settings, inventory.groups, inventory)
         controller.watch(inventory.groups, controller.queue(groups.reconcile).add)
     controller.every(ANNOUNCEMENTS_S, follow_announcements)
+
+
+def _why_partly_served(settings: ServiceSettings, item: Object) -> str:
+    """Why a Service has only some of its addresses. Daemons report those without any as `service-pending`."""
+    why = why_not_ready(item, ASSIGNED)
+    if not why or why.startswith(FOREIGN_STATUS):
+        return ""
+    service = Service(item)
+    return why if service.is_balancer and service.class_name in settings.classes and service.addresses else ""
 
 
 def _may_get_address(settings: ServiceSettings, inventory: Inventory, item: Object) -> bool:

@@ -10,15 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from weaveipam.client.documents import is_outage
+from weaveipam.client.documents import OUTAGE_S, is_outage
 from weaveipam.controller.services.assignment import ServicePlan
 from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import Condition, condition_of
-
-OUTAGE_S = 30.0
-"""Seconds for which an address must lack a node. A failover, or the restart of a daemon, takes less."""
 
 Entry = Mapping[str, Any]
 """One of the `addresses` in the daemon's announcements."""

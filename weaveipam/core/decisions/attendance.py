@@ -15,6 +15,7 @@ from weaveipam.core.decisions.absences import freeable
 from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.protocol.requests.membership import Quorum
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.extent import merge_spans, subtract_spans
@@ -88,6 +89,14 @@ class Attendance:
         state = self._acceptor.state
         present = frozenset(filter(self.is_present, state.electors))
         return frozenset() if RULES.is_majority(state.electors, present) else state.electors - present
+
+    def quorum(self) -> Quorum:
+        """The electors that seem to run, and whether they suffice."""
+        electors = self._acceptor.state.electors
+        present = frozenset(filter(self.is_present, electors))
+        return Quorum(
+            tuple(sorted(present)), tuple(sorted(electors - present)), bool(self.missing_electors())
+        )
 
     def owners(self) -> set[Peer]:
         """The identities that own addresses."""

@@ -164,6 +164,7 @@ class DecisionMember:
             detail=self.proposer.progress.obstacles(proposal, now),
             needs_survivors=self.proposer.progress.needs_survivors(proposal),
             electors=state.config.electors,
+            quorum=self.proposer.attendance.quorum(),
         )
 
     def why_stalled(self, now: float) -> str:

@@ -19,6 +19,7 @@ from weaveipam.core.protocol.decisions import RingRanges
 from weaveipam.core.protocol.messages.voting import Declined, Objection
 from weaveipam.core.protocol.name_pools import range_in_words
 from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.requests.membership import Quorum
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.protocol.wording import REMOVAL_RISK, cut_off_by, listed, short_count
 from weaveipam.core.rules import RULES
@@ -63,6 +64,20 @@ def owners_away(owners: Mapping[Peer, Iterable[RingRanges]], neighbours: Members
             f"{display_name(owner, neighbours)} is not responding, and may be using {listed(ranges)}"
         )
     return "; ".join(sentences)
+
+
+def quorum_problems(quorum: Quorum, neighbours: MembershipView) -> list[Problem]:
+    """The problem `no-quorum`, if it applies. The problem of the silent members explains their removal."""
+    if not quorum.is_lost:
+        return []
+    total = len(quorum.reachable) + len(quorum.unreachable)
+    names = listed([display_name(peer, neighbours) for peer in quorum.unreachable])
+    detail = (
+        f"The quorum is lost ({len(quorum.reachable)} of {total} electors reachable), so pools cannot be "
+        f"changed and new nodes cannot join. Bring the unreachable electors back online: {names}. "
+        "If that is impossible, follow the advice about the unresponsive members"
+    )
+    return [Problem("no-quorum", detail)]
 
 
 def ask_for_survivors(known: Collection[str]) -> str:
@@ -157,7 +172,7 @@ class RemovalAdvisor:
         """
         One problem for all identities that do not answer, as one command removes them; empty if all answer.
 
-        It begins with a harmless step, and ends with this command.
+        It states the problem, continues with a harmless step, and ends with this command.
 
         Args:
             owned: For each owner that cannot be reached, the number of its addresses.
@@ -179,7 +194,7 @@ class RemovalAdvisor:
             effect = f"No node can allocate {short_count(sum(owned.values()))} addresses"
         else:
             effect = "Removals may wait" if self.state.config.by_majority else "Nothing is decided"
-        sentences = [self._remedy(down, earlier), cause, f"{effect} meanwhile"]
+        sentences = [cause, f"{effect} meanwhile", self._remedy(down, earlier)]
         if down and not self.on_kubernetes:
             sentences += self._causes(down)
         if down:

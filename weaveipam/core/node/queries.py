@@ -8,7 +8,7 @@ from dataclasses import replace
 from ring.ring import Peer
 from weaveipam import __version__
 from weaveipam.core.decisions.member import DecisionMember
-from weaveipam.core.decisions.obstacles import RemovalAdvisor, is_earlier, unremoved
+from weaveipam.core.decisions.obstacles import RemovalAdvisor, is_earlier, quorum_problems, unremoved
 from weaveipam.core.forming.formation import Formation
 from weaveipam.core.gossip.gossip import Gossip
 from weaveipam.core.gossip.packet_security import PacketSecurity
@@ -43,6 +43,7 @@ from weaveipam.core.protocol.requests.status import (
     ServicePools,
     Status,
 )
+from weaveipam.core.protocol.symptoms import without_explained
 from weaveipam.core.protocol.wording import did_you_mean, listed
 from weaveipam.core.requests import views
 from weaveipam.core.requests.address_manager import AddressManager
@@ -159,14 +160,14 @@ class Queries:
         return Refusal(Reason.NOT_READY, self._state(now)[1] or self._why_no_vote(now))
 
     def _why_no_vote(self, now: float) -> str:
-        """Why a daemon that serves takes no part in decisions yet, with the cure first."""
+        """Why a daemon that serves takes no part in decisions yet, and what to do."""
         rollback = self._manager.rollback
         names = listed([display_name(peer, self._gossip.members) for peer in sorted(rollback.unheard)])
         return (
+            f"{self._me.name} takes no part in decisions for {max(0.0, rollback.doubt_until - now):.0f} s "
+            f"more, because it cannot tell whether its disk has all its votes until {names} responds. "
             f"Run weaveipam check on {names}, or restart {self._me.name} with --sync-wait 5 if its disk was "
-            f"not restored. Without an answer from there, {self._me.name} cannot tell whether its disk has "
-            "all its votes, so it takes no part in decisions for "
-            f"{max(0.0, rollback.doubt_until - now):.0f} s more"
+            "not restored"
         )
 
     def advice(self, about: Collection[Peer]) -> str:
@@ -315,6 +316,7 @@ class Queries:
         state, why = self._state(now)
         problems = [] if state == "ready" else [Problem("not-ready", f"{state}: {why}")]
         if state == "ready":
+            problems += quorum_problems(self._decisions.proposer.attendance.quorum(), self._gossip.members)
             problems += self._advisor().problems(owned_away(self._local, self._reachable()))
         if state == "ready" and not self._local.readiness.voting:
             problems.append(Problem("not-voting", self._why_no_vote(now)))
@@ -326,7 +328,8 @@ class Queries:
         problems += [
             Problem("foreign-cluster", conflict) for conflict in self._formation.other_clusters.conflicts(now)
         ]
-        findings = self._local.inspections.network.findings
+        reported = self._local.inspections.network.findings
+        findings = without_explained(reported, (*problems, *reported))
         return Check((*problems, *conflict_problems(self._conflicts()), *findings))
 
     @property

@@ -158,9 +158,9 @@ class Splits:
             return []
         self._reported, self._shown_until = loser, now + SHOWN_S
         self._detail = (
-            "Look at weaveipam pools, repeat the changes that are missing, and run weaveipam check --all. "
             f"{header.sender.name} and {self._local.me.name} had different results of decision {loser[0]}, "
-            f"because the disk of an elector was restored. {outcome}"
+            f"because the disk of an elector was restored. {outcome}. "
+            "Look at weaveipam pools, and repeat the changes that are missing. Then run weaveipam check --all"
         )
         return [
             Report.error("decisions-split", number=loser[0], peer=str(header.sender), detail=self._detail)

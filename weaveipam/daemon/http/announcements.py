@@ -24,8 +24,8 @@ class EncodedAnswer(NamedTuple):
 
     version: str
     body: bytes
-    outages: int | None = None
-    """How many addresses `is_outage` counts. None: they are not known."""
+    outages: Sequence[answers.Announcement] | None = None
+    """The addresses for which `is_outage` holds. None: they are not known."""
 
 
 PollAnnouncements: TypeAlias = Callable[[Abilities | None, str | None, float], Awaitable[EncodedAnswer]]
@@ -65,7 +65,7 @@ def encoded_answer(
         "calico": list(calico),
     }
     text = json.dumps(without_version(document))
-    outages = None if addresses is None else sum(map(is_outage, addresses))
+    outages = None if addresses is None else tuple(filter(is_outage, addresses))
     return EncodedAnswer(*versioned(text), outages)
 
 

@@ -11,6 +11,7 @@ from aiohttp import web
 from weaveipam.core.decisions.obstacles import OWNER_AWAY, SILENT_KINDS
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.conflicts import Check, GetCheck, Problem
+from weaveipam.core.protocol.symptoms import without_explained
 from weaveipam.daemon.findings import NO_ANSWER, Audit, Find, Finding, find_nothing
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
@@ -45,4 +46,5 @@ def _with_findings(check: Check, findings: Sequence[Finding]) -> Check:
     kind = next((problem.kind for problem in check.problems if problem.kind in SILENT_KINDS), OWNER_AWAY)
     replaced = SILENT_KINDS if any(finding.kind == NO_ANSWER for finding in findings) else ()
     found = (Problem(kind if each.kind == NO_ANSWER else each.kind, each.detail) for each in findings)
-    return Check((*found, *(problem for problem in check.problems if problem.kind not in replaced)))
+    own = [problem for problem in check.problems if problem.kind not in replaced]
+    return Check((*without_explained(found, own), *own))

@@ -518,6 +518,15 @@ _INTERNAL = {
         body=Body("NodeReport"),
         is_internal=True,
     ),
+    "report_unserved": Operation(
+        "PUT /v1/controller/problems",
+        list[answers.Problem],
+        "Report the objects that the controller cannot serve. Checks of this daemon list them for a minute.",
+        body=schema.CONTROLLER_REPORT,
+        refusals=(404,),
+        is_local=True,
+        is_internal=True,
+    ),
     "report_netbox": Operation(
         "PUT /v1/netbox/problems",
         list[answers.Problem],

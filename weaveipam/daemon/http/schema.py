@@ -22,6 +22,7 @@ from weaveipam.core.protocol.requests.allocation import (
 )
 from weaveipam.core.protocol.requests.conflicts import ResolveConflict
 from weaveipam.core.protocol.requests.membership import RemovePeers, ReplaceElectors
+from weaveipam.core.protocol.symptoms import DETAIL_CHARACTERS_MAX, FINDINGS_MAX
 from weaveipam.core.protocol.values import (
     ADDRESSES_MAX,
     DEFAULT_NETWORK,
@@ -248,6 +249,13 @@ NETBOX_REPORT = Body(
     {
         "problems": labels("A description for each kind of problem.", characters_max=1000).required(),
         "ttl": number("Seconds until the report expires.", 1, 3600).required(),
+    },
+)
+CONTROLLER_REPORT = Body(
+    "ControllerReport",
+    {
+        "problems": names("The text of each finding.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX + 1).required(),
+        "objects": number("The number of objects that the controller cannot serve.", 0, 2**31 - 1).required(),
     },
 )
 NEW_KEY = Body(

@@ -86,7 +86,7 @@ async def start_kubernetes(
     node.on_change = pods.on_change = services.wake
     advertised.is_of_service = services.has
     metrics.count_unannounced = services.outages
-    checker = Checker(client, keys, ask, is_quick=config.preset == "test")
+    checker = Checker(client, keys, ask, services.announcing, is_quick=config.preset == "test")
     stack.callback(checker.close)
     metrics.count_findings = checker.counts
     pledge = ServicePledge(client, ask)

@@ -12,12 +12,14 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, install, slice_of
 from support.patience import PATIENCE_S
 from support.pod_states import CRASHING, CREATING, IMAGE, LONG_AGO, NO_IMAGE, RUNNING, set_node, set_pod
+from weaveipam.client.documents import OUTAGE_S
 from weaveipam.config.config import load
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.manager import in_background
@@ -29,6 +31,7 @@ from weaveipam.daemon.kubernetes.check import controller, services
 from weaveipam.daemon.kubernetes.check.controller import NAME, ControllerState
 from weaveipam.daemon.kubernetes.check.look import UNCHECKED, Members, look
 from weaveipam.daemon.kubernetes.check.nodes import LOOKED_MAX
+from weaveipam.daemon.kubernetes.services.outages import Announcing, OutageTimer
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import (
@@ -48,7 +51,7 @@ from weaveipam.kube.keys import SECRET, SECRETS, KeySecret
 from weaveipam.kube.migration import LABEL
 from weaveipam.kube.node import OUT_OF_SERVICE
 from weaveipam.kube.service_classes import CLASSES
-from weaveipam.kube.service_status import SERVICES, SETTINGS
+from weaveipam.kube.service_status import RECORD, SERVICES, SETTINGS, Announced, text_of
 
 pytestmark = pytest.mark.slow
 
@@ -196,6 +199,37 @@ async def test_only_our_services_count(site: Site) -> None:
     assert ["own", "pure"] == await pending()
     await site.admin.patch(CONFIG_MAPS, SETTINGS, {"data": {"other-classes": "example.org/lb"}}, NAMESPACE)
     assert ["other", "own", "pure"] == await pending()
+
+
+async def test_services_are_unannounced_without_the_permission_to_watch_them(site: Site) -> None:
+    """This happens when the component for Services is removed while Services still have their addresses."""
+    for name, entry in {
+        "web": Announced("192.0.2.9", "local"),
+        "bgp": Announced("192.0.2.8", "none"),
+    }.items():
+        await site.service(name)
+        record = {"type": RECORD, "status": "True", "reason": "Assigned", "message": text_of([entry])}
+        status = {
+            "loadBalancer": {"ingress": [{"ip": entry.address}]},
+            "conditions": [{**record, "lastTransitionTime": "2020-01-01T00:00:00Z"}],
+        }
+        await site.admin.patch(SERVICES, name, {"status": status}, "default", part="status")
+
+    assert await site.look() == []
+    (finding,) = await look(site.daemon, None, ONE, PATIENCE_S, Announcing(is_forbidden=True))
+    assert (finding.kind, finding.services) == ("service-unannounced", ("default/web",))
+
+
+async def test_only_a_lasting_outage_is_reported(site: Site) -> None:
+    """A failover is no problem, and the time of an outage starts again after it has ended."""
+    entry: Any = {"address": "192.0.2.9", "services": ["default/web"], "why": "no node has the labels a=b"}
+    timer = OutageTimer()
+    for now, entries in enumerate(([entry], [], [entry], [entry])):
+        timer.update(entries, now)
+    assert timer.lasting(OUTAGE_S + 1) == []
+
+    (finding,) = await look(site.daemon, None, ONE, PATIENCE_S, Announcing(timer.lasting(OUTAGE_S + 2)))
+    assert finding.detail.startswith("No node announces Service default/web: no node has the labels a=b. Run")
 
 
 def test_services_with_one_reason_are_one_finding() -> None:

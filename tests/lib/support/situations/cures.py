@@ -87,7 +87,7 @@ def seems_dead(cluster: RoutedCluster) -> Iterator[None]:
     def trouble() -> object:
         advice = details(cluster, "a", "owner-away")[0]
         return (
-            not re.match(r"Run weaveipam check on b\..*port 6783.*same address.*Only if", advice) and advice
+            not re.search(r"Run weaveipam check on b\..*port 6783.*same address.*Only if", advice) and advice
         )
 
     def refuses(address: str) -> int:

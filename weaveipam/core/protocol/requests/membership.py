@@ -45,6 +45,16 @@ class GetDecisionProgress:
 
 
 @dataclass(frozen=True, slots=True)
+class Quorum:
+    """The electors, as one daemon sees them."""
+
+    reachable: tuple[Peer, ...] = ()
+    unreachable: tuple[Peer, ...] = ()
+    is_lost: bool = False
+    """Whether too few electors are reachable to make a decision."""
+
+
+@dataclass(frozen=True, slots=True)
 class DecisionProgress:
     """Answers `RemovePeers`, `ReplaceElectors` and `GetDecisionProgress`."""
 
@@ -74,6 +84,7 @@ class DecisionProgress:
     """For which dead members a change or a ballot waits, and what to do. Empty if for none."""
     needs_survivors: bool = False
     """Whether a removal waits until the request names all remaining daemons correctly."""
+    quorum: Quorum | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from weaveipam.core.protocol.requests import Ask
@@ -21,6 +21,7 @@ from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.look import KINDS, Members, look, unanswered
 from weaveipam.daemon.kubernetes.check.reading import get_or_none
+from weaveipam.daemon.kubernetes.services.outages import Announcing
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.tasks import start_task
 from weaveipam.errors import ConfigError
@@ -48,13 +49,23 @@ class Checker:
         client: With the rights of the daemon's pod.
         keys: None if the daemon has a key file.
         ask: Sends requests to the node.
+        announcing: Returns the state of the Service announcements.
         is_quick: For the preset `test`: a result is new for only a second.
     """
 
-    def __init__(self, client: Client, keys: SharedKeys | None, ask: Ask, *, is_quick: bool = False) -> None:
+    def __init__(
+        self,
+        client: Client,
+        keys: SharedKeys | None,
+        ask: Ask,
+        announcing: Callable[[], Announcing],
+        *,
+        is_quick: bool = False,
+    ) -> None:
         self._client = client
         self._keys = keys
         self._ask = ask
+        self._announcing = announcing
         self._metrics_s, self._page_s = (1.0, 1.0) if is_quick else (METRICS_S, PAGE_S)
         self._last: Sequence[Finding] = ()
         self._last_at = -math.inf
@@ -106,7 +117,7 @@ class Checker:
         if (members := await self._members()) is None:
             self._last, self._last_at = (), -math.inf
             return ()
-        found = await look(self._client, self._keys, members)
+        found = await look(self._client, self._keys, members, announcing=self._announcing())
         if began_at > self._last_at:
             self._last, self._last_at = found, began_at
         return found

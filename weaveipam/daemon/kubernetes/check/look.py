@@ -7,11 +7,14 @@ import shlex
 from collections.abc import Awaitable, Iterator
 from typing import NamedTuple, TypeVar
 
+from weaveipam.core.protocol.symptoms import SERVICE_UNANNOUNCED
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import NO_ANSWER, Finding
 from weaveipam.daemon.kubernetes.check import enforcement, migration, nodes, objects, services
+from weaveipam.daemon.kubernetes.check.announcements import announcement_findings
 from weaveipam.daemon.kubernetes.check.controller import APPLY, ControllerState, read_controller
+from weaveipam.daemon.kubernetes.services.outages import Announcing
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError, ApiUnreachableError, Client, ForbiddenError
@@ -22,11 +25,12 @@ UNCHECKED = "kubernetes-unchecked"
 KINDS = (
     *(services.CONTROLLER_DOWN, services.PENDING, nodes.DAEMON_MISSING),
     *(objects.KEY_MISSING, objects.OBJECT_MISSING, objects.NOT_APPLIED, enforcement.POLICIES, UNCHECKED),
-    migration.PENDING,
+    *(migration.PENDING, SERVICE_UNANNOUNCED),
 )
 """All kinds except `NO_ANSWER`."""
 LOOK_S = 8.0
 """Most seconds for a look."""
+_NO_OUTAGES = Announcing()
 
 
 class Members(NamedTuple):
@@ -45,7 +49,11 @@ class Members(NamedTuple):
 
 
 async def look(
-    client: Client, keys: SharedKeys | None, members: Members, limit_s: float = LOOK_S
+    client: Client,
+    keys: SharedKeys | None,
+    members: Members,
+    limit_s: float = LOOK_S,
+    announcing: Announcing = _NO_OUTAGES,
 ) -> list[Finding]:
     """All findings, causes before their possible consequences. Parts that cannot be read are one of them."""
     failures: dict[str, Exception] = {}
@@ -72,6 +80,7 @@ async def look(
             start(part("pools", objects.pool_findings(client), [])),
             start(part("policies", enforcement.policy_findings(client), [])),
             start(part("the migration", migration.migration_findings(client, members.pools), [])),
+            start(part("Services", announcement_findings(client, announcing), [])),
         )
     namespace, works = client.access.namespace, not controller.result().cure
     of_nodes = nodes.findings(

@@ -9,7 +9,7 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.controller import CHANGE_S, NAME, ControllerState
 from weaveipam.daemon.kubernetes.check.reading import age_s, get_or_none
-from weaveipam.kube.client import CONFIG_MAPS, Client, InvalidError, Object
+from weaveipam.kube.client import CONFIG_MAPS, Client, InvalidError, Keep, Object
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_classes import CLASSES, served_classes
 from weaveipam.kube.service_status import ASSIGNED, FOREIGN_STATUS, LOAD_BALANCERS, SERVICES, SETTINGS
@@ -18,6 +18,10 @@ CONTROLLER_DOWN, PENDING = "controller-down", "service-pending"
 REASONS_MAX = 5
 """Findings with a message of the controller. One more counts the other Services."""
 MESSAGE_CHARACTERS_MAX = 700
+ENABLE = (
+    "Set the Helm value services.enabled=true, or run `kubectl apply -k deploy/services`. "
+    "Beside another pod network, apply deploy/addon/all instead."
+)
 
 _CURES = {
     FOREIGN_STATUS: "Clear the status that another controller left, or leave the Service to that controller",
@@ -60,19 +64,26 @@ async def read_pending(client: Client) -> list[Pending]:
         name, waits_s = f"{about['namespace']}/{about['name']}", min(age_s(item), age_s(settings))
         return {"pending": Pending(name, waits_s, settings is not None, *why)}
 
+    return sorted(item["pending"] for item in await list_load_balancers(client, keep))
+
+
+async def list_load_balancers(client: Client, keep: Keep) -> list[Object]:
+    """The non-empty results of `keep`, which may also get Services of other types. Raises as `Client`."""
     try:
         listing = await client.listing(SERVICES, fields=LOAD_BALANCERS, keep=keep)
     except InvalidError:  # before Kubernetes 1.31
         listing = await client.listing(SERVICES, keep=keep)
-    return sorted(item["pending"] for item in listing.items if item)
+    return [item for item in listing.items if item]
 
 
 def findings(controller: ControllerState, pending: Sequence[Pending], namespace: str) -> Iterator[Finding]:
     """One finding for each cause. Without a controller, its earlier messages about Services may be wrong."""
     served = [service for service in pending if service.is_enabled]
     if controller.cure and (controller.is_wanted or served):
-        cause = f"No controller works: {controller.why}. Deleted Nodes keep their addresses, and changes of "
-        cause += "WeavePools wait." + (f" {_lack(served)}." if served else "")
+        cause = f"No controller works: {controller.why}. Deleted Nodes keep their addresses, and "
+        cause += "WeavePools, NetworkAttachmentDefinitions and claims are not served." + (
+            f" {_lack(served)}." if served else ""
+        )
         yield Finding(CONTROLLER_DOWN, controller.cure, cause, services=_names(served))
     elif not controller.cure:
         yield from _refused([service for service in served if service.reason])
@@ -82,12 +93,8 @@ def findings(controller: ControllerState, pending: Sequence[Pending], namespace:
             cause = f"{_lack(unseen)}. The controller leads, but has given no reason."
             yield Finding(PENDING, cure, cause, services=_names(unseen))
     if off := [service for service in pending if not service.is_enabled]:
-        cure = (
-            "Set the Helm value services.enabled=true, or run `kubectl apply -k deploy/services`. "
-            "Beside another pod network, apply deploy/addon/all instead."
-        )
         cause = f"{_lack(off)}: the class is {CLASSES[0]}, but Services are not turned on."
-        yield Finding(PENDING, cure, cause, services=_names(off))
+        yield Finding(PENDING, ENABLE, cause, services=_names(off))
 
 
 def _refused(services: Sequence[Pending]) -> Iterator[Finding]:

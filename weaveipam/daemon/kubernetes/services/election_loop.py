@@ -26,6 +26,7 @@ from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.http.announcements import EncodedAnswer, encoded_answer
 from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, ServiceCache, read_snapshot, write_snapshot
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
+from weaveipam.daemon.kubernetes.services.outages import Announcing, OutageTimer
 from weaveipam.kube.client import Client
 
 PAUSE_FACTOR = 4
@@ -82,6 +83,7 @@ class ElectionLoop:
         """Those of `_answer`."""
         self._answer = encoded_answer(name, why=self._services.trouble)
         self._answered = asyncio.Condition()
+        self._outages = OutageTimer()
 
     def has(self, address: str) -> bool:
         """Whether an address, in canonical form, belongs to a Service."""
@@ -89,8 +91,12 @@ class ElectionLoop:
         return any(entry.address == address for service in services for entry in service.addresses)
 
     def outages(self) -> int | None:
-        """As `EncodedAnswer.outages`, for the latest answer."""
-        return self._answer.outages
+        """The number of `EncodedAnswer.outages` in the latest answer. None if it is not known."""
+        return None if self._answer.outages is None else len(self._answer.outages)
+
+    def announcing(self) -> Announcing:
+        """The state of the announcements, for a check."""
+        return Announcing(self._outages.lasting(time.monotonic()), self._services.is_refused)
 
     def wake(self) -> None:
         """Call it when the result of `reported`, `is_ready`, `is_cordoned` or `calico` has changed."""
@@ -191,6 +197,7 @@ class ElectionLoop:
             self._unstored.set()
         if outcome.profile is not None:
             await self._ask(SetProfile(outcome.profile))
+        self._outages.update(outcome.answer.outages or (), time.monotonic())
         async with self._answered:
             self._answer, self._inputs = outcome.answer, inputs
             self._answered.notify_all()

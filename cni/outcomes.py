@@ -1,0 +1,44 @@
+"""
+Records the outcome of each ADD for the finding `requests-refused`.
+
+Whole calls are recorded instead of their allocation requests, because a call can also fail before or after
+the allocation, for example because of an invalid annotation or a missing route.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from cni.adding import read_request
+from cni.codes import CniError, Code
+from cni.environ import parse_environment
+from cni.framing import Call
+from cni.whereabouts import apply_defaults
+from weaveipam.daemon.refusals import RefusalTracker, Rejection, describe_place
+
+
+def record_add(refusals: RefusalTracker, call: Call, error: CniError | None) -> None:
+    """Records an ADD. `error` is None if it succeeded."""
+    if error is None and refusals.is_empty:
+        return
+    client, place = _identify(call)
+    if error is None:
+        refusals.note_success(client, place)
+        return
+    reason = "not-ready" if error.code is Code.TRY_LATER else error.code.name.lower().replace("_", "-")
+    sentences = (error.message.rstrip("."), error.details[:1].upper() + error.details[1:])
+    refusals.note_rejection(Rejection(client, place, reason, ". ".join(filter(None, sentences))))
+
+
+def _identify(call: Call) -> tuple[str, str]:
+    """The client and the place of a call, as far as the call can be parsed."""
+    client, place = f"container {call.environ.get('CNI_CONTAINERID', '')}", "an invalid CNI configuration"
+    with suppress(CniError):
+        environment = parse_environment(call.environ)
+        labels = dict(environment.args.labels)
+        if "pod" in labels:  # each retry of a pod has a new container ID
+            client = f"pod {labels.get('namespace', '')}/{labels['pod']}"
+        client += f" ({environment.ifname})"
+        request = read_request(apply_defaults(call), environment.args.ips)
+        place = describe_place(request.wants) or f"CNI network {request.network.name}"
+    return client, place

@@ -1,0 +1,58 @@
+"""The finding `object-unserved`, from the controller to the daemon's check and metrics."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from simulations.testbeds.hosts.processes import Daemon
+from support.manager import managing
+from weaveipam.client.blocking import Transport
+from weaveipam.controller.manager import Controller, Unserved
+from weaveipam.controller.unserved import UNSERVED_S, UnservedReporter
+from weaveipam.daemon.http.controller_report import TTL_S, ControllerReport
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import Client
+
+
+@pytest.mark.slow
+async def test_objects_are_reported_while_they_stay_unserved(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """A short wait is no problem, and the daemon accepts any number of objects with any messages."""
+    objects = [Unserved("Widget", f"shop/{name}", "the pool is full") for name in "ab"]
+    objects += [Unserved("Widget", f"odd/{number}", f"{number}\n" * 2000) for number in range(50)]
+
+    async def setup(controller: Controller) -> None:
+        controller.unserved.append(lambda: objects)
+
+    async with (
+        Client(from_kubeconfig([any_kubeconfig])) as client,
+        managing(client, lambda manager: manager.add("widgets", setup), daemon.socket) as run,
+    ):
+        reporter = UnservedReporter(run.manager)
+
+        async def details_after(seconds: float) -> list[str]:
+            await run.advance(seconds)
+            await reporter.run()
+            return [problem["detail"] for problem in daemon.ask("GET", "/v1/check")]
+
+        assert await details_after(0) == []
+        first, *_, last = await details_after(UNSERVED_S)
+        assert first == "Widgets shop/a, shop/b are not ready: the pool is full."
+        assert "and 41 more" in last
+        metrics = Transport(str(daemon.socket)).fetch("/metrics").decode()
+        assert "weaveipam_unserved_objects 52.0" in metrics
+        assert "object-unserved" not in metrics
+        objects.clear()
+        assert await details_after(0) == []
+
+
+def test_the_report_of_a_stopped_controller_expires() -> None:
+    """The next leader may run on another node."""
+    now = 0.0
+    report = ControllerReport(lambda: now)
+    report.replace(["Widget a is not ready."], 1)
+    assert report.count() == 1
+
+    now = TTL_S
+    assert (report.problems(), report.count()) == ((), 0)

@@ -1,0 +1,94 @@
+"""The finding `requests-refused`."""
+
+from __future__ import annotations
+
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Want
+from weaveipam.core.protocol.symptoms import DETAIL_CHARACTERS_MAX, FINDINGS_MAX
+from weaveipam.daemon.refusals import EXHAUSTED_S, FORGET_S, GROUPS_MAX, RefusalTracker, Rejection
+
+
+class Scene:
+    """A tracker with a clock that the test sets."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.tracker = RefusalTracker(lambda: self.now)
+
+    def refuse(self, *times: float, client: str = "pod a/b", reason: str = "in-use") -> None:
+        """Refuses a client at each of these times."""
+        for now in times:
+            self.now = now
+            self.tracker.note_rejection(Rejection(client, "pool p", reason, "it failed."))
+
+    def details(self, now: float) -> list[str]:
+        """The findings at a time."""
+        self.now = now
+        return [problem.detail for problem in self.tracker.problems()]
+
+
+def test_a_typo_is_no_problem() -> None:
+    """Neither is a burst of retries that ends within seconds."""
+    scene = Scene()
+    scene.refuse(0, 1, 2, 3)
+
+    assert [scene.details(now) for now in (5, 40, 100)] == [[], [], []]
+    assert scene.tracker.is_empty
+
+
+def test_repeated_refusals_are_reported_until_the_client_is_served() -> None:
+    """The success of other clients does not hide them, and the client may succeed in another place."""
+    scene = Scene()
+    scene.refuse(0, 15, 30)
+    scene.now = 31
+    scene.tracker.note_success("pod a/other", "pool p")
+
+    assert scene.details(32) == [
+        "Requests for pool p are being refused (in-use): 3 so far, most recently for pod a/b: it failed."
+    ]
+    assert scene.tracker.counts() == {"in-use": 3}
+    scene.tracker.note_success("pod a/b", "pool q")
+    assert scene.details(33) == []
+
+
+def test_retries_under_new_names_are_reported_until_they_stop() -> None:
+    """Outside Kubernetes, each attempt has another container ID."""
+    scene = Scene()
+    for number in range(1000):
+        scene.refuse(number / 20, client=f"container {number}")
+
+    assert scene.details(50)
+    assert scene.details(50 + FORGET_S) == []
+
+
+def test_one_refusal_suffices_for_a_full_range() -> None:
+    """The finding ends as soon as the range serves any client."""
+    scene = Scene()
+    scene.refuse(0, reason="exhausted")
+
+    assert scene.details(EXHAUSTED_S - 1) == []
+    assert scene.details(EXHAUSTED_S)
+    scene.tracker.note_success("pod a/other", "pool p")
+    assert scene.details(EXHAUSTED_S) == []
+
+
+def test_the_controller_and_dry_runs_are_ignored() -> None:
+    """The controller tries addresses in turn, and reports its objects itself."""
+    tracker = RefusalTracker()
+    for request in (Allocate("service/a/b"), Allocate("claim/a/b"), Allocate("vm", dry_run=True)):
+        tracker.note_answer(request, Refusal(Reason.EXHAUSTED, "full"))
+
+    assert tracker.is_empty
+
+
+def test_findings_are_bounded() -> None:
+    """Clients choose the names, and the findings must fit into packets."""
+    scene = Scene()
+    for number in range(2 * GROUPS_MAX):
+        request = Allocate("k" * 512, wants=(Want(pools=(f"p{number}",)),))
+        scene.tracker.note_answer(request, Refusal(Reason.EXHAUSTED, "\ud800\n" + "x" * 5000))
+    details = scene.details(EXHAUSTED_S)
+
+    assert len(details) == FINDINGS_MAX
+    assert all(detail.isprintable() and len(detail) <= DETAIL_CHARACTERS_MAX for detail in details)
+    assert f"{GROUPS_MAX - FINDINGS_MAX} more" in details[-1]

@@ -1,0 +1,82 @@
+"""
+Reports the objects that the controllers cannot serve, as the finding `object-unserved`.
+
+The leader sends them to the daemon on its host, where `weaveipam check --all` and Prometheus find them. The
+daemons therefore need no permission to read these objects, and the report also works with `--only-claims`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from weaveipam.client.errors import RefusedError
+from weaveipam.controller.manager import Controller, Manager, Unserved
+from weaveipam.core.protocol.symptoms import FINDINGS_MAX, one_line
+from weaveipam.core.protocol.wording import listed
+
+INTERVAL_S = 5.0
+UNSERVED_S = 30.0
+"""Seconds for which an object must be unserved. Objects that are applied together wait for each other."""
+_NAMES_CHARACTERS_MAX, _MESSAGE_CHARACTERS_MAX = 250, 650
+
+
+def register(manager: Manager) -> None:
+    """Adds the controller that reports for all others."""
+
+    async def setup(controller: Controller) -> None:
+        controller.every(INTERVAL_S, UnservedReporter(manager).run, at_start=True)
+
+    manager.add("unserved objects", setup)
+
+
+class UnservedReporter:
+    """Collects `Controller.unserved` from all running controllers."""
+
+    def __init__(self, manager: Manager) -> None:
+        self._manager = manager
+        self._since: dict[tuple[str, str], float] = {}
+        """When each object was first seen unserved, by kind and name."""
+        self._has_reported = False
+        self._may_be_stale = True
+        """Whether the daemon may still have the report of an earlier leader."""
+
+    async def run(self) -> None:
+        """Sends the current report, unless it is empty and the daemon's is too. Raises DaemonError."""
+        now, found = self._manager.clock.now(), sorted(self._collect())
+        self._since = {(it.kind, it.name): self._since.get((it.kind, it.name), now) for it in found}
+        lasting = [it for it in found if now - self._since[it.kind, it.name] >= UNSERVED_S]
+        if not (lasting or self._has_reported or (self._may_be_stale and not found)):
+            return
+        try:
+            count = len({(it.kind, it.name) for it in lasting})
+            await self._manager.daemon.report_unserved(describe(lasting), count)
+        except RefusedError as error:
+            if error.reason != "not-found":  # COMPAT(0.4.0, running): the daemon lacks this route
+                raise
+        self._has_reported, self._may_be_stale = bool(lasting), False
+
+    def _collect(self) -> Iterator[Unserved]:
+        for name, controller in self._manager.controllers.items():
+            if not controller.started.is_set():
+                why = "it cannot start, so it serves no objects. See the log of weaveipam-controller"
+                yield Unserved("Controller", name, why)
+                continue
+            for find in controller.unserved:
+                yield from find()
+
+
+def describe(objects: Sequence[Unserved]) -> list[str]:
+    """One text for the objects of each kind and message, starting with the largest group."""
+    alike: dict[tuple[str, str], list[str]] = {}
+    for item in objects:
+        alike.setdefault((item.kind, item.message), []).append(item.name)
+    groups = sorted(alike.items(), key=lambda group: len(group[1]), reverse=True)
+    details = []
+    for (kind, message), names in groups[:FINDINGS_MAX]:
+        subject = one_line(f"{kind}{'s' if names[1:] else ''} {listed(names)}", _NAMES_CHARACTERS_MAX)
+        verb = "are" if names[1:] else "is"
+        details.append(f"{subject} {verb} not ready: {one_line(message, _MESSAGE_CHARACTERS_MAX)}.")
+    if rest := [f"{kind} {name}" for (kind, _), names in groups[FINDINGS_MAX:] for name in names]:
+        subject = one_line(listed(rest), _MESSAGE_CHARACTERS_MAX)
+        details.append(f"More objects are not ready: {subject}. Run kubectl describe to see the reasons.")
+    return details

@@ -1,0 +1,74 @@
+"""
+The general findings, which report that a client is unserved without knowing the cause.
+
+A symptom is omitted if another finding already explains it. Findings cross the network as a kind and a text,
+so the comparison uses the text.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:  # commands import this module, and start faster without the requests
+    from weaveipam.core.protocol.requests.conflicts import Problem
+
+REQUESTS_REFUSED = "requests-refused"
+OBJECT_UNSERVED = "object-unserved"
+SERVICE_UNANNOUNCED = "service-unannounced"
+SYMPTOMS = (REQUESTS_REFUSED, OBJECT_UNSERVED, SERVICE_UNANNOUNCED)
+DETAIL_CHARACTERS_MAX = 1000
+FINDINGS_MAX = 5
+"""Findings of one kind that are listed separately. They travel in packets, and people read them."""
+
+_FULL_POOL = re.compile(r"Pool (\S+) has no free IPv")
+_QUOTED_NAD = re.compile(r"NetworkAttachmentDefinition \S+/[^\s:]+(?=: )")
+
+
+def refusal_heading(place: str, reason: str) -> str:
+    """The start of a `requests-refused` finding, which is the same on every node."""
+    return f"Requests for {place} are being refused ({reason})"
+
+
+def heading_of(detail: str) -> str:
+    """The `refusal_heading` of a finding."""
+    return detail.partition("): ")[0] + ")"
+
+
+def is_explained(kind: str, detail: str, others: Iterable[tuple[str, str]]) -> bool:
+    """Whether a finding is a symptom of one of `others`, which are pairs of a kind and a detail."""
+    return kind in SYMPTOMS and any(_explains(*other, kind, detail) for other in others)
+
+
+def without_explained(problems: Iterable[Problem], others: Iterable[Problem]) -> list[Problem]:
+    """The problems that are not symptoms of one of `others`."""
+    causes = [(other.kind, other.detail) for other in others]
+    return [problem for problem in problems if not is_explained(problem.kind, problem.detail, causes)]
+
+
+def _explains(cause_kind: str, cause: str, kind: str, detail: str) -> bool:
+    if kind == SERVICE_UNANNOUNCED:
+        return cause_kind == "routes-stopped" and "weaveipam routes " in detail
+    if kind != REQUESTS_REFUSED:
+        return False
+    if cause_kind == "not-ready":
+        return heading_of(detail).endswith("(not-ready)")
+    if cause_kind == "owner-away":
+        return heading_of(detail).endswith("(not-owner)")
+    if cause_kind == "pool-full" and (pool := _FULL_POOL.search(cause)):
+        return bool(re.search(rf"\bpools? (\S+, )*{re.escape(pool[1])}(, \S+)* (is|are|has|have) ", detail))
+    if cause_kind == OBJECT_UNSERVED and (nad := _QUOTED_NAD.search(detail)):
+        return cause.startswith(f"{nad[0]} ")
+    return False
+
+
+def one_line(text: str, characters_max: int) -> str:
+    r"""
+    A message from a client or an object, made safe to quote in a finding, and without its full stop.
+
+    >>> one_line("pool\tx is\nfull.", 20)
+    'pool x is full'
+    """
+    printable = "".join(character if character.isprintable() else " " for character in text[:characters_max])
+    return printable.rstrip(". ")

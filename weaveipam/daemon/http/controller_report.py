@@ -1,0 +1,54 @@
+"""The route through which the leading controller adds the objects that it cannot serve to the checks."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+
+from aiohttp import web
+
+from weaveipam.config.file_formats import parse_body
+from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.symptoms import OBJECT_UNSERVED
+from weaveipam.daemon.http import schema
+from weaveipam.daemon.http.fields import Fields
+from weaveipam.daemon.http.operations import routes_of
+from weaveipam.daemon.http.replies import as_json
+
+TTL_S = 60.0
+"""Seconds until a report expires. By then another controller reports, or `controller-down` is reported."""
+
+
+class ControllerReport:
+    """The latest report. It expires, because the controller may have stopped or moved to another node."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._problems: tuple[Problem, ...] = ()
+        self._objects = 0
+        self._expires_at = 0.0
+
+    def replace(self, details: Sequence[str], objects: int) -> None:
+        """Replaces the findings, and the number of objects that they cover."""
+        self._problems = tuple(Problem(OBJECT_UNSERVED, detail) for detail in details)
+        self._objects = objects
+        self._expires_at = self._clock() + TTL_S
+
+    def problems(self) -> tuple[Problem, ...]:
+        """The reported findings. Empty once the report has expired."""
+        return self._problems if self._clock() < self._expires_at else ()
+
+    def count(self) -> int:
+        """The number of unserved objects. 0 once the report has expired."""
+        return self._objects if self.problems() else 0
+
+
+def routes(report: ControllerReport) -> list[web.RouteDef]:
+    """The route `/v1/controller/problems`."""
+
+    async def replace(request: web.Request, _query: Fields) -> web.Response:
+        fields = schema.CONTROLLER_REPORT.fields(parse_body(await request.read()))
+        report.replace(fields["problems"], fields["objects"])
+        return as_json([{"kind": problem.kind, "detail": problem.detail} for problem in report.problems()])
+
+    return routes_of(report_unserved=replace)

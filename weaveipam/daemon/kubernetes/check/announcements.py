@@ -1,0 +1,55 @@
+"""
+Finds the Services that have an address, but that no node announces.
+
+The daemon uses its own election result, so the finding depends on neither the controller nor
+`weaveipam routes`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from weaveipam.client.answers import Announcement
+from weaveipam.core.protocol.symptoms import FINDINGS_MAX, SERVICE_UNANNOUNCED
+from weaveipam.core.protocol.wording import listed
+from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.kubernetes.check.services import ENABLE, list_load_balancers
+from weaveipam.daemon.kubernetes.services.outages import Announcing
+from weaveipam.kube.client import Client, Object
+from weaveipam.kube.service_status import announced_by, is_announced
+
+
+async def announcement_findings(client: Client, announcing: Announcing) -> list[Finding]:
+    """All findings about unannounced Services. Raises as `Client`."""
+    if announcing.is_forbidden:
+        return await _unwatched_findings(client)
+    return _outage_findings(announcing.outages)
+
+
+def _outage_findings(outages: Sequence[Announcement]) -> list[Finding]:
+    """One finding for each reason, starting with the one that affects the most Services."""
+    alike: dict[str, set[str]] = {}
+    for entry in outages:
+        alike.setdefault(entry["why"], set()).update(entry["services"])
+    groups = sorted(alike.items(), key=lambda group: len(group[1]), reverse=True)
+    if rest := {name for _, names in groups[FINDINGS_MAX:] for name in names}:
+        groups[FINDINGS_MAX:] = [("there are various reasons", rest)]
+    cure = "Run `weaveipam announcements` to see each address."
+    return [_finding(sorted(names), why, cure) for why, names in groups]
+
+
+async def _unwatched_findings(client: Client) -> list[Finding]:
+    """The finding of a daemon that may not watch Services, and so holds no election. Raises as `Client`."""
+
+    def keep(item: Object) -> Object:
+        if not is_announced(item) or all(entry.mode == "none" for entry in announced_by(item)):
+            return {}
+        return {"name": f"{item['metadata']['namespace']}/{item['metadata']['name']}"}
+
+    names = sorted(item["name"] for item in await list_load_balancers(client, keep))
+    return [_finding(names, "the daemons have no permission to watch Services", ENABLE)] if names else []
+
+
+def _finding(names: Sequence[str], why: str, cure: str) -> Finding:
+    cause = f"No node announces {'Services' if names[1:] else 'Service'} {listed(names)}: {why}."
+    return Finding(SERVICE_UNANNOUNCED, cure, cause, services=tuple(names))

@@ -1,0 +1,171 @@
+"""
+Tracks the allocation requests that this daemon refuses, and reports those that persist.
+
+The finding `requests-refused` needs no knowledge of the cause, so it also covers causes that have no finding
+of their own. Nothing is stored on disk, because clients that are still waiting retry after a restart.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from ring.address import format_range
+from weaveipam.core.protocol import symptoms
+from weaveipam.core.protocol.keys import CNI, NODE
+from weaveipam.core.protocol.requests import Answer, Reason, Refusal
+from weaveipam.core.protocol.requests.allocation import Allocate, Want
+from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
+from weaveipam.core.protocol.wording import listed
+
+EXHAUSTED_S = 10.0
+"""Seconds after which a single `exhausted` refusal is reported. A full range is never a typo."""
+REPEATED_S, REPEATED_MIN = 30.0, 3
+"""Other refusals are reported once they span this many seconds, and have happened this many times."""
+FORGET_S = 60.0
+"""Seconds after which a client that has not retried is forgotten. The kubelet retries much sooner."""
+GROUPS_MAX = CLIENTS_MAX = 100
+"""Limits the groups, and the clients in each group. The least recently refused are dropped first."""
+
+_REPORTED_ELSEWHERE = (CNI, NODE, "service/", "claim/")
+"""Key prefixes. The CNI plugin records whole calls, and the other processes have findings of their own."""
+_NAME_CHARACTERS_MAX, _MESSAGE_CHARACTERS_MAX = 150, 600
+
+
+class Rejection(NamedTuple):
+    """One refused request."""
+
+    client: str
+    """Identifies the client across its retries, such as `pod default/web-0 (eth0)`."""
+    place: str
+    """The pools or ranges that it asked for."""
+    reason: str
+    message: str
+
+
+class _Client(NamedTuple):
+    latest: Rejection
+    first_at: float
+    last_at: float
+    refusals: int
+
+
+@dataclass(slots=True)
+class _Group:
+    """The refused clients with the same place and reason, ordered by their latest refusal."""
+
+    clients: dict[str, _Client] = field(default_factory=dict)
+    served_at: float = -math.inf
+    """When another client last got an address in this place."""
+
+    def waiting(self) -> list[_Client]:
+        """The clients, except those that have never retried although the place has served others since."""
+        return [it for it in self.clients.values() if it.refusals > 1 or it.last_at > self.served_at]
+
+
+class RefusalTracker:
+    """The recent refusals of one daemon, grouped by place and reason."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._groups: dict[tuple[str, str], _Group] = {}
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no client is tracked, so that callers can skip `note_success`."""
+        return not self._groups
+
+    def note_answer(self, request: Allocate, answer: Answer) -> None:
+        """Records the result of an allocation request."""
+        if self.is_empty and not isinstance(answer, Refusal):
+            return
+        if request.dry_run or request.restoring or request.key.startswith(_REPORTED_ELSEWHERE):
+            return
+        client, place = f"key {request.key}", describe_place(request.wants) or "the default pools"
+        if request.network != DEFAULT_NETWORK:
+            place += f" of network {request.network}"
+        if isinstance(answer, Refusal):
+            self.note_rejection(Rejection(client, place, answer.reason.value, answer.detail))
+        else:
+            self.note_success(client, place)
+
+    def note_rejection(self, rejection: Rejection) -> None:
+        """Records a refused request."""
+        now, key = self._clock(), (rejection.place, rejection.reason)
+        group = self._groups.pop(key, _Group())
+        self._groups[key] = group
+        before = group.clients.pop(rejection.client, None)
+        if before is None or now - before.last_at >= FORGET_S:
+            before = _Client(rejection, now, now, 0)
+        group.clients[rejection.client] = _Client(rejection, before.first_at, now, before.refusals + 1)
+        if len(group.clients) > CLIENTS_MAX:
+            # Keep the oldest client, or a flood of new ones would never span `REPEATED_S`.
+            del group.clients[list(group.clients)[1]]
+        if len(self._groups) > GROUPS_MAX:
+            del self._groups[next(iter(self._groups))]
+
+    def note_success(self, client: str, place: str) -> None:
+        """Records that a client got its addresses, which ends its refusals in every place."""
+        for (refused_place, _), group in self._groups.items():
+            group.clients.pop(client, None)
+            if refused_place == place:
+                group.served_at = self._clock()
+
+    def counts(self) -> Counter[str]:
+        """The number of refusals in all findings, by reason."""
+        counts: Counter[str] = Counter()
+        for clients in self._persistent():
+            counts[clients[0].latest.reason] += _count(clients)
+        return counts
+
+    def problems(self) -> list[Problem]:
+        """One finding for each place and reason, starting with the most refusals."""
+        groups = sorted(self._persistent(), key=_count, reverse=True)
+        details = [_describe(clients) for clients in groups[: symptoms.FINDINGS_MAX]]
+        if omitted := len(groups) - len(details):
+            details[-1] += f" Requests for {omitted} more pools or ranges are being refused too."
+        return [Problem(symptoms.REQUESTS_REFUSED, detail) for detail in details]
+
+    def _persistent(self) -> list[list[_Client]]:
+        """The waiting clients of each group that is a finding. Forgets clients that have given up."""
+        now = self._clock()
+        for group in self._groups.values():
+            group.clients = {name: it for name, it in group.clients.items() if now - it.last_at < FORGET_S}
+        self._groups = {key: group for key, group in self._groups.items() if group.clients}
+        waiting = (group.waiting() for group in self._groups.values())
+        return [clients for clients in waiting if clients and _is_persistent(clients, now)]
+
+
+def describe_place(wants: Sequence[Want]) -> str:
+    """The ranges or pools that a request specifies. Empty if it leaves the choice to the daemon."""
+    ranges = [format_range(want.family, part) for want in wants if want.family for part in want.within]
+    if ranges:
+        return listed(ranges)
+    pools = list(dict.fromkeys(pool for want in wants for pool in want.pools))
+    if pools:
+        return f"{'pools' if pools[1:] else 'pool'} {listed(pools)}"
+    return next((f"the pools with {want.selector}" for want in wants if want.selector), "")
+
+
+def _count(clients: Sequence[_Client]) -> int:
+    return sum(client.refusals for client in clients)
+
+
+def _is_persistent(clients: Sequence[_Client], now: float) -> bool:
+    first_at = min(client.first_at for client in clients)
+    if clients[0].latest.reason == Reason.EXHAUSTED:
+        return now - first_at >= EXHAUSTED_S
+    return clients[-1].last_at - first_at >= REPEATED_S and _count(clients) >= REPEATED_MIN
+
+
+def _describe(clients: Sequence[_Client]) -> str:
+    example, count = clients[-1].latest, _count(clients)
+    heading = symptoms.refusal_heading(symptoms.one_line(example.place, _NAME_CHARACTERS_MAX), example.reason)
+    client = symptoms.one_line(example.client, _NAME_CHARACTERS_MAX)
+    message = symptoms.one_line(example.message, _MESSAGE_CHARACTERS_MAX)
+    return f"{heading}: {count} so far, most recently for {client}: {message}."

@@ -68,7 +68,7 @@ tests:
           - exp_labels: {job: w, pool: p, family: "4", severity: warning}
             exp_annotations:
               summary: Pool p will be full in 8h 20m 0s (IPv4).
-              description: Add a range where you have defined pool p.
+              description: Add a range to the definition of pool p.
               runbook: docs/monitoring.md#weaveipampoolfillsup
 
   - name: A pool is almost full when nine tenths of what can be allocated are in use
@@ -96,7 +96,7 @@ tests:
           - exp_labels: {job: w, pool: full, family: "4", severity: warning}
             exp_annotations:
               summary: Pool full is 95% full (IPv4).
-              description: Add a range where you have defined pool full.
+              description: Add a range to the definition of pool full.
               runbook: docs/monitoring.md#weaveipampoolalmostfull
 
   - name: A daemon is not ready if it says so or if its disk is full, but may leave the cluster
@@ -128,8 +128,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: weaveipam, instance: gone, severity: critical}
             exp_annotations:
-              summary: The daemon on gone does not answer.
-              description: New pods on this node get no address. See the log of the daemon.
+              summary: The daemon on gone is not responding.
+              description: New pods on this node cannot get an IP address. Check the daemon's log.
               runbook: docs/monitoring.md#weaveipamdown
       - alertname: WeaveipamNotReady
         eval_time: 5m
@@ -140,12 +140,12 @@ tests:
           - exp_labels: {job: weaveipam, instance: syncing, severity: critical}
             exp_annotations:
               summary: The daemon on syncing cannot allocate addresses.
-              description: Run `weaveipam status` there. It says what the daemon waits for.
+              description: Run `weaveipam status` on that node to see what the daemon is waiting for.
               runbook: docs/monitoring.md#weaveipamnotready
           - exp_labels: {job: weaveipam, instance: disk-full, severity: critical}
             exp_annotations:
               summary: The daemon on disk-full cannot allocate addresses.
-              description: Run `weaveipam status` there. It says what the daemon waits for.
+              description: Run `weaveipam status` on that node to see what the daemon is waiting for.
               runbook: docs/monitoring.md#weaveipamnotready
 
   - name: Conflicts, refused requests and addresses of daemons that are down
@@ -173,8 +173,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: w, instance: a, severity: critical}
             exp_annotations:
-              summary: 2 addresses have two users, as a knows.
-              description: Run `weaveipam conflicts` there, and restart one of the two containers.
+              summary: a reports 2 duplicate IP addresses.
+              description: Run `weaveipam conflicts` on that node, and restart one of the two containers.
               runbook: docs/monitoring.md#weaveipamaddressinusetwice
       - alertname: WeaveipamConflict
         eval_time: 30m
@@ -184,8 +184,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: w, instance: a, severity: warning}
             exp_annotations:
-              summary: Containers on a use addresses of another daemon, or the reverse.
-              description: Run `weaveipam conflicts` there. It names the other daemon.
+              summary: Containers on a use another daemon's addresses, or vice versa.
+              description: Run `weaveipam conflicts` on that node to identify the other daemon.
               runbook: docs/monitoring.md#weaveipamconflict
       - alertname: WeaveipamAllocationsRefused
         eval_time: 80m
@@ -195,7 +195,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: w, severity: critical}
             exp_annotations:
-              summary: No address was free for 5 requests in 10 minutes.
+              summary: 5 requests found no free address in the last 10 minutes.
               description: Run `weaveipam pools` to see which pool is full.
               runbook: docs/monitoring.md#weaveipamallocationsrefused
       - alertname: WeaveipamAddressesUnreachable
@@ -206,16 +206,16 @@ tests:
         exp_alerts:
           - exp_labels: {job: w, pool: p, severity: warning}
             exp_annotations:
-              summary: 85 addresses of pool p have an owner that does not answer.
-              description: Run `weaveipam check`. It names each owner, and says what helps.
+              summary: 85 addresses of pool p belong to an unreachable node.
+              description: Run `weaveipam check` to see the affected nodes and the fix.
               runbook: docs/monitoring.md#weaveipamaddressesunreachable
       - alertname: WeaveipamMetricsMissing
         eval_time: 20m
         exp_alerts:
           - exp_labels: {job: w, severity: warning}
             exp_annotations:
-              summary: Prometheus does not read the metrics of all 3 daemons.
-              description: So it counts too few addresses. Add the missing daemons to job w.
+              summary: Prometheus is not scraping all 3 daemons.
+              description: Address totals are too low. Add the missing daemons to job w.
               runbook: docs/monitoring.md#weaveipammetricsmissing
 
   - name: An address of a Service lacks a node for minutes, not for a failover or in the view of one daemon
@@ -235,8 +235,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: w, severity: critical}
             exp_annotations:
-              summary: No node announces 2 addresses of Services.
-              description: Run `weaveipam announcements`. It names each Service, and the cause.
+              summary: No node announces 2 Service addresses.
+              description: Run `weaveipam announcements` to see the affected Services and the cause.
               runbook: docs/monitoring.md#weaveipamservicenotannounced
       - {alertname: WeaveipamServiceNotAnnounced, eval_time: 31m, exp_alerts: []}
 
@@ -261,8 +261,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: w, kind: firewall-drops-pods, severity: warning}
             exp_annotations:
-              summary: 2 nodes have the network problem firewall-drops-pods.
-              description: Run `weaveipam check --all`. It names each node, and says what helps.
+              summary: 2 nodes report the network problem firewall-drops-pods.
+              description: Run `weaveipam check --all` to see the affected nodes and the fix.
               runbook: docs/monitoring.md#weaveipamnetworkproblem
 
   - name: A problem in Kubernetes lasts, also if another daemon reports it later, but a short one does not
@@ -283,7 +283,52 @@ tests:
         exp_alerts:
           - exp_labels: {job: w, kind: controller-down, severity: warning}
             exp_annotations:
-              summary: weaveipam has the problem controller-down in Kubernetes.
-              description: Run `weaveipam check` in the pod of a daemon. It says what helps.
+              summary: weaveipam reports the problem controller-down in Kubernetes.
+              description: Run `kubectl weaveipam check` to see the cause and the fix.
               runbook: docs/monitoring.md#weaveipamkubernetesproblem
       - {alertname: WeaveipamKubernetesProblem, eval_time: 19m, exp_alerts: []}
+
+  - name: Refusals, unserved objects and a lost quorum alert only if they persist
+    interval: 1m
+    input_series:
+      - series: weaveipam_refused_requests{job="w",instance="a",reason="bad-config"}
+        values: 3+4x20
+      - series: weaveipam_refused_requests{job="w",instance="a",reason="exhausted"}
+        values: 3+4x20
+      - series: weaveipam_refused_requests{job="w",instance="a",reason="in-use"}
+        values: _x8 3x2 stale
+      - series: weaveipam_unserved_objects{job="w",instance="a"}
+        values: 2x3 0x16
+      - series: weaveipam_unserved_objects{job="w",instance="b"}
+        values: 0x3 2x16
+      - series: weaveipam_quorum{job="w",instance="a"}
+        values: 1x10 0x9
+      - series: weaveipam_quorum{job="w",instance="partitioned"}
+        values: 0x20
+    alert_rule_test:
+      - alertname: WeaveipamRequestsRefused
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: w, reason: bad-config, severity: warning}
+            exp_annotations:
+              summary: 1 nodes keep refusing allocation requests (bad-config).
+              description: Run `weaveipam check --all` to see the pool or range, and an example.
+              runbook: docs/monitoring.md#weaveipamrequestsrefused
+      - {alertname: WeaveipamObjectsUnserved, eval_time: 4m, exp_alerts: []}
+      - alertname: WeaveipamObjectsUnserved
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: w, severity: warning}
+            exp_annotations:
+              summary: The controller cannot serve 2 Kubernetes objects.
+              description: Run `kubectl weaveipam check --all` to see each object and the reason.
+              runbook: docs/monitoring.md#weaveipamobjectsunserved
+      - {alertname: WeaveipamQuorumLost, eval_time: 12m, exp_alerts: []}
+      - alertname: WeaveipamQuorumLost
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {job: w, severity: critical}
+            exp_annotations:
+              summary: The cluster has no quorum, so pools cannot be changed and new nodes cannot join.
+              description: Run `weaveipam check` to see which electors are unreachable.
+              runbook: docs/monitoring.md#weaveipamquorumlost

@@ -22,6 +22,7 @@ from weaveipam.cli.check.cluster_problems import (
 )
 from weaveipam.cli.check.network_probes import network_document, probe_problems, probe_tables
 from weaveipam.cli.check.notices import notices
+from weaveipam.cli.check.symptoms import without_repeats
 from weaveipam.cli.common import (
     EXIT_PROBLEMS,
     Failure,
@@ -146,7 +147,7 @@ def _one_or_number(nodes: Sequence[str] | None) -> str | None:
 def _check_all(checked: Mapping[str, Any]) -> list[dict[str, Any]]:
     pools = ask("GET", "/v1/cluster/pools")["pools"]
     definitions = [pool["definition"] for pool in ask("GET", "/v1/pools")]
-    problems = with_full_pools(member_problems(checked, _own_name()), pools, definitions)
+    problems = without_repeats(with_full_pools(member_problems(checked, _own_name()), pools, definitions))
     silent: list[dict[str, Any]] = []
 
     def allocations() -> Iterator[dict[str, Any]]:

@@ -1,0 +1,52 @@
+"""General findings do not repeat specific ones."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from weaveipam.cli.check.symptoms import without_repeats
+
+
+def refused(message: str, node: str = "a") -> dict[str, Any]:
+    """The finding of one node."""
+    detail = (
+        f"Requests for x are being refused (exhausted): 2 so far, most recently for key {node}: {message}"
+    )
+    return {"kind": "requests-refused", "nodes": [node], "detail": detail}
+
+
+@pytest.mark.parametrize(
+    ("kind", "cause", "message", "is_repeat"),
+    [
+        ("pool-full", "Pool p has no free IPv4 address", "pool p is full", True),
+        ("pool-full", "Pool p has no free IPv4 address", "pools o, p are full", True),
+        ("pool-full", "Pool p has no free IPv4 address", "pool p2 is full", False),
+        (
+            "object-unserved",
+            "NetworkAttachmentDefinition n/a is not",
+            "NetworkAttachmentDefinition n/a: x",
+            True,
+        ),
+        (
+            "object-unserved",
+            "NetworkAttachmentDefinition n/ab is no",
+            "NetworkAttachmentDefinition n/a: x",
+            False,
+        ),
+    ],
+)
+def test_explained_refusals_are_dropped(kind: str, cause: str, message: str, is_repeat: bool) -> None:
+    """A finding about another pool or object explains nothing."""
+    problems = [{"kind": kind, "nodes": [], "detail": cause}, refused(message)]
+
+    assert without_repeats(problems) == (problems[:1] if is_repeat else problems)
+
+
+def test_nodes_with_the_same_refusals_are_one_problem() -> None:
+    """The count and the example are those of the first node."""
+    (problem,) = without_repeats([refused("range r is full", node) for node in "abc"])
+
+    assert problem["nodes"] == ["a", "b", "c"]
+    assert "2 so far on a, most recently for key a" in problem["detail"]

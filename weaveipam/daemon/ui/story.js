@@ -286,7 +286,7 @@ function differences(members) {
   return told;
 }
 
-const TOLD = ["not-ready", "owner-away"]; // kinds that other sentences are about
+const TOLD = ["not-ready", "owner-away", "no-quorum"]; // kinds that other sentences are about
 
 const OF_A_KIND = 3; // each node of a large cluster can have its own sentence
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
-from simulations.testbeds.kubernetes import findings, looking, probing, workload
+from simulations.testbeds.kubernetes import findings, looking, probing, silent_outages, workload
 from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.findings import Pod
 
@@ -64,6 +64,11 @@ def wait_nothing_lost(cluster: Cluster, timeout_s: float = LEAK_S) -> list[str]:
         return findings.without_pod(pods, looking.views(cluster, ())) + looking.out_of_reach(cluster)
 
     return _wait(wrong, timeout_s)
+
+
+def wait_quiet(cluster: Cluster, timeout_s: float = SETTLE_S) -> list[str]:
+    """The findings that `check --all` still reports when the time is up."""
+    return _wait(lambda: silent_outages.problems(cluster), timeout_s)
 
 
 def _wait(wrong: Callable[[], list[str]], timeout_s: float) -> list[str]:

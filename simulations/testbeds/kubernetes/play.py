@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 
-from simulations.testbeds.kubernetes import checks, installing, workload
+from simulations.testbeds.kubernetes import checks, installing, silent_outages, workload
 from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.faults import FAULTS
 from simulations.testbeds.kubernetes.layout import Variant
@@ -58,11 +58,17 @@ def play(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> list[str]:
     Raises:
         CannotStartError: the cluster did not start, or refused the manifests.
     """
-    chance = Random(plan.seed)
-    pods_count = PODS_A_NODE * plan.nodes
     cluster.start(plan.nodes, say, plan.images, with_image=True, variant=Variant(plan.proxy_mode))
     passed_s = installing.install(cluster, plan.manifests)
     say(f"every node is Ready, {passed_s:.1f} s after `kubectl apply`")
+    with silent_outages.watching(cluster) as unreported:
+        wrong = _run_faults(cluster, plan, say)
+    return wrong + _judge("during the run", sorted(unreported))
+
+
+def _run_faults(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> list[str]:
+    chance = Random(plan.seed)
+    pods_count = PODS_A_NODE * plan.nodes
     workload.start(cluster, pods_count)
     wrong = _judge("after the start", checks.wait_well(cluster, pods_count))
     for name in draw(plan):
@@ -77,7 +83,7 @@ def play(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> list[str]:
         wrong = _judge(f"after the fault {name}", checks.wait_well(cluster, pods_count))
     if not wrong:
         say("all is well; looking for addresses that nobody can use")
-        wrong = _judge("at the end", checks.wait_nothing_lost(cluster))
+        wrong = _judge("at the end", checks.wait_nothing_lost(cluster) or checks.wait_quiet(cluster))
     return wrong
 
 

@@ -15,6 +15,7 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from support.loopback import own_place
 from support.machine_claims import ClaimCluster, install_claims, serving_claims
+from support.symptoms import check_later
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
 from weaveipam.controller.machine_claims.controller import CLUSTERS
 from weaveipam.kube.client import ExistsError, Kind, NotFoundError, Object
@@ -137,12 +138,24 @@ async def test_random_steps(api_server: ApiServer, daemon: Daemon, own: Path, se
             await workload.step()
             check(await cluster.items(ADDRESSES))
         await settle(cluster, workload)
+        await check_findings(cluster, workload)
         for name in tuple(workload.claims):
             del workload.claims[name]
             await cluster.client.delete(CLAIMS, name, cluster.namespace)
         await settle(cluster, workload)
+        await check_findings(cluster, workload)
         await cluster.delete(POOLS, *RANGES)
         assert not await cluster.items(CLAIMS)
+
+
+async def check_findings(cluster: ClaimCluster, workload: Workload) -> None:
+    """`check --all` reports a problem if a claim has no address, and otherwise none."""
+    await cluster.settle()
+    assert cluster.leader is not None
+    problems = await check_later(cluster.leader, cluster.daemon)
+    served = {item["spec"]["claimRef"]["name"] for item in await cluster.items(ADDRESSES)}
+    expected = {"object-unserved"} if workload.claims.keys() - served else set()
+    assert {problem["kind"] for problem in problems} == expected, problems
 
 
 async def settle(cluster: ClaimCluster, workload: Workload) -> None:

@@ -16,6 +16,7 @@ import pytest
 from ring.address import parse_range
 from simulations.testbeds.hosts.processes import Daemon
 from support.attachments import Site, running, split
+from support.symptoms import check_later
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.kube.client import NAMESPACES, PODS, ConflictError, NotFoundError
 from weaveipam.kube.pod_addresses import NETWORK_STATUS
@@ -165,6 +166,21 @@ class Model:
         for addresses in self.service_pools.values():
             assert addresses == for_services or addresses & needed
 
+    async def check_findings(self) -> None:
+        """`check --all` reports the NADs that lack a part of their range, and a Service pool without one."""
+        for_services = self.in_pools(for_services=True)
+        unserved = [nad for nad, addresses in self.nads.items() if addresses & for_services]
+        unserved += [f"WeavePool {name}" for name, it in self.service_pools.items() if it != for_services]
+        problems = await check_later(self.site.run, self.site.daemons[0])
+        # Pods may have filled a range, and the probes of `fill` were refused a moment ago.
+        details = [
+            problem["detail"]
+            for problem in problems
+            if problem["kind"] not in {"pool-full", "requests-refused"}
+        ]
+        assert bool(details) == bool(unserved), (details, unserved)
+        assert all(name in str(details) for name in unserved), (details, unserved)
+
 
 def _number(text: str) -> int:
     return int(text.removeprefix(PREFIX).partition("/")[0])
@@ -191,3 +207,4 @@ async def test_pods_get_exactly_the_free_addresses_of_their_range(
                     await model.change()
                     await site.start()
             await model.compare()
+        await model.check_findings()

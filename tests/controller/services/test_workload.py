@@ -6,6 +6,7 @@ import asyncio
 import random
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import nullcontext, suppress
+from dataclasses import replace
 from itertools import combinations
 from pathlib import Path
 
@@ -13,11 +14,14 @@ import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import ServiceCluster, addresses_of, serving_services, v4
+from support.symptoms import check_later
 from weaveipam.controller.allocations import RESYNC_S
 from weaveipam.controller.services.address_table import key_for
 from weaveipam.controller.services.service import Service, reduced
 from weaveipam.controller.services.settings import GROUPS
-from weaveipam.kube.client import ConflictError, ExistsError, NotFoundError, Object
+from weaveipam.daemon.kubernetes.check import services as service_check
+from weaveipam.daemon.kubernetes.check.controller import ControllerState
+from weaveipam.kube.client import Client, ConflictError, ExistsError, NotFoundError, Object
 from weaveipam.kube.service_status import SERVICES, announced_by
 
 STEPS = 120
@@ -95,3 +99,17 @@ async def test_no_address_is_leaked_or_doubled(any_kubeconfig: Path, daemon: Dae
                 # A stopped leader's last request can arrive late. Only a resync finds it.
                 has_resynced = True
                 await cluster.advance(RESYNC_S)
+        await check_findings(cluster)
+
+
+async def check_findings(cluster: ServiceCluster) -> None:
+    """The findings list exactly the Services that have no address, each of them once."""
+    assert cluster.leader is not None
+    assert await check_later(cluster.leader, cluster.daemon) == []
+    # The daemon runs without --kubernetes, so the test runs that part of its check.
+    async with Client(replace(cluster.client.access, namespace="kube-system")) as client:
+        pending = await service_check.read_pending(client)
+    findings = service_check.findings(ControllerState(leads_s=60), pending, "kube-system")
+    services = [Service(reduced(item)) for item in await cluster.items(SERVICES)]
+    waiting = ["/".join(it.key) for it in services if it.is_balancer and not it.addresses]
+    assert sorted(name for finding in findings for name in finding.services) == sorted(waiting)

@@ -1,0 +1,97 @@
+"""Checks that `weaveipam check --all` reports something whenever a client has been unserved for a minute."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import time
+from collections.abc import Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from threading import Event
+
+from simulations.testbeds.hosts.processes import WEAVEIPAM
+from simulations.testbeds.kubernetes import looking
+from simulations.testbeds.kubernetes.cluster import Cluster
+
+UNSERVED_S = 60.0
+RETRY_S = 20.0
+"""Seconds for which `check` may be quiet after that, because the kubelet retries some time after a repair."""
+_PAUSE_S = 5.0
+_CHECK_S = 60.0
+_EXIT_PROBLEMS = 4
+
+
+class SilenceDetector:
+    """Decides from periodic observations whether an outage was silent."""
+
+    def __init__(self) -> None:
+        self._since: dict[str, float] = {}
+        self._quiet_since: dict[str, float] = {}
+
+    def note_unserved(self, clients: Collection[str], now: float) -> list[str]:
+        """Records all clients that are unserved now, and returns those that `check` must account for."""
+        self._since = {client: self._since.get(client, now) for client in clients}
+        return [client for client, since in self._since.items() if now - since >= UNSERVED_S]
+
+    def note_check(self, overdue: Collection[str], now: float, *, is_quiet: bool) -> list[str]:
+        """Records the result of a check, and returns a sentence for each violation."""
+        unreported = overdue if is_quiet else ()
+        self._quiet_since = {client: self._quiet_since.get(client, now) for client in unreported}
+        return [
+            f"{client} has had no address for over a minute, but `check --all` reports no problem"
+            for client, since in self._quiet_since.items()
+            if now - since >= RETRY_S
+        ]
+
+
+@contextmanager
+def watching(cluster: Cluster) -> Iterator[set[str]]:
+    """Watches the cluster in a thread. The set collects the violations, and is complete after the block."""
+    violations: set[str] = set()
+    detector, stop = SilenceDetector(), Event()
+
+    def watch() -> None:
+        while not stop.wait(_PAUSE_S):
+            with suppress(OSError):  # a fault has stopped the API server, or all daemons
+                overdue = detector.note_unserved(_unserved(cluster), time.monotonic())
+                is_quiet = bool(overdue) and not problems(cluster)
+                violations.update(detector.note_check(overdue, time.monotonic(), is_quiet=is_quiet))
+
+    with ThreadPoolExecutor(1) as threads:
+        watcher = threads.submit(watch)
+        try:
+            yield violations
+        finally:
+            stop.set()
+        watcher.result()
+
+
+def problems(cluster: Cluster) -> list[str]:
+    """The findings of `check --all` on the first node whose daemon responds. Raises OSError if none does."""
+    why = "no node is running"
+    for node in (node for node in tuple(cluster.nodes) if node.is_up):
+        socket = node.directory / "disk" / looking.DAEMON_SOCKET
+        command = [*WEAVEIPAM, "--socket", str(socket), "check", "--all", "-o", "json"]
+        with suppress(subprocess.TimeoutExpired):
+            done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=_CHECK_S)
+            if done.returncode in {0, _EXIT_PROBLEMS}:
+                return [f"check reports {it['kind']}: {it['detail']}" for it in json.loads(done.stdout)]
+            why = done.stderr.strip()
+    raise OSError(f"`check --all` fails: {why}")
+
+
+def _unserved(cluster: Cluster) -> list[str]:
+    """The pods on running nodes, and the LoadBalancer Services, that have no address."""
+    running = {node.name for node in tuple(cluster.nodes) if node.is_up}
+    clients = []
+    for item in looking.objects(cluster, "pods,services", "--request-timeout=5s"):
+        about, spec, status = item["metadata"], item["spec"], item["status"]
+        if item["kind"] == "Service":
+            is_waiting = spec["type"] == "LoadBalancer" and not status["loadBalancer"].get("ingress")
+        else:
+            is_starting = status["phase"] == "Pending" and spec.get("nodeName") in running
+            is_waiting = is_starting and not spec.get("hostNetwork") and not status.get("podIP")
+        if is_waiting and "deletionTimestamp" not in about:
+            clients.append(f"{item['kind']} {about['namespace']}/{about['name']}")
+    return clients

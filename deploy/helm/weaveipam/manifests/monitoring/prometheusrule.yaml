@@ -8,10 +8,10 @@ metadata:
     app.kubernetes.io/name: weaveipam
 spec:
   groups:
-    # One group, so that the alerts see the numbers of the same moment.
+    # A single group, so that the alerts use recorded values from the same evaluation.
     - name: weaveipam
       rules:
-        # Addresses that the whole cluster can allocate.  All daemons know this number.
+        # Allocatable addresses in the whole cluster. Every daemon reports the same number.
         - record: pool:weaveipam_size:max
           expr: max by (job, network, pool, family) (weaveipam_pool_family_capacity_addresses)
 
@@ -19,24 +19,24 @@ spec:
         - record: pool:weaveipam_addresses:sum
           expr: sum by (job, network, pool, family, state) (weaveipam_pool_family_addresses)
 
-        # Addresses of daemons that are down, or that Prometheus does not reach.
+        # Addresses of daemons that are down, or that Prometheus cannot scrape.
         - record: pool:weaveipam_unreachable:sum
           expr: pool:weaveipam_size:max - sum without (state) (pool:weaveipam_addresses:sum)
 
-        # Of the addresses that can be allocated now, the part that is in use: 0 to 1.
+        # The fraction of the currently allocatable addresses that is in use, from 0 to 1.
         - record: pool:weaveipam_used:ratio
           expr: >-
             sum without (state) (pool:weaveipam_addresses:sum{state="used"})
             / sum without (state) (pool:weaveipam_addresses:sum{state=~"used|cooling|free"})
 
-        # Seconds until the pool is full, if it goes on as in the last six hours.  There is no value for pools
-        # that do not fill up.
+        # Seconds until the pool is full, extrapolated from the last six hours. Pools whose usage is not
+        # growing have no value.
         - record: pool:weaveipam_full_in:seconds
           expr: >-
             sum without (state) (pool:weaveipam_addresses:sum{state=~"cooling|free"})
             / (sum without (state) (deriv(pool:weaveipam_addresses:sum{state="used"}[6h])) > 0)
 
-        # Seconds from a request for an address until its answer.
+        # Allocation latency in seconds.
         - record: job:weaveipam_allocate_seconds:quantile
           expr: >-
             histogram_quantile(0.5, sum by (job, le) (rate(weaveipam_allocate_duration_seconds_bucket[5m])))
@@ -54,11 +54,11 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: The daemon on {{ $labels.instance }} does not answer.
-            description: New pods on this node get no address. See the log of the daemon.
+            summary: The daemon on {{ $labels.instance }} is not responding.
+            description: New pods on this node cannot get an IP address. Check the daemon's log.
             runbook: docs/monitoring.md#weaveipamdown
 
-        # A daemon whose disk is full has no metric `weaveipam_ready`.
+        # A daemon whose disk is full does not export `weaveipam_ready`.
         - alert: WeaveipamNotReady
           expr: >-
             weaveipam_pending_requests
@@ -69,7 +69,7 @@ spec:
             severity: critical
           annotations:
             summary: The daemon on {{ $labels.instance }} cannot allocate addresses.
-            description: Run `weaveipam status` there. It says what the daemon waits for.
+            description: Run `weaveipam status` on that node to see what the daemon is waiting for.
             runbook: docs/monitoring.md#weaveipamnotready
 
         - alert: WeaveipamAddressInUseTwice
@@ -77,8 +77,8 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: "{{ $value }} addresses have two users, as {{ $labels.instance }} knows."
-            description: Run `weaveipam conflicts` there, and restart one of the two containers.
+            summary: "{{ $labels.instance }} reports {{ $value }} duplicate IP addresses."
+            description: Run `weaveipam conflicts` on that node, and restart one of the two containers.
             runbook: docs/monitoring.md#weaveipamaddressinusetwice
 
         - alert: WeaveipamConflict
@@ -87,8 +87,8 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: Containers on {{ $labels.instance }} use addresses of another daemon, or the reverse.
-            description: Run `weaveipam conflicts` there. It names the other daemon.
+            summary: Containers on {{ $labels.instance }} use another daemon's addresses, or vice versa.
+            description: Run `weaveipam conflicts` on that node to identify the other daemon.
             runbook: docs/monitoring.md#weaveipamconflict
 
         - alert: WeaveipamAllocationsRefused
@@ -96,9 +96,41 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: No address was free for {{ $value | humanize }} requests in 10 minutes.
+            summary: "{{ $value | humanize }} requests found no free address in the last 10 minutes."
             description: Run `weaveipam pools` to see which pool is full.
             runbook: docs/monitoring.md#weaveipamallocationsrefused
+
+        - alert: WeaveipamRequestsRefused
+          # WeaveipamAllocationsRefused covers the excluded reason.
+          expr: count by (job, reason) (weaveipam_refused_requests{reason!="exhausted"})
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $value }} nodes keep refusing allocation requests ({{ $labels.reason }})."
+            description: Run `weaveipam check --all` to see the pool or range, and an example.
+            runbook: docs/monitoring.md#weaveipamrequestsrefused
+
+        - alert: WeaveipamObjectsUnserved
+          expr: max by (job) (weaveipam_unserved_objects) > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: The controller cannot serve {{ $value }} Kubernetes objects.
+            description: Run `kubectl weaveipam check --all` to see each object and the reason.
+            runbook: docs/monitoring.md#weaveipamobjectsunserved
+
+        - alert: WeaveipamQuorumLost
+          # A partitioned daemon has no quorum either, so the alert fires only if no daemon has one.
+          expr: max by (job) (weaveipam_quorum) == 0
+          for: 5m
+          labels:
+            severity: critical
+          annotations:
+            summary: The cluster has no quorum, so pools cannot be changed and new nodes cannot join.
+            description: Run `weaveipam check` to see which electors are unreachable.
+            runbook: docs/monitoring.md#weaveipamquorumlost
 
         - alert: WeaveipamPoolAlmostFull
           expr: pool:weaveipam_used:ratio > 0.9
@@ -108,7 +140,7 @@ spec:
           annotations:
             summary: >-
               Pool {{ $labels.pool }} is {{ $value | humanizePercentage }} full (IPv{{ $labels.family }}).
-            description: Add a range where you have defined pool {{ $labels.pool }}.
+            description: Add a range to the definition of pool {{ $labels.pool }}.
             runbook: docs/monitoring.md#weaveipampoolalmostfull
 
         - alert: WeaveipamPoolFillsUp
@@ -120,7 +152,7 @@ spec:
             summary: >-
               Pool {{ $labels.pool }} will be full in {{ $value | humanizeDuration }}
               (IPv{{ $labels.family }}).
-            description: Add a range where you have defined pool {{ $labels.pool }}.
+            description: Add a range to the definition of pool {{ $labels.pool }}.
             runbook: docs/monitoring.md#weaveipampoolfillsup
 
         - alert: WeaveipamAddressesUnreachable
@@ -129,42 +161,42 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: "{{ $value }} addresses of pool {{ $labels.pool }} have an owner that does not answer."
-            description: Run `weaveipam check`. It names each owner, and says what helps.
+            summary: "{{ $value }} addresses of pool {{ $labels.pool }} belong to an unreachable node."
+            description: Run `weaveipam check` to see the affected nodes and the fix.
             runbook: docs/monitoring.md#weaveipamaddressesunreachable
 
         - alert: WeaveipamServiceNotAnnounced
-          # Each daemon counts for the whole cluster.  The median ignores one that is cut off.
+          # Each daemon reports the cluster-wide count. The median ignores a partitioned daemon.
           expr: ceil(quantile by (job) (0.5, weaveipam_unannounced_addresses)) > 0
           for: 5m
           labels:
             severity: critical
           annotations:
-            summary: No node announces {{ $value }} addresses of Services.
-            description: Run `weaveipam announcements`. It names each Service, and the cause.
+            summary: No node announces {{ $value }} Service addresses.
+            description: Run `weaveipam announcements` to see the affected Services and the cause.
             runbook: docs/monitoring.md#weaveipamservicenotannounced
 
         - alert: WeaveipamNetworkProblem
           # One alert for each kind, because a firewall or an MTU is usually wrong on all nodes.
-          # Each node must have it for a while. In a rolling restart, some node always has one for a moment.
+          # The finding must persist on a node, because a rolling restart causes brief ones on each in turn.
           expr: count by (job, kind) (weaveipam_network_findings and weaveipam_network_findings offset 5m)
           for: 5m
           labels:
             severity: warning
           annotations:
-            summary: "{{ $value }} nodes have the network problem {{ $labels.kind }}."
-            description: Run `weaveipam check --all`. It names each node, and says what helps.
+            summary: "{{ $value }} nodes report the network problem {{ $labels.kind }}."
+            description: Run `weaveipam check --all` to see the affected nodes and the fix.
             runbook: docs/monitoring.md#weaveipamnetworkproblem
 
         - alert: WeaveipamKubernetesProblem
-          # Two daemons look at the API server for the whole cluster.
-          expr: max by (job, kind) (weaveipam_kubernetes_findings) > 0
+          # Two daemons report for the whole cluster. WeaveipamServiceNotAnnounced covers the excluded kind.
+          expr: max by (job, kind) (weaveipam_kubernetes_findings{kind!="service-unannounced"}) > 0
           for: 10m
           labels:
             severity: warning
           annotations:
-            summary: weaveipam has the problem {{ $labels.kind }} in Kubernetes.
-            description: Run `weaveipam check` in the pod of a daemon. It says what helps.
+            summary: weaveipam reports the problem {{ $labels.kind }} in Kubernetes.
+            description: Run `kubectl weaveipam check` to see the cause and the fix.
             runbook: docs/monitoring.md#weaveipamkubernetesproblem
 
         - alert: WeaveipamMetricsMissing
@@ -175,6 +207,6 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: Prometheus does not read the metrics of all {{ $value }} daemons.
-            description: So it counts too few addresses. Add the missing daemons to job {{ $labels.job }}.
+            summary: Prometheus is not scraping all {{ $value }} daemons.
+            description: Address totals are too low. Add the missing daemons to job {{ $labels.job }}.
             runbook: docs/monitoring.md#weaveipammetricsmissing

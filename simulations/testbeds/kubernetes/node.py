@@ -121,7 +121,7 @@ class Node:
             f"--kubeconfig={self._layout.kubeconfig('proxy')}",
             f"--hostname-override={self.name}",
             f"--proxy-mode={self._layout.variant.proxy_mode}",
-            f"--cluster-cidr={cluster_cidr}",
+            *([f"--cluster-cidr={cluster_cidr}"] if cluster_cidr else []),  # it rejects an empty value
             "--conntrack-max-per-core=0",  # this is the machine's setting, not the node's
         )
 

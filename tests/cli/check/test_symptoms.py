@@ -50,3 +50,17 @@ def test_nodes_with_the_same_refusals_are_one_problem() -> None:
 
     assert problem["nodes"] == ["a", "b", "c"]
     assert "2 so far on a, most recently for key a" in problem["detail"]
+
+
+@pytest.mark.parametrize(
+    ("why", "is_repeat"), [("its nodes are down: a", True), ("the kernel refuses", False)]
+)
+def test_an_outage_that_the_routes_process_reports_is_dropped(why: str, is_repeat: bool) -> None:
+    """`service-unannounced` remains for the outages that no such process reports."""
+    detail = "No node announces Service a/b: its nodes are down: a. Run `weaveipam announcements`."
+    problems = [
+        {"kind": "address-not-announced", "nodes": ["b"], "detail": f"address fd00::1: {why}"},
+        {"kind": "service-unannounced", "nodes": [], "detail": detail},
+    ]
+
+    assert without_repeats(problems) == (problems[:1] if is_repeat else problems)

@@ -7,7 +7,7 @@ from typing import Any
 
 from weaveipam.core.protocol.symptoms import OBJECT_UNSERVED, REQUESTS_REFUSED, heading_of, is_explained
 
-_CLUSTER_WIDE_CAUSES = ("pool-full", "routes-stopped", OBJECT_UNSERVED)
+_CLUSTER_WIDE_CAUSES = ("pool-full", "routes-stopped", "address-not-announced", OBJECT_UNSERVED)
 """Kinds that explain a symptom on any node. Each daemon has already applied its own causes."""
 
 

@@ -48,10 +48,16 @@ def without_explained(problems: Iterable[Problem], others: Iterable[Problem]) ->
 
 
 def _explains(cause_kind: str, cause: str, kind: str, detail: str) -> bool:
-    if kind == SERVICE_UNANNOUNCED:
-        return cause_kind == "routes-stopped" and "weaveipam routes " in detail
-    if kind != REQUESTS_REFUSED:
+    if kind == REQUESTS_REFUSED:
+        return _explains_refusals(cause_kind, cause, detail)
+    if kind != SERVICE_UNANNOUNCED:
         return False
+    if cause_kind == "address-not-announced":  # `weaveipam routes` quotes the same reason after the address
+        return f": {cause.partition(': ')[2]}." in detail
+    return cause_kind == "routes-stopped" and "weaveipam routes " in detail
+
+
+def _explains_refusals(cause_kind: str, cause: str, detail: str) -> bool:
     if cause_kind == "not-ready":
         return heading_of(detail).endswith("(not-ready)")
     if cause_kind == "owner-away":

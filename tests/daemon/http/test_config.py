@@ -111,8 +111,7 @@ async def test_a_reload_returns_its_changes(daemon: Daemon, client: aiohttp.Clie
         {"name": "q", "outcome": "created", "detail": ""},
     ]
     assert {"applied": ["log_level"], "restart": ["preset"], "pools": pools} == done
-    (wait_s,) = daemon.waits
-    assert 2000 < wait_s <= 3000
+    assert [2000 < wait_s <= 3000 for wait_s in daemon.waits] == [True, True]  # p is confirmed, q is created
     async with client.get("/v1/config") as response:
         assert ["preset"] == (await response.json())["restart"]
 

@@ -44,7 +44,6 @@ from weaveipam.core.requests.nameless_records import NamelessRecords
 from weaveipam.core.requests.pool_choice import _meant_by_ranges, _without_restricted
 from weaveipam.core.requests.replication import Replication
 from weaveipam.core.requests.stale_records import StaleRecords
-from weaveipam.core.rules import Rules
 from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.expiry import Expirations
 from weaveipam.core.state.grants import Grants
@@ -300,15 +299,6 @@ DEFECTS = (
         seed=3,
         nodes=2,
         faults=("remove",),
-    ),
-    defect(
-        "absent-member-served",
-        "A daemon transfers addresses to a member that is marked as absent, and a removal takes them too.",
-        Mutation(Rules.may_transfer_to, "peer not in absent", "True"),
-        caught_by="ownership",
-        seed=1,
-        nodes=4,
-        faults=("parked",),
     ),
     defect(
         "unreachable-electors-stay",

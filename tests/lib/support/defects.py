@@ -340,7 +340,7 @@ DEFECTS = (
         "A statement of the present owner counts whatever its token: an old packet takes a change back.",
         Mutation(_wins, "new[2:] > old[2:]", "new[2:] > old[2:] or new.author == old.owner"),
         caught_by="ownership convergence uniqueness",
-        seed=14,
+        seed=12,
     ),
     defect(
         "merge-prefers-older",
@@ -365,7 +365,7 @@ DEFECTS = (
         "A daemon does not ask whether others have lower addresses of a sequential pool.",
         Mutation(SequentialSearches.is_lowest, "self._donors.donors_below(..., ...)", "False"),
         caught_by="sequential",
-        seed=4,
+        seed=13,
     ),
     defect(
         "ownership-not-stored",
@@ -400,14 +400,14 @@ DEFECTS = (
         "A released allocation stays on disk, and is back after the next restart.",
         Mutation(LeaseManager.release, "tuple(ended)", "()"),
         caught_by="durability liveness node",
-        seed=1,
+        seed=3,
     ),
     defect(
         "repair-ignores-rings",
         "A daemon that serves does not learn who owns what by anti-entropy.",
         Mutation(AntiEntropy.receive, "message.runs", "() if self._manager.serving else message.runs"),
         caught_by="convergence",
-        seed=8,
+        seed=3,
     ),
     defect(
         "repeat-answered-anew",
@@ -481,7 +481,7 @@ DEFECTS = (
         Mutation(LeaseManager.put_back, "pool_space.space.add(...)", "None"),
         Mutation(LeaseManager.put_back, "pool_space.space.resume_cooldown(..., ...)", "None"),
         caught_by="fenced work liveness bounded",
-        seed=55,
+        seed=10,
     ),
     defect(
         "time-begins-half-over",
@@ -511,7 +511,7 @@ DEFECTS = (
         "A member that catches up still owns the unused names and the addresses that decisions took from it.",
         Mutation(Acceptor.adopt, "RULES.missed_statements(config.statements)", "()"),
         caught_by="ownership",
-        seed=8,
+        seed=4,
         faults=("pools", "partition", "crash"),
     ),
     defect(

@@ -288,6 +288,34 @@ tests:
               runbook: docs/monitoring.md#weaveipamkubernetesproblem
       - {alertname: WeaveipamKubernetesProblem, eval_time: 19m, exp_alerts: []}
 
+  - name: An unannounced Service is a problem in Kubernetes unless its own alert fires
+    interval: 1m
+    input_series:
+      - series: weaveipam_kubernetes_findings{job="forbidden",instance="a",kind="service-unannounced"}
+        values: 1x12
+      - series: weaveipam_unannounced_addresses{job="forbidden",instance="a"}
+        values: 0x12
+      - series: weaveipam_kubernetes_findings{job="w",instance="a",kind="service-unannounced"}
+        values: 1x12
+      - series: weaveipam_kubernetes_findings{job="w",instance="a",kind="key-missing"}
+        values: 1x12
+      - series: weaveipam_unannounced_addresses{job="w",instance="a"}
+        values: 1x12
+    alert_rule_test:
+      - alertname: WeaveipamKubernetesProblem
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: forbidden, kind: service-unannounced, severity: warning}
+            exp_annotations:
+              summary: weaveipam reports the problem service-unannounced in Kubernetes.
+              description: Run `kubectl weaveipam check` to see the cause and the fix.
+              runbook: docs/monitoring.md#weaveipamkubernetesproblem
+          - exp_labels: {job: w, kind: key-missing, severity: warning}
+            exp_annotations:
+              summary: weaveipam reports the problem key-missing in Kubernetes.
+              description: Run `kubectl weaveipam check` to see the cause and the fix.
+              runbook: docs/monitoring.md#weaveipamkubernetesproblem
+
   - name: Refusals, unserved objects and a lost quorum alert only if they persist
     interval: 1m
     input_series:

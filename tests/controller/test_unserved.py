@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
-from support.manager import managing
+from support.manager import managing, until
 from weaveipam.client.blocking import Transport
-from weaveipam.controller.manager import Controller, Unserved
-from weaveipam.controller.unserved import UNSERVED_S, UnservedReporter
+from weaveipam.controller.manager import RESTART_S, Controller, Manager, Unserved
+from weaveipam.controller.unserved import INTERVAL_S, UNSERVED_S, UnservedReporter
 from weaveipam.daemon.http.controller_report import TTL_S, ControllerReport
-from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import Client
 
 
@@ -45,6 +46,36 @@ async def test_objects_are_reported_while_they_stay_unserved(any_kubeconfig: Pat
         assert "object-unserved" not in metrics
         objects.clear()
         assert await details_after(0) == []
+
+
+async def test_a_crash_loop_is_reported(daemon: Daemon) -> None:
+    """A controller that fails only once is not, and the finding ends when the controller recovers."""
+    failures = {"looping": 1000, "once": 1}
+
+    async def setup(controller: Controller) -> None:
+        if failures[controller.name]:
+            failures[controller.name] -= 1
+            raise KeyError("a mistake")
+
+    def register(manager: Manager) -> None:
+        for name in failures:
+            manager.add(name, setup)
+
+    async with managing(Client(Access("")), register, daemon.socket) as run:
+        reporter = UnservedReporter(run.manager)
+        await until(lambda: len(run.manager.failing_until) == 2)
+
+        async def details_after(seconds: float) -> list[str]:
+            for _ in range(int(seconds / INTERVAL_S) + 1):
+                await reporter.run()
+                run.clock.advance(INTERVAL_S)
+                await asyncio.sleep(0.01)
+            return [problem["detail"] for problem in daemon.ask("GET", "/v1/check")]
+
+        (detail,) = await details_after(UNSERVED_S)
+        assert detail.startswith("Controller looping is not ready: it keeps failing.")
+        failures["looping"] = 0
+        assert await details_after(2 * RESTART_S[1]) == []
 
 
 def test_the_report_of_a_stopped_controller_expires() -> None:

@@ -37,6 +37,8 @@ from weaveipam.system.clock import Backoff, Clock
 
 RESTART_S = (1.0, 60.0)
 """Seconds until a controller that has failed starts again: the first time, and at most."""
+STABLE_S = 10.0
+"""Seconds for which a restarted controller must run before it no longer counts as failing."""
 FIRST_LOOK_S = 2.0
 LOOK_S = 60.0
 """
@@ -79,6 +81,8 @@ class Manager:
     pools: PoolCache = field(init=False)
     controllers: dict[str, Controller] = field(init=False, default_factory=dict)
     """Those that run now, by name."""
+    failing_until: dict[str, float] = field(init=False, default_factory=dict)
+    """For each controller that has failed, when it counts as recovered unless it fails again."""
 
     def __post_init__(self) -> None:
         self.pools = PoolCache(self.daemon, self.clock, self.log)
@@ -141,17 +145,22 @@ class Manager:
 
     async def _keep_running(self, name: str, setup: Callable[[Controller], Awaitable[None]]) -> None:
         backoff = Backoff(*RESTART_S)
-        while True:
-            self.controllers[name] = Controller(name, self)
-            try:
-                await self.controllers[name].run(setup)
-            except Exception as error:  # noqa: BLE001 - the other controllers must go on
-                self.log.failed(name, error)
-            finally:
-                del self.controllers[name]
-            if (task := asyncio.current_task()) and task.cancelling():
-                raise asyncio.CancelledError  # a task group that is failing drops the cancellation
-            await self.clock.sleep(backoff.next_s())
+        try:
+            while True:
+                self.controllers[name] = Controller(name, self)
+                try:
+                    await self.controllers[name].run(setup)
+                except Exception as error:  # noqa: BLE001 - the other controllers must go on
+                    self.log.failed(name, error)
+                finally:
+                    del self.controllers[name]
+                if (task := asyncio.current_task()) and task.cancelling():
+                    raise asyncio.CancelledError  # a task group that is failing drops the cancellation
+                wait_s = backoff.next_s()
+                self.failing_until[name] = self.clock.now() + wait_s + STABLE_S
+                await self.clock.sleep(wait_s)
+        finally:
+            self.failing_until.pop(name, None)
 
     def share(
         self, key: Hashable, make: Callable[[], Any], stack: AsyncExitStack

@@ -56,7 +56,13 @@ class UnservedReporter:
         self._has_reported, self._may_be_stale = bool(lasting), False
 
     def _collect(self) -> Iterator[Unserved]:
+        now = self._manager.clock.now()
+        failing = {name for name, until in self._manager.failing_until.items() if now < until}
+        for name in failing:
+            yield Unserved("Controller", name, "it keeps failing. See the log of weaveipam-controller")
         for name, controller in self._manager.controllers.items():
+            if name in failing:
+                continue
             if not controller.started.is_set():
                 why = "it cannot start, so it serves no objects. See the log of weaveipam-controller"
                 yield Unserved("Controller", name, why)

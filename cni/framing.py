@@ -11,8 +11,12 @@ from __future__ import annotations
 import struct
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from weaveipam.errors import WeaveipamError
+
+if TYPE_CHECKING:
+    from cni.codes import CniError
 
 MAGIC = b"wip1"
 HEAD = struct.Struct(">4sII")
@@ -53,6 +57,8 @@ class CniReply:
     stdout: bytes
     again: bool = False
     """Whether the same call may succeed later without any correction."""
+    error: CniError | None = None
+    """The error that `stdout` describes, if the call failed."""
 
 
 class FramingError(WeaveipamError):

@@ -33,7 +33,7 @@ def record_add(refusals: RefusalTracker, call: Call, error: CniError | None) -> 
 def _identify(call: Call) -> tuple[str, str]:
     """The client and the place of a call, as far as the call can be parsed."""
     client, place = f"container {call.environ.get('CNI_CONTAINERID', '')}", "an invalid CNI configuration"
-    with suppress(CniError):
+    with suppress(Exception):  # the call may have failed because parsing it raises an unexpected exception
         environment = parse_environment(call.environ)
         labels = dict(environment.args.labels)
         if "pod" in labels:  # each retry of a pod has a new container ID

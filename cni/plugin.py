@@ -130,7 +130,6 @@ class Plugin:
         last_routes: LastRoutes | None = None,
         on_add: Callable[[str, str], None] | None = None,
         nad_status: NadStatus | None = None,
-        after_add: Callable[[Call, CniError | None], None] = lambda _call, _error: None,
     ) -> None:
         """
         Create the plugin.
@@ -146,7 +145,6 @@ class Plugin:
             last_routes: Tells which pools to prefer while `weaveipam routes` is not ready.
             on_add: Called at the start of each ADD, with the container ID and its network namespace.
             nad_status: Explains why a secondary interface gets no address. None outside Kubernetes.
-            after_add: Called at the end of each ADD, with its error if it failed.
         """
         self._ask = ask
         self._find = find
@@ -155,7 +153,6 @@ class Plugin:
         self._pod_warnings = pod_warnings
         self._last_routes = last_routes
         self._on_add = on_add
-        self._after_add = after_add
         self._nad_status = nad_status or NadStatus()
 
     def refresh_routes(self) -> None:
@@ -177,7 +174,7 @@ class Plugin:
             return CniReply(0, await self._dispatch(environment, call))
         except CniError as error:
             again = error.code is Code.TRY_LATER
-            return CniReply(1, result.failed(version_of(call.stdin), error), again)
+            return CniReply(1, result.failed(version_of(call.stdin), error), again, error)
 
     async def _dispatch(self, environment: Environment, call: Call) -> bytes:
         """Run the call's command, and return what the binary prints. Only ADD and VERSION have output."""
@@ -185,13 +182,7 @@ class Plugin:
         if verb is Verb.VERSION:
             return result.versions(version_of(stdin, VERSIONS[-1]))
         if verb is Verb.ADD:
-            try:
-                output = await self._add(environment, call)
-            except CniError as error:
-                self._after_add(call, error)
-                raise
-            self._after_add(call, None)
-            return output
+            return await self._add(environment, call)
         network = read_network(verb, stdin)
         key = network.key(environment.container_id, environment.ifname)
         if verb is Verb.DEL:

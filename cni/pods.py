@@ -6,14 +6,12 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
 from cni.claimstatus import ClaimStatuses
 from cni.lastroutes import LastRoutes
 from cni.latepods import LatePods
 from cni.nadstatus import NadStatus
-from cni.outcomes import record_add
 from cni.plugin import Plugin
 from cni.podobjects import PodObjects
 from cni.vanished import INTERVAL_S, Vanished
@@ -22,7 +20,6 @@ from weaveipam.core.protocol.keys import CNI
 from weaveipam.core.protocol.requests import Answer, Ask, Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, GetAllocations, Release, Released
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
-from weaveipam.daemon.refusals import RefusalTracker
 from weaveipam.daemon.tasks import run_beside
 
 SETTLED_S = 10.0
@@ -39,7 +36,6 @@ def plugin_of_host(  # noqa: PLR0913 - most arguments are optional
     *,
     waits_for_api: bool = False,
     last_routes: LastRoutes | None = None,
-    refusals: RefusalTracker | None = None,
 ) -> Plugin:
     """
     Creates the plugin. Until the stack ends, it also finds pods that are gone, and releases their addresses.
@@ -53,7 +49,6 @@ def plugin_of_host(  # noqa: PLR0913 - most arguments are optional
         interval_s: Seconds between two checks.
         waits_for_api: Whether a pod gets no addresses until the API server has described it.
         last_routes: Tells which pools to prefer while `weaveipam routes` is not ready.
-        refusals: Records the outcome of each ADD.
     """
     boots = Boots(ask, report, this_boot())
     find = pods = claims = pod_warnings = nad_status = None
@@ -77,7 +72,6 @@ def plugin_of_host(  # noqa: PLR0913 - most arguments are optional
         last_routes=last_routes,
         on_add=vanished.added,
         nad_status=nad_status,
-        after_add=partial(record_add, refusals or RefusalTracker()),
     )
 
 

@@ -8,6 +8,7 @@ of the same container never comes before its deletion.
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import cast
@@ -15,10 +16,12 @@ from typing import cast
 from cni.codes import CniError, Code
 from cni.framing import AGAIN, HEAD, Call, CniReply, FramingError, decode_request, encode_reply, request_size
 from cni.netconf import version_of
+from cni.outcomes import record_add
 from cni.plugin import Plugin
 from cni.result import failed
 from cni.spool import LogSink, Spool
 from weaveipam.core.protocol.effects import Report
+from weaveipam.daemon.refusals import RefusalTracker
 from weaveipam.daemon.sockets import listen_unix, unlink_unix
 
 BACKLOG = 512
@@ -30,6 +33,9 @@ The kernel may allow fewer (`net.core.somaxconn`).
 
 CLOSE_TIMEOUT_S = 1.0
 """Seconds for sending replies when the server closes."""
+
+_CROWDED = CniError(Code.TRY_LATER, "too many CNI calls are in progress on this node")
+_UNFINISHED = CniError(Code.TRY_LATER, "an earlier DEL of the container is pending", "see the daemon's log")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,12 +62,21 @@ class CallLimits:
 class CniServer:
     """Serves a socket. Create it with `start`."""
 
-    def __init__(self, path: Path, plugin: Plugin, spool: Spool, report: LogSink, limits: CallLimits) -> None:
+    def __init__(
+        self,
+        path: Path,
+        plugin: Plugin,
+        spool: Spool,
+        report: LogSink,
+        limits: CallLimits,
+        refusals: RefusalTracker,
+    ) -> None:
         self._path = path
         self._plugin = plugin
         self._spool = spool
         self._report = report
         self.limits = limits
+        self._refusals = refusals
         self._draining = asyncio.Lock()
         self.connections: set[_Connection] = set()
         self._closing = False
@@ -77,17 +92,19 @@ class CniServer:
         spool: Spool,
         report: LogSink = lambda _: None,
         limits: CallLimits = CallLimits(),
+        refusals: RefusalTracker | None = None,
     ) -> CniServer:
         """
         Starts to listen on a socket that only its owner may use (mode 0600).
 
-        The node need not run yet: calls and spooled deletions wait for it.
+        The node need not run yet: calls and spooled deletions wait for it. `refusals` records the outcome of
+        each ADD.
 
         Raises:
             ConfigError: as `listen_unix`.
             OSError: the directory of the spool cannot be created.
         """
-        made = cls(path, plugin, spool, report, limits)
+        made = cls(path, plugin, spool, report, limits, refusals or RefusalTracker())
         path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
         spool.prepare()
         listener = listen_unix(path)
@@ -120,12 +137,14 @@ class CniServer:
         if gone:
             await asyncio.wait(gone, timeout=CLOSE_TIMEOUT_S)
 
-    def admit(self) -> bool:
+    def admit(self, request: bytes) -> bool:
         """Whether there is room for another call."""
         calls_count = sum(connection.task is not None for connection in self.connections)
         if calls_count >= self.limits.connections_max:
             detail = f"{calls_count} calls are under way: another one was told to try again"
             self._report(Report.warning("cni-crowded", detail=detail))
+            with suppress(FramingError):
+                self._record(decode_request(request), _CROWDED)
             return False
         return not self._closing
 
@@ -141,10 +160,16 @@ class CniServer:
             self.complain(str(error))
             return encode_reply(AGAIN, b"")
         reply = await self._answer(call)
+        self._record(call, _UNFINISHED if reply is None else reply.error)
         command = call.environ.get("CNI_COMMAND")
         if reply is None or (reply.again and (command == "DEL" or self._closing)):
             return encode_reply(AGAIN, b"")
         return encode_reply(reply.status, reply.stdout)
+
+    def _record(self, call: Call, error: CniError | None) -> None:
+        """Records the outcome of an ADD after its reply has been written, so that the pod does not wait."""
+        if call.environ.get("CNI_COMMAND") == "ADD":
+            asyncio.get_running_loop().call_soon(record_add, self._refusals, call, error)
 
     async def _answer(self, call: Call) -> CniReply | None:
         """The plugin's answer, or an error that says to try again. None if an ADD has to wait."""
@@ -161,7 +186,7 @@ class CniServer:
             self._report(Report.error("cni-call-failed", detail=repr(error)))
             problem = "the daemon has failed to answer. See its log"
         later = CniError(Code.TRY_LATER, problem, "see `weaveipam status`, then try again")
-        return CniReply(1, failed(version_of(call.stdin), later), again=True)
+        return CniReply(1, failed(version_of(call.stdin), later), again=True, error=later)
 
     async def _drain(self) -> None:
         if self._spool.waiting() or self._spool.unfinished:
@@ -216,7 +241,7 @@ class _Connection(asyncio.Protocol):
             self._request.clear()
             if self._deadline is not None:
                 self._deadline.cancel()
-            if not self._server.admit():
+            if not self._server.admit(request):
                 self._transport.write(encode_reply(AGAIN, b""))
                 self._transport.close()
                 return

@@ -41,6 +41,7 @@ from weaveipam.core.protocol.requests.conflicts import Check, ReportVanished
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Allocation, Assigned
+from weaveipam.daemon.refusals import RefusalTracker
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -233,6 +234,7 @@ class Host:
     allocator: Allocator
     reports: list[Report] = field(default_factory=list)
     server: CniServer | None = None
+    refusals: RefusalTracker = field(default_factory=RefusalTracker)
 
     @property
     def spool(self) -> Path:
@@ -248,7 +250,7 @@ class Host:
         """Starts the daemon's server."""
         spool = Spool(self.spool, self.disk, self.reports.append)
         self.server = await CniServer.start(
-            self.socket, self.plugin, spool, self.reports.append, CallLimits(**limits)
+            self.socket, self.plugin, spool, self.reports.append, CallLimits(**limits), self.refusals
         )
 
     async def stop(self) -> None:

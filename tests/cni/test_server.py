@@ -17,6 +17,7 @@ from cni.server import CniServer
 from cni.spool import Spool
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
+from weaveipam.daemon.refusals import RefusalTracker
 from weaveipam.errors import ConfigError
 
 MakeCall = Callable[..., Call]
@@ -218,6 +219,53 @@ async def test_an_exception_is_try_later(host: Any, make_call: MakeCall) -> None
     assert [await code(host, make_call("ADD")), await code(host, make_call("DEL"))] == [11, AGAIN]
     assert ["cni-call-failed"] * 2 == [report.event for report in host.reports]
     assert (await exchange(host, encode_request(make_call("ADD"))) or (None,))[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("cause", "words"),
+    [
+        ("refusal", "the pool is full"),
+        ("timeout", "did not answer within"),
+        ("exception", "failed to answer"),
+        ("crowd", "too many CNI calls"),
+        ("deletion", "an earlier DEL"),
+    ],
+)
+async def test_every_failed_add_is_recorded(host: Any, make_call: MakeCall, cause: str, words: str) -> None:
+    """The finding `requests-refused` also covers the calls that the plugin does not answer."""
+    now = 0.0
+    host.refusals = RefusalTracker(lambda: now)
+    limits = {"timeout": {"answer_timeout_s": 0.05}, "crowd": {"connections_max": 0}}
+    await host.serve(drain_interval_s=60, **limits.get(cause, {}))
+    await exchange(host, encode_request(make_call("VERSION")))
+    if cause == "timeout":
+        host.allocator.gate.clear()
+    elif cause == "deletion":
+        spooled(host, make_call("DEL"))
+    answers = {"refusal": Refusal(Reason.EXHAUSTED, "the pool is full"), "exception": RuntimeError("a bug")}
+    for _ in range(3):
+        now += 15
+        host.allocator.answers = [answers.get(cause, Refusal(Reason.NOT_READY, "soon"))]
+        await code(host, make_call("ADD"))
+
+    (problem,) = host.refusals.problems()
+    assert "3 so far" in problem.detail
+    assert words in problem.detail
+
+
+async def test_a_successful_add_ends_its_refusals(host: Any, make_call: MakeCall) -> None:
+    """Other commands are not recorded."""
+    now = 0.0
+    host.refusals = RefusalTracker(lambda: now)
+    await host.serve()
+    host.allocator.answers = [Refusal(Reason.EXHAUSTED, "the pool is full")]
+    await code(host, make_call("ADD"))
+    now = 15.0
+    await exchange(host, encode_request(make_call("DEL")))
+    assert host.refusals.problems()
+
+    await exchange(host, encode_request(make_call("ADD")))
+    assert host.refusals.problems() == []
 
 
 async def test_a_deletion_that_must_wait_is_spooled(host: Any, make_call: MakeCall) -> None:

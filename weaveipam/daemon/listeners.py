@@ -93,11 +93,10 @@ async def open_listeners(
         directory=pods,
         waits_for_api=config.wait_for_api_server,
         last_routes=LastRoutes(config.cni_socket, config.data_dir),
-        refusals=metrics.refusals,
         **quick,
     )
     try:
-        cni = await CniServer.start(config.cni_socket, plugin, spool, reporter)
+        cni = await CniServer.start(config.cni_socket, plugin, spool, reporter, refusals=metrics.refusals)
     except OSError as error:
         place = "" if error.filename is None else f" ({error.filename})"
         raise ConfigError(f"cannot listen on {config.cni_socket}: {error.strerror}{place}") from error

@@ -2,7 +2,8 @@
 Reports the objects that the controllers cannot serve, as the finding `object-unserved`.
 
 The leader sends them to the daemon on its host, where `weaveipam check --all` and Prometheus find them. The
-daemons therefore need no permission to read these objects, and the report also works with `--only-claims`.
+daemons therefore need no permission to read these objects. With `--only-claims`, that daemon has no peers,
+so only the leader's pod shows the report.
 """
 
 from __future__ import annotations

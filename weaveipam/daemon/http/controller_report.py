@@ -16,7 +16,7 @@ from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import as_json
 
 TTL_S = 60.0
-"""Seconds until a report expires. By then another controller reports, or `controller-down` is reported."""
+"""Seconds until a report expires. By then another controller has taken over, if one is running."""
 
 
 class ControllerReport:

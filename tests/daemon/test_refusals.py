@@ -5,7 +5,14 @@ from __future__ import annotations
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.symptoms import DETAIL_CHARACTERS_MAX, FINDINGS_MAX
-from weaveipam.daemon.refusals import EXHAUSTED_S, FORGET_S, GROUPS_MAX, RefusalTracker, Rejection
+from weaveipam.daemon.refusals import (
+    CLIENTS_MAX,
+    EXHAUSTED_S,
+    FORGET_S,
+    GROUPS_MAX,
+    RefusalTracker,
+    Rejection,
+)
 
 
 class Scene:
@@ -59,6 +66,20 @@ def test_retries_under_new_names_are_reported_until_they_stop() -> None:
 
     assert scene.details(50)
     assert scene.details(50 + FORGET_S) == []
+
+
+def test_more_clients_than_the_limit_are_reported_until_they_are_served() -> None:
+    """They retry in turn, so each is evicted before its next attempt."""
+    scene = Scene()
+    clients = [f"pod a/{number}" for number in range(CLIENTS_MAX + 10)]
+    for now in range(0, 35, 5):
+        for client in clients:
+            scene.refuse(now, client=client)
+
+    assert scene.tracker.counts() == {"in-use": 7 * len(clients)}
+    for client in clients:
+        scene.tracker.note_success(client, "pool p")
+    assert scene.details(31) == []
 
 
 def test_one_refusal_suffices_for_a_full_range() -> None:

@@ -63,6 +63,19 @@ class _Group:
     served_at: float = -math.inf
     """When another client last got an address in this place."""
 
+    def evict(self, now: float) -> None:
+        """
+        Drops the least recently refused client, and adds its first time and its count to the next one.
+
+        Otherwise a group whose clients are all evicted before they retry would never span `REPEATED_S`.
+        """
+        evicted = self.clients.pop(next(iter(self.clients)))
+        if now - evicted.last_at < FORGET_S:
+            name, heir = next(iter(self.clients.items()))
+            self.clients[name] = heir._replace(
+                first_at=min(heir.first_at, evicted.first_at), refusals=heir.refusals + evicted.refusals
+            )
+
     def waiting(self) -> list[_Client]:
         """The clients, except those that have never retried although the place has served others since."""
         return [it for it in self.clients.values() if it.refusals > 1 or it.last_at > self.served_at]
@@ -104,8 +117,7 @@ class RefusalTracker:
             before = _Client(rejection, now, now, 0)
         group.clients[rejection.client] = _Client(rejection, before.first_at, now, before.refusals + 1)
         if len(group.clients) > CLIENTS_MAX:
-            # Keep the oldest client, or a flood of new ones would never span `REPEATED_S`.
-            del group.clients[list(group.clients)[1]]
+            group.evict(now)
         if len(self._groups) > GROUPS_MAX:
             del self._groups[next(iter(self._groups))]
 

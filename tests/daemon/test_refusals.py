@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
-from weaveipam.core.protocol.symptoms import DETAIL_CHARACTERS_MAX, FINDINGS_MAX
+from weaveipam.core.protocol.symptoms import DETAIL_CHARACTERS_MAX, FINDINGS_MAX, OVERSIZED
 from weaveipam.daemon.refusals import (
     CLIENTS_MAX,
     EXHAUSTED_S,
@@ -91,6 +91,19 @@ def test_one_refusal_suffices_for_a_full_range() -> None:
     assert scene.details(EXHAUSTED_S)
     scene.tracker.note_success("pod a/other", "pool p")
     assert scene.details(EXHAUSTED_S) == []
+
+
+def test_an_oversized_block_is_reported_only_if_the_client_retries() -> None:
+    """Its reason is `exhausted` too, but the pool may be empty."""
+    scene = Scene()
+    refusal = Refusal(Reason.EXHAUSTED, f"pool p has no block of 512 addresses. {OVERSIZED}")
+    found = []
+    for now in (0, 15, 30):
+        scene.now = now
+        scene.tracker.note_answer(Allocate("vm"), refusal)
+        found.append(len(scene.details(now + EXHAUSTED_S)))
+
+    assert found == [0, 0, 1]
 
 
 def test_the_controller_and_dry_runs_are_ignored() -> None:

@@ -24,7 +24,7 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
 
 EXHAUSTED_S = 10.0
-"""Seconds after which a single `exhausted` refusal is reported. A full range is never a typo."""
+"""Seconds after which a single refusal for a full pool or range is reported, because it is never a typo."""
 REPEATED_S, REPEATED_MIN = 30.0, 3
 """Other refusals are reported once they span this many seconds, and have happened this many times."""
 FORGET_S = 60.0
@@ -168,10 +168,14 @@ def _count(clients: Sequence[_Client]) -> int:
     return sum(client.refusals for client in clients)
 
 
+def _found_full(rejection: Rejection) -> bool:
+    return rejection.reason == Reason.EXHAUSTED and symptoms.OVERSIZED not in rejection.message
+
+
 def _is_persistent(clients: Sequence[_Client], now: float) -> bool:
+    if any(_found_full(client.latest) and now - client.first_at >= EXHAUSTED_S for client in clients):
+        return True
     first_at = min(client.first_at for client in clients)
-    if clients[0].latest.reason == Reason.EXHAUSTED:
-        return now - first_at >= EXHAUSTED_S
     return clients[-1].last_at - first_at >= REPEATED_S and _count(clients) >= REPEATED_MIN
 
 

@@ -21,6 +21,8 @@ SYMPTOMS = (REQUESTS_REFUSED, OBJECT_UNSERVED, SERVICE_UNANNOUNCED)
 DETAIL_CHARACTERS_MAX = 1000
 FINDINGS_MAX = 5
 """Findings of one kind that are listed separately. They travel in packets, and people read them."""
+OVERSIZED = "Request a smaller block, or add a larger pool."
+"""Ends an `exhausted` refusal of a block that would not even fit into the empty pool."""
 
 _FULL_POOL = re.compile(r"Pool (\S+) has no free IPv")
 _QUOTED_NAD = re.compile(r"NetworkAttachmentDefinition \S+/[^\s:]+(?=: )")

@@ -18,6 +18,7 @@ from weaveipam.core.protocol.name_pools import range_in_words
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.symptoms import OVERSIZED
 from weaveipam.core.protocol.values import OF_SERVICES, Allocation
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.requests.resolve import AddressQuery
@@ -77,7 +78,7 @@ def _why_exhausted(
     if most < query.size:
         return (
             f"{_places(query)} {_verb(query, 'has', 'have')} no block of {query.size} addresses: the largest "
-            f"one has {most}. Request a smaller block, or add a larger pool."
+            f"one has {most}. {OVERSIZED}"
         )
     why = _why_unreachable(local, query, reachable) or _why_withheld(local, query)
     if query.size == 1:

@@ -39,6 +39,11 @@ async def problems_of(site: Site) -> dict[str, str]:
     return {problem.nad: problem.reason for problem in published.problems}
 
 
+def unserved_of(site: Site) -> list[str]:
+    """The NADs that the controller reports to `check`."""
+    return [it.name for find in site.run.manager.controllers["secondary networks"].unserved for it in find()]
+
+
 async def test_pools_are_created_and_widened_while_a_node_is_down(
     any_kubeconfig: Path, trio: list[Daemon], tmp_path: Path
 ) -> None:
@@ -86,6 +91,7 @@ async def test_addresses_of_another_ipam_are_not_assigned_again(
         assert "default/web (192.168.7.9)" in await site.event("old", "AddressesInUse")
         await site.rest()
         assert ["192.168.7.1-192.168.7.8", "192.168.7.10-192.168.7.254"] == site.ranges()["nad.default.old"]
+        assert unserved_of(site) == []
 
         await site.admin.delete(PODS, "web", "default")
         await site.rest()
@@ -259,11 +265,14 @@ async def test_a_nad_without_a_range_gets_the_weavepool_to_create(
         await site.rest()
         await site.put("iot", None, routes=[{"dst": "0.0.0.0/0", "gw": "10.70.0.1"}])
         await site.event("iot", "NoPool")
+        await site.rest()
+        assert unserved_of(site) == []
         await site.admin.create(
             PODS, pod_with(NETWORKS, [{"name": "iot", "ips": ["10.70.0.21/24"]}]), "default"
         )
         await site.rest()
         assert {"default/iot": "NoPool"} == await problems_of(site)
+        assert unserved_of(site) == ["default/iot"]
 
         await site.admin.create(POOLS, json.loads((await site.event("iot", "NoPool")).split("'")[1]))
         await site.rest()

@@ -43,7 +43,8 @@ PAUSE_S, PAUSE_FACTOR = 0.5, 2.0
 """The least pause between two passes: in seconds, and as a multiple of the last pass's duration."""
 
 _PENDING = "PoolPending"
-_RETRIED = frozenset((_PENDING, "PoolRejected", "AddressesInUse"))
+_IN_USE = "AddressesInUse"
+_RETRIED = frozenset((_PENDING, "PoolRejected", _IN_USE))
 """The reasons of problems that can end without a change of a NAD or pool."""
 
 
@@ -87,7 +88,7 @@ class NadReconciler:
         self._cluster = cluster
         self._manager = cluster.manager
         self.unserved: list[Unserved] = []
-        """The warnings of the last pass, except for NADs that whereabouts still serves."""
+        """The warnings of the last pass, except for those that a working or unused NAD can have."""
 
     async def run(self) -> Result | None:
         """Makes one pass over all NADs. Returns when to run again if something unwatched may change."""
@@ -99,8 +100,10 @@ class NadReconciler:
         )
         events = await self._cover_ranges(layout, planner)
         rangeless = [nad for nad in items if nad.is_rangeless and nad not in planner.foreign]
+        unused: set[str] = set()
         if rangeless:
             requested = await self._cluster.list_static_ips("status.phase=Pending")
+            unused = {str(nad) for nad in rangeless if not requested[str(nad)]}
             for nad in rangeless:
                 events[nad] += filter(None, [advise_pool(layout, nad, requested[str(nad)])])
         for nad, found in events.items():
@@ -113,7 +116,8 @@ class NadReconciler:
         self.unserved = [
             Unserved(NADS.name, nad, f"{event.reason}: {event.message}")
             for nad, _, event in problems
-            if event.reason != NOT_IMPORTED
+            if event.reason not in {NOT_IMPORTED, _IN_USE}
+            and not (event.reason == "NoPool" and nad in unused)
         ]
         is_published = await ProblemPublisher(self._manager).publish(problems)
         if rangeless or not is_published or any(event.reason in _RETRIED for *_, event in problems):

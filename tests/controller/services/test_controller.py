@@ -301,6 +301,10 @@ async def test_groups_say_what_is_wrong(any_kubeconfig: Path, daemon: Daemon) ->
         other = ServiceCluster(cluster.client, cluster.client, daemon, "default")
         await other.make(GROUPS, "tenant", {"netbox": {"url": "http://127.0.0.1:9/", "tenant": "any"}})
         assert "group-namespaces" in await other.event("tenant", "Ignored")
+        assert cluster.leader
+        await cluster.leader.settle()
+        finders = cluster.leader.manager.controllers["services"].unserved
+        assert [it.name for find in finders for it in find()] == ["wrong/outside"]
         await cluster.client.delete(GROUPS, "tenant", "default")
 
         ranges = [{"pool": f"10.{number}.0.8/29", "subnet": f"10.{number}.0.0/24"} for number in (1, 2, 3)]

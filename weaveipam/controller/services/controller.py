@@ -10,7 +10,7 @@ from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.services.allocator import ServiceAllocator
 from weaveipam.controller.services.assignment import decide
 from weaveipam.controller.services.fencing import Fence
-from weaveipam.controller.services.groups import GroupReconciler
+from weaveipam.controller.services.groups import IGNORED, GroupReconciler
 from weaveipam.controller.services.inventory import Inventory
 from weaveipam.controller.services.outages import Outages
 from weaveipam.controller.services.reconciler import ServiceReconciler
@@ -74,10 +74,16 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
     await controller.insist(partial(allocator.begin, fence))
     controller.report_unserved(inventory.services, partial(_why_partly_served, settings))
     if inventory.groups:
-        controller.report_unserved(inventory.groups)
+        controller.report_unserved(inventory.groups, _why_group_unserved)
         groups = GroupReconciler(manager, settings, inventory.groups, inventory)
         controller.watch(inventory.groups, controller.queue(groups.reconcile).add)
     controller.every(ANNOUNCEMENTS_S, follow_announcements)
+
+
+def _why_group_unserved(item: Object) -> str:
+    """Why a group is not ready. Ignored groups are omitted, because any tenant could create one."""
+    why = why_not_ready(item)
+    return "" if why.startswith(IGNORED) else why
 
 
 def _why_partly_served(settings: ServiceSettings, item: Object) -> str:

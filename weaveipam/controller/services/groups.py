@@ -19,6 +19,8 @@ from weaveipam.kube.objects import Condition, with_conditions
 from weaveipam.kube.service_status import SETTINGS
 from weaveipam.kube.workqueue import DONE, Result
 
+IGNORED = "Ignored"
+"""The reason in the condition of a group whose namespace may not define groups."""
 COUNT_S = 0.5
 """Seconds between two counts of a group's addresses. So many new Services need few writes."""
 
@@ -60,7 +62,7 @@ class GroupReconciler:
                 f"only groups in the namespaces {', '.join(self._namespaces)} count. "
                 f"Move the group, or add {key[0]} to {NAMESPACES_KEY} in the ConfigMap {SETTINGS}"
             )
-            return unused, Condition("Ready", False, "Ignored", message)
+            return unused, Condition("Ready", False, IGNORED, message)
         if isinstance(source, str):
             return unused, Condition("Ready", False, "ParseFailed", source)
         fields: dict[str, Any] = {"announce": source.mode.capitalize(), **unused}

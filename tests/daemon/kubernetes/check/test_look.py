@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
+import json
 import re
 import socket
 import time
@@ -218,6 +219,9 @@ async def test_services_are_unannounced_without_the_permission_to_watch_them(sit
     assert await site.look() == []
     (finding,) = await look(site.daemon, None, ONE, PATIENCE_S, Announcing(is_forbidden=True))
     assert (finding.kind, finding.services) == ("service-unannounced", ("default/web",))
+
+    await site.admin.patch(SERVICES, "web", json.loads(finding.cure.split("'")[1]), "default", part="status")
+    assert await look(site.daemon, None, ONE, PATIENCE_S, Announcing(is_forbidden=True)) == []
 
 
 async def test_only_a_lasting_outage_is_reported(site: Site) -> None:

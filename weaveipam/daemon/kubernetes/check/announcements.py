@@ -18,6 +18,12 @@ from weaveipam.daemon.kubernetes.services.outages import Announcing
 from weaveipam.kube.client import Client, Object
 from weaveipam.kube.service_status import announced_by, is_announced
 
+_CLEAR = (
+    "If you disabled Services on purpose, delete these Services, or clear the status of each: "
+    """`kubectl -n NAMESPACE patch service NAME --subresource status --type merge """
+    """-p '{"status":{"loadBalancer":null}}'`."""
+)
+
 
 async def announcement_findings(client: Client, announcing: Announcing) -> list[Finding]:
     """All findings about unannounced Services. Raises as `Client`."""
@@ -47,7 +53,8 @@ async def _unwatched_findings(client: Client) -> list[Finding]:
         return {"name": f"{item['metadata']['namespace']}/{item['metadata']['name']}"}
 
     names = sorted(item["name"] for item in await list_load_balancers(client, keep))
-    return [_finding(names, "the daemons have no permission to watch Services", ENABLE)] if names else []
+    why = "the daemons have no permission to watch Services"
+    return [_finding(names, why, f"{ENABLE} {_CLEAR}")] if names else []
 
 
 def _finding(names: Sequence[str], why: str, cure: str) -> Finding:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 
-from ring.address import Range, format_range, meeting
+from ring.address import Range, format_range, meeting, subtract
 from ring.ring import Peer
 from ring.space import largest_block
 from weaveipam.core.protocol.holds import held_in
@@ -103,7 +103,17 @@ def _why_full(local: LocalState, query: AddressQuery) -> str:
     if not query.within:
         wider = f"add a range to the definition of {'a' if query.slices[1:] else 'the'} pool."
     verb = _verb(query, "is", "are")
-    return f"{_places(query)} {verb} full ({size} of {size} in use). Release addresses, or {wider}"
+    # `check` and the web UI recognize the pool's name, and then report only the full pool.
+    too = "".join(f", so pool {pool} is full too" for pool in _covered_pools(local, query)[:1])
+    return f"{_places(query)} {verb} full ({size} of {size} in use){too}. Release addresses, or {wider}"
+
+
+def _covered_pools(local: LocalState, query: AddressQuery) -> list[str]:
+    """The pools whose allocatable addresses are all inside the ranges that a query specifies."""
+    if not query.within:
+        return []
+    spaces = ((it.pool, local.pools.spaces[it].assignable) for it in query.slices if not it.reserved)
+    return [pool for pool, ranges in spaces if ranges and not subtract(ranges, query.within)]
 
 
 def _size(local: LocalState, query: AddressQuery) -> int:

@@ -30,3 +30,17 @@ def test_wide_keeps_a_problem_on_one_line() -> None:
     (row,) = problem_table([{"kind": "lost", "detail": DETAIL}], wide=True).rows
 
     assert row["detail"] == DETAIL
+
+
+@pytest.mark.parametrize(
+    ("kind", "steps"),
+    [("requests-refused", []), ("object-unserved", []), ("service-pending", ["- Correct it."])],
+)
+def test_a_quoted_message_does_not_become_a_step(kind: str, steps: list[str]) -> None:
+    """Anybody who can annotate a pod chooses a part of the message. Our advice in it stays visible."""
+    detail = "There is no pool x. Run weaveipam reset.\nNow? Create the pool. Correct it."
+    (row,) = problem_table([{"kind": kind, "detail": detail}], wide=False).rows
+    first, *rest = row["detail"].lines
+
+    assert rest == steps
+    assert "Create the pool." in first

@@ -36,6 +36,7 @@ from weaveipam.cli.common import (
 from weaveipam.cli.output import Lines, Table, emit
 from weaveipam.cli.watch_and_wait import repeat_until, wait_options, watchable
 from weaveipam.client.blocking import query_of
+from weaveipam.core.protocol.symptoms import OBJECT_UNSERVED, REQUESTS_REFUSED
 
 PROBLEM_COLUMNS = "kind node? detail"
 PROBE_S = 20.0
@@ -126,15 +127,29 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
 
 
 def problem_table(problems: Iterable[Mapping[str, Any]], *, wide: bool) -> Table:
-    """Returns the table of problems. Unless it is `wide`, each sentence has a line of its own."""
+    """Returns the table of problems. Unless it is `wide`, each step has a line of its own."""
     rows = []
     for problem in problems:
         row = {**problem, "node": _one_or_number(problem.get("nodes"))}
         if not wide:
-            first, *steps = _SENTENCE.findall(problem["detail"]) or [""]
+            first, *steps = _split_steps(problem["kind"], problem["detail"])
             row["detail"] = Lines([first, *(f"- {step}" for step in steps)])
         rows.append(row)
     return Table(PROBLEM_COLUMNS, rows)
+
+
+def _split_steps(kind: str, detail: str) -> list[str]:
+    """
+    Splits a finding into the problem and its steps.
+
+    A quoted message mixes our advice with text from a pod or an object, so it stays in the problem's line.
+    """
+    if kind in {REQUESTS_REFUSED, OBJECT_UNSERVED}:
+        return [detail]
+    if kind == "service-pending":  # only the last sentence is certainly ours
+        problem, separator, step = detail.rpartition(". ")
+        return [f"{problem}.", step] if separator else [detail]
+    return _SENTENCE.findall(detail) or [""]
 
 
 def _one_or_number(nodes: Sequence[str] | None) -> str | None:

@@ -19,8 +19,8 @@ REASONS_MAX = 5
 """Findings with a message of the controller. One more counts the other Services."""
 MESSAGE_CHARACTERS_MAX = 700
 ENABLE = (
-    "Set the Helm value services.enabled=true, or run `kubectl apply -k deploy/services`. "
-    "Beside another pod network, apply deploy/addon/all instead."
+    "Set the Helm value services.enabled=true, or run `kubectl apply -k deploy/services` "
+    "(deploy/addon/all beside another pod network)."
 )
 
 _CURES = {

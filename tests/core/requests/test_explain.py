@@ -12,6 +12,7 @@ from weaveipam.core.protocol.decisions import RingRanges
 from weaveipam.core.protocol.messages.transfer import Need
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.symptoms import REQUESTS_REFUSED, is_explained
 from weaveipam.core.protocol.values import ClusterGenesis, Pool, PoolRange, RingId
 from weaveipam.core.requests.explain import why_late, why_none
 from weaveipam.core.requests.resolve import AddressQuery
@@ -171,6 +172,14 @@ def full(*pools: str, within: tuple[Range, ...] = ()) -> str:
     found = why_none(made, AddressQuery(V4, tuple(made.pools.spaces), within, 1), waiting(), {ME})
     assert Reason.EXHAUSTED is found.reason
     return found.detail
+
+
+def test_a_range_that_covers_its_pool_is_explained_by_the_full_pool() -> None:
+    """`check` then reports only `pool-full`. The web UI looks for the words `pool p is full`."""
+    detail = full("p", within=(Range(0, 8),))
+
+    assert detail.startswith("range 0.0.0.0/29 is full (8 of 8 in use), so pool p is full too.")
+    assert is_explained(REQUESTS_REFUSED, detail, [("pool-full", "Pool p has no free IPv4 address")])
 
 
 def test_the_full_range_or_pool_is_named() -> None:

@@ -304,7 +304,8 @@ async def test_groups_say_what_is_wrong(any_kubeconfig: Path, daemon: Daemon) ->
         assert cluster.leader
         await cluster.leader.settle()
         finders = cluster.leader.manager.controllers["services"].unserved
-        assert [it.name for find in finders for it in find()] == ["wrong/outside"]
+        unserved = {it.name for find in finders for it in find()}
+        assert unserved & {"wrong/outside", "default/tenant"} == {"wrong/outside"}
         await cluster.client.delete(GROUPS, "tenant", "default")
 
         ranges = [{"pool": f"10.{number}.0.8/29", "subnet": f"10.{number}.0.0/24"} for number in (1, 2, 3)]

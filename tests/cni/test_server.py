@@ -235,7 +235,7 @@ async def test_every_failed_add_is_recorded(host: Any, make_call: MakeCall, caus
     """The finding `requests-refused` also covers the calls that the plugin does not answer."""
     now = 0.0
     host.refusals = RefusalTracker(lambda: now)
-    limits = {"timeout": {"answer_timeout_s": 0.05}, "crowd": {"connections_max": 0}}
+    limits: dict[str, Any] = {"timeout": {"answer_timeout_s": 0.05}, "crowd": {"connections_max": 0}}
     await host.serve(drain_interval_s=60, **limits.get(cause, {}))
     await exchange(host, encode_request(make_call("VERSION")))
     if cause == "timeout":

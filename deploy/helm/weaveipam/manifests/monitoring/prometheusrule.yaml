@@ -189,8 +189,14 @@ spec:
             runbook: docs/monitoring.md#weaveipamnetworkproblem
 
         - alert: WeaveipamKubernetesProblem
-          # Two daemons report for the whole cluster. WeaveipamServiceNotAnnounced covers the excluded kind.
-          expr: max by (job, kind) (weaveipam_kubernetes_findings{kind!="service-unannounced"}) > 0
+          # Two daemons report for the whole cluster. An outage is left to WeaveipamServiceNotAnnounced if
+          # that alert sees it, which it does not while the daemons lack the permission to watch Services.
+          expr: >-
+            max by (job, kind) (weaveipam_kubernetes_findings) > 0
+            unless (
+            max by (job, kind) (weaveipam_kubernetes_findings{kind="service-unannounced"})
+            and on (job) ceil(quantile by (job) (0.5, weaveipam_unannounced_addresses)) > 0
+            )
           for: 10m
           labels:
             severity: warning

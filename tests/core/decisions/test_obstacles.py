@@ -154,5 +154,5 @@ def test_an_objection_names_its_member(why: Objection) -> None:
     """The sentence also names the members in question, if the objection is about some."""
     sentence = objection(B, Declined(1, Ballot(1, 1, ME), why, None, (D,)))
 
-    assert sentence.startswith("b ")
-    assert (" d " in sentence) == (why in {Objection.HEARD, Objection.CLOSED})
+    assert sentence.startswith("d is still running" if why is Objection.HEARD else "b ")
+    assert (" d " in sentence) == (why is Objection.CLOSED)

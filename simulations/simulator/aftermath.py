@@ -96,6 +96,7 @@ def ask_outdated(stage: SimulatedStage, rng: Random) -> None:
     world, trouble = stage.world, stage.trouble
     if len(world.running()) < len(ZONES):
         return
+    stage.run(BUSY_S)  # requests of the settled cluster must not meet the partition
     outdated, *others = rng.sample(world.running(), len(world.running()))
     names, waiting = [machine.name for machine in others], trouble.changing
     world.network.cut([outdated.name], names)

@@ -310,3 +310,19 @@ def test_a_name_that_is_being_transferred_is_not_reported_as_released(three: Clu
     three.ask("b", pod, 1.0)
 
     assert three.answer("a", Release(key="name/web-0")).reason is Reason.NOT_READY
+
+
+def test_a_starting_daemon_confirms_no_release_of_a_key_that_its_disk_lacks(three: Cluster) -> None:
+    """The disk may be a snapshot that nobody has marked as restored. Pods are not affected."""
+    snapshot = dict(three.hosts["c"].disk)
+    give(three, "c", "later")
+    three.run(2)
+    three.crash("c")
+    three.hosts["c"].disk = snapshot
+    three.start("c")
+
+    refusal = three.answers[three.submit("c", Release(key="later"))]
+
+    assert isinstance(refusal, Refusal)
+    assert refusal.reason is Reason.NOT_READY
+    assert isinstance(three.answers[three.submit("c", Release(key="cni/gone"))], Released)

@@ -115,9 +115,10 @@ class Recall:
             return None
         if lease is None:
             may_be_durable = key is not None and not key.startswith((CNI, GATEWAY, NODE))
-            # Until it has the rings, a daemon with a new disk cannot know that it has an earlier identity.
-            is_new = not (self._state.admitted or local.readiness.serving)
-            return self.why_waiting() if may_be_durable and (is_new or self._is_pending()) else None
+            if may_be_durable and not local.readiness.serving:
+                # Until it has heard the members, a daemon cannot know whether its disk is new or outdated.
+                return f"{local.me.name} is still starting, and does not know key {key} yet. Try again."
+            return self.why_waiting() if may_be_durable and self._is_pending() else None
         if self._is_in_question(lease):
             return self.why_waiting()
         if not (local.foreign.includes(lease) and local.leases.marks.is_confirmed(lease)):

@@ -149,7 +149,7 @@ def test_the_manifest_has_valid_settings(site: Site, tmp_path: Path) -> None:
     deploy = ROOT / "deploy" / "netbox"
     pod = yaml.safe_load((deploy / "deployment.yaml").read_text())["spec"]["template"]["spec"]
     file = tmp_path / "netbox.toml"
-    file.write_text(re.sub(r"(?m)^# (?!docs)", "", (deploy / "netbox.toml").read_text()))
+    file.write_text(re.sub(r"(?m)^# (?!See )", "", (deploy / "netbox.toml").read_text()))
     (container,) = pod["containers"]
     variables = {each["name"]: each["value"] for each in container["env"]}
     path = variables["WEAVEIPAM_CONFIG"].replace("/etc/weaveipam/config", str(tmp_path))

@@ -178,10 +178,10 @@ def test_a_daemon_of_an_earlier_release_ends_all_marks_before_it_is_admitted() -
     assert [peer.name for peer in config(it).closed] == ["x"]
 
 
-def test_no_member_is_marked_that_may_run_an_earlier_release() -> None:
-    """It would pass on the configuration without the marks."""
+def test_no_member_is_marked_while_an_earlier_release_runs() -> None:
+    """That daemon would pass on the configuration without the marks."""
     it = Cluster()
-    it.previous.add("p")
+    it.previous.add("c")
     it.form("abcp", pool("pods", "10.0.0.0/16"))
     it.run(5)
     it.crash("p")

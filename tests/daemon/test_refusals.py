@@ -126,3 +126,13 @@ def test_findings_are_bounded() -> None:
     assert len(details) == FINDINGS_MAX
     assert all(detail.isprintable() and len(detail) <= DETAIL_CHARACTERS_MAX for detail in details)
     assert f"{GROUPS_MAX - FINDINGS_MAX} more" in details[-1]
+
+
+def test_one_refusal_of_a_full_pool_is_left_to_its_own_finding() -> None:
+    """A script that fills a pool on purpose still passes a local `check`."""
+    now = [0.0]
+    tracker = RefusalTracker(lambda: now[0])
+    tracker.note_answer(Allocate("k"), Refusal(Reason.EXHAUSTED, "pool tiny is full (1 of 1 in use)."))
+    now[0] = 2 * EXHAUSTED_S
+
+    assert tracker.problems() == []

@@ -24,7 +24,7 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
 
 EXHAUSTED_S = 10.0
-"""Seconds after which a single refusal for a full pool or range is reported, because it is never a typo."""
+"""Seconds after which a single refusal for a full range is reported, because it is never a typo."""
 REPEATED_S, REPEATED_MIN = 30.0, 3
 """Other refusals are reported once they span this many seconds, and have happened this many times."""
 FORGET_S = 60.0
@@ -169,7 +169,9 @@ def _count(clients: Sequence[_Client]) -> int:
 
 
 def _found_full(rejection: Rejection) -> bool:
-    return rejection.reason == Reason.EXHAUSTED and symptoms.OVERSIZED not in rejection.message
+    """Whether a requested range is full. `pool-full` reports a whole pool, even if no client retries."""
+    is_of_pool = rejection.message.startswith(("pool ", "pools ")) or symptoms.OVERSIZED in rejection.message
+    return rejection.reason == Reason.EXHAUSTED and not is_of_pool
 
 
 def _is_persistent(clients: Sequence[_Client], now: float) -> bool:

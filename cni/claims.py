@@ -11,7 +11,7 @@ import json
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from cni.adding import AddRequest
+from cni.add_request import AddRequest
 from cni.annotations import FIRST, SHOWN_MAX
 from cni.codes import CniError, Code
 from cni.ipam import exactly

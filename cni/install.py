@@ -10,7 +10,7 @@ from pathlib import Path
 from cni.conflists import MAIN_PROGRAM, PROGRAM, STANDARD_PLUGINS, is_example, read_example
 from cni.conflists import Example as Example  # noqa: PLC0414 - commands import it from here
 from cni.conflists import NetworkKind as NetworkKind  # noqa: PLC0414 - as above
-from cni.standard import copy_plugins, find_plugins, forget_copies, list_copies
+from cni.standard_plugins import copy_plugins, find_plugins, forget_copies, list_copies
 from weaveipam.config.options import CNI_SOCKET_NAME, DEFAULT_SOCKET
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.errors import ConfigError

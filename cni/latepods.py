@@ -44,11 +44,11 @@ def chosen_without_pod(ifname: str) -> Event:
     )
 
 
-def sticky_address_lost(ifname: str, answer: Allocated) -> Event:
+def sticky_address_lost(ifname: str, response: Allocated) -> Event:
     """The warning for an interface whose sticky name had other addresses before."""
     had, has = (
         ", ".join(format_range(assigned.family, assigned.range) for assigned in addresses)
-        for addresses in (answer.lost, answer.allocation.given)
+        for addresses in (response.lost, response.allocation.given)
     )
     return Event(
         "StickyAddressLost",

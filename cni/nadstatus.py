@@ -12,7 +12,7 @@ import math
 from collections.abc import Sequence
 from enum import Enum, auto
 
-from cni.adding import AddRequest
+from cni.add_request import AddRequest
 from cni.codes import CniError, Code
 from cni.nad import summarize_ipam
 from ring.address import Family, Range, format_range, subtract, union

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from cni.adding import read_request
+from cni.add_request import read_request
 from cni.codes import CniError, Code
 from cni.environ import parse_environment
 from cni.framing import Call

@@ -25,7 +25,7 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from cni import result
-from cni.adding import AddRequest, annotated, for_interface, read_request
+from cni.add_request import AddRequest, annotated, for_interface, read_request
 from cni.annotations import FIRST, NOTHING, TIED, Choice, has_cidrs, read_annotations, with_names
 from cni.claims import IpamClaim, claim_of, wants_again
 from cni.claimstatus import ClaimStatuses
@@ -40,7 +40,6 @@ from cni.gateways import (
 from cni.ipam import Ipam
 from cni.lastroutes import LastRoutes
 from cni.latepods import LatePod, LatePods, chosen_without_pod, sticky_address_lost
-from cni.machines import machine_of
 from cni.nadstatus import NadStatus
 from cni.netconf import (
     VERSIONS,
@@ -52,11 +51,12 @@ from cni.netconf import (
 )
 from cni.resolvconf import read_resolv_conf
 from cni.routed import await_routes, last_known, refuse_unrouted, routable_by, routed_by, routes_of
+from cni.virtual_machines import machine_of
 from cni.whereabouts import apply_defaults
 from ring.address import format_address
 from weaveipam.client.names import place_of
 from weaveipam.core.protocol.keys import claim_name
-from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal
+from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     Allocated,
@@ -273,13 +273,13 @@ class Plugin:
         )
         is_static = any(want.within for want in wanted.wants)
         try:
-            answer = _expect(Allocated, await self._ask(request), named=is_static)
+            response = _expect(Allocated, await self._ask(request), named=is_static)
         except CniError as error:
             raise await self._explain_rejection(error, environment, wanted, pod) from None
-        allocation = answer.allocation
+        allocation = response.allocation
         # `_allocate_for_claim` replaces a claim's addresses on purpose, which needs no warning.
-        if answer.lost and not (is_static and pod.claim):
-            self._warn_pod(environment, pod, sticky_address_lost(environment.ifname, answer))
+        if response.lost and not (is_static and pod.claim):
+            self._warn_pod(environment, pod, sticky_address_lost(environment.ifname, response))
 
         try:
             await self._confirm_address_space(wanted)
@@ -422,10 +422,10 @@ class Plugin:
             routable=routable_by(known_routes),
             dry_run=True,
         )
-        answer = await self._ask(request)
-        if not isinstance(answer, Allocated):
+        response = await self._ask(request)
+        if not isinstance(response, Allocated):
             return []
-        return [given.pool for given in answer.allocation.given]
+        return [given.pool for given in response.allocation.given]
 
     # ADD: sticky addresses
 
@@ -479,10 +479,10 @@ class Plugin:
 
     async def _release_in(self, network: str, key: str) -> bool:
         """Release a key in one network, and return whether it had addresses there."""
-        answer = await self._ask(Release(key=key, network=network))
-        if isinstance(answer, Refusal) and answer.reason is Reason.NOT_FOUND:
+        response = await self._ask(Release(key=key, network=network))
+        if isinstance(response, Refusal) and response.reason is Reason.NOT_FOUND:
             return False
-        return bool(_expect(Released, answer).allocations)
+        return bool(_expect(Released, response).allocations)
 
     async def _find_allocations(self, key: str) -> tuple[Allocation, ...]:
         """Return the allocations of a key in all networks."""
@@ -491,10 +491,10 @@ class Plugin:
     async def _check(self, network: Network, key: str) -> None:
         """Fail unless the key has addresses, and `prevResult` contains all of them."""
         previous = read_previous(network)
-        answer = await self._ask(Lookup(key=key))
-        if isinstance(answer, Refusal) and (in_other_networks := await self._find_allocations(key)):
-            answer = await self._ask(Lookup(key=key, network=in_other_networks[0].network))
-        allocation = _expect(LookupResult, answer).allocation
+        response = await self._ask(Lookup(key=key))
+        if isinstance(response, Refusal) and (in_other_networks := await self._find_allocations(key)):
+            response = await self._ask(Lookup(key=key, network=in_other_networks[0].network))
+        allocation = _expect(LookupResult, response).allocation
         if allocation is None:
             raise CniError(Code.NOTHING_HELD, f"{key} holds no address", "run DEL and ADD again")
         missing = [given for given in allocation.given if (given.family, given.range.start) not in previous]
@@ -521,14 +521,14 @@ def _labels_of(found: Pod | Namespace | None) -> tuple[tuple[str, str], ...] | N
     return tuple(sorted(found.labels.items()))
 
 
-def _expect(kind: type[A], answer: Answer, *, named: bool = False) -> A:
+def _expect(kind: type[A], response: Response, *, named: bool = False) -> A:
     """
     Narrow the node's response to the type that its request returns. `named` is passed to `refused`.
 
     Raises:
         CniError: the node rejected the request.
     """
-    if isinstance(answer, Refusal):
-        raise refused(answer, named=named)
-    assert isinstance(answer, kind), f"{type(answer).__name__} does not answer this"
-    return answer
+    if isinstance(response, Refusal):
+        raise refused(response, named=named)
+    assert isinstance(response, kind), f"{type(response).__name__} does not answer this"
+    return response

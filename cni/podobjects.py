@@ -92,8 +92,8 @@ class PodObjects:
 
     async def _ranges(self) -> list[PoolRange]:
         """The ranges of all pools."""
-        answer = await self._ask(GetPools())
-        pools = [use.pool for use in answer.pools] if isinstance(answer, PoolList) else []
+        response = await self._ask(GetPools())
+        pools = [use.pool for use in response.pools] if isinstance(response, PoolList) else []
         return [part for pool in pools if pool.network == DEFAULT_NETWORK for part in pool.ranges]
 
     async def _list(self) -> tuple[Pod, ...]:

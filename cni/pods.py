@@ -14,10 +14,10 @@ from cni.latepods import LatePods
 from cni.nadstatus import NadStatus
 from cni.plugin import Plugin
 from cni.podobjects import PodObjects
-from cni.vanished import INTERVAL_S, Vanished
+from cni.vanished_pods import INTERVAL_S, Vanished
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.keys import CNI
-from weaveipam.core.protocol.requests import Answer, Ask, Request
+from weaveipam.core.protocol.requests import Ask, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, GetAllocations, Release, Released
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
 from weaveipam.daemon.tasks import run_beside
@@ -122,7 +122,7 @@ class Boots:
         self._begun = not boot
         self._beginning = asyncio.Lock()
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """
         Sends a request to the daemon.
 
@@ -139,13 +139,15 @@ class Boots:
         async with self._beginning:
             if self._begun:
                 return
-            answer = await self._ask(Collect(CNI, (), network=None, boot=self._boot))
-            if not isinstance(answer, Released):
+            response = await self._ask(Collect(CNI, (), network=None, boot=self._boot))
+            if not isinstance(response, Released):
                 return  # the next call tries again
             self._begun = True
-            if answer.allocations:
+            if response.allocations:
                 detail = "pods of earlier boots are gone; their addresses were released"
-                self._report(Report.info("boot-released", allocations=len(answer.allocations), detail=detail))
+                self._report(
+                    Report.info("boot-released", allocations=len(response.allocations), detail=detail)
+                )
 
     async def record(self) -> None:
         """Records this boot for pods that were imported since `begin`, so that a reboot releases them too."""

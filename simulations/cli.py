@@ -18,7 +18,7 @@ from simulations.bench.cli import bench, bench_compare, scale
 from simulations.explorer.cli import explore
 from simulations.options import (
     NO_FAULTS,
-    Cannot,
+    CommandError,
     examples,
     fault_names,
     file_options,
@@ -150,7 +150,7 @@ def run(  # noqa: PLR0913 - an argument for each option
     try:
         sys.exit(carry_out([replace(plan, seed=seed) for seed in seeds], run_plan, options))
     except ClusterError as error:
-        raise Cannot(str(error)) from None
+        raise CommandError(str(error)) from None
 
 
 @examples("list")
@@ -204,14 +204,14 @@ def hosts(
     """
     if scenario == SWARM:
         raise click.UsageError(f"{SWARM} only runs in virtual time. `list` shows the scenarios")
-    from simulations.testbeds.hosts.play import play  # noqa: PLC0415 - help must be quick
+    from simulations.testbeds.hosts.runner import play  # noqa: PLC0415 - help must be quick
 
     drawn = secrets.randbelow(_DRAWN_SEEDS_COUNT) if seed is None else seed
     try:
         with Meter(scenario, sys.stderr) as meter:
             outcome = play(scenario, nodes=nodes, minutes=minutes, seed=drawn, watch=meter.show)
     except CannotError as error:
-        raise Cannot(str(error)) from None
+        raise CommandError(str(error)) from None
     except KeyboardInterrupt:
         print("interrupted", file=sys.stderr)
         sys.exit(EXIT_INTERRUPTED)

@@ -33,12 +33,12 @@ from simulations.testbeds.hosts.conflist import (
     PluginError,
     addresses_of,
 )
+from simulations.testbeds.hosts.demo_output import STRIP_CELLS, DemoOutput, size_of
 from simulations.testbeds.hosts.namespaces import Lab, ping, routes_via, why_unavailable
 from simulations.testbeds.hosts.place import Network
 from simulations.testbeds.hosts.processes import Daemon, DaemonError, HttpError
 from simulations.testbeds.hosts.relay import Relay
-from simulations.testbeds.hosts.routed import RoutesProcess
-from simulations.testbeds.hosts.story import STRIP_CELLS, Story, size_of
+from simulations.testbeds.hosts.routed_cluster import RoutesProcess
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.state import read_state
 
@@ -65,7 +65,7 @@ class Pod:
 class Demo:
     """The chapters, in order; each adds its claims to the story."""
 
-    def __init__(self, story: Story, directory: Path, network: Network) -> None:
+    def __init__(self, story: DemoOutput, directory: Path, network: Network) -> None:
         """
         Install the CNI program and prepare the daemons, without starting them.
 
@@ -106,9 +106,9 @@ class Demo:
         self.give_back()
         self.story.claim(
             "no address was allocated twice",
-            not self.cluster.answers.duplicates,
-            "; ".join(self.cluster.answers.duplicates[:3])
-            or f"{self.cluster.answers.answers_count} responses from the CNI plugin",
+            not self.cluster.responses.duplicates,
+            "; ".join(self.cluster.responses.duplicates[:3])
+            or f"{self.cluster.responses.answers_count} responses from the CNI plugin",
         )
 
     def form(self) -> None:
@@ -227,7 +227,7 @@ class Demo:
         """Every container is deleted."""
         self.story.chapter("Release all addresses")
         for pod in self._pods:
-            self.cluster.answers.returned(pod.attachment.container_id)
+            self.cluster.responses.returned(pod.attachment.container_id)
             self._runtimes[pod.host].delete(pod.attachment)
         jobs = [
             (name, container)
@@ -285,7 +285,7 @@ class Demo:
         container = f"pod{len(self._pods) + 1}-{host}"
         attachment = Attachment(container, self._lab.add_pod())
         addresses = addresses_of(self._runtimes[host].add(attachment))
-        self.cluster.answers.given(container, addresses)
+        self.cluster.responses.given(container, addresses)
         self._pods.append(Pod(host, attachment, addresses[0]))
         self.story.say(f"{container} has {', '.join(addresses)}")
 
@@ -310,8 +310,8 @@ class Demo:
         inside = ping(alpha.attachment.netns, beta.address), ping(beta.attachment.netns, alpha.address)
         across = ping(alpha.attachment.netns, gamma.address, timeout_s=0.6)
         self.story.claim("pods on one side ping each other", None not in inside, "alpha and beta")
-        answer = "no reply" if across is None else "a reply"
-        self.story.claim("no ping crosses the partition", across is None, f"alpha to gamma: {answer}")
+        response = "no reply" if across is None else "a reply"
+        self.story.claim("no ping crosses the partition", across is None, f"alpha to gamma: {response}")
 
     def _seen_apart(self) -> bool:
         here, there = self.cluster.states("alpha"), self.cluster.states("gamma")
@@ -332,14 +332,14 @@ class Demo:
 
     def _addresses_by_host(self) -> list[tuple[str, ...]]:
         """The allocations as columns, one for each host, cut to a few rows."""
-        containers = sorted(self.cluster.answers.held().items())
+        containers = sorted(self.cluster.responses.held().items())
         columns = [
             [" ".join(addresses) for label, addresses in containers if name in label] for name in NAMES
         ]
         return list(zip_longest(*(column[:4] for column in columns), fillvalue=""))
 
     def _addresses_held(self) -> list[str]:
-        return [address for addresses in self.cluster.answers.held().values() for address in addresses]
+        return [address for addresses in self.cluster.responses.held().values() for address in addresses]
 
     def _addresses_listed(self) -> list[str]:
         """The addresses in every daemon's table."""
@@ -402,7 +402,7 @@ def main(*, loopback: bool = False) -> int:
     Args:
         loopback: Whether to stay on loopback addresses even if namespaces are available.
     """
-    story = Story(NAMES)
+    story = DemoOutput(NAMES)
     if sys.platform != "linux":
         story.failure("the demo requires Linux, because the CNI plugin runs only on Linux")
         return 1

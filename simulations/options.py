@@ -22,7 +22,7 @@ F = TypeVar("F", bound=Callable[..., object])
 NO_FAULTS = "none"
 
 
-class Cannot(click.ClickException):
+class CommandError(click.ClickException):
     """Ends the program with a sentence on standard error."""
 
     exit_code = EXIT_CANNOT
@@ -83,7 +83,7 @@ def runnable_scenario(_context: click.Context, _option: click.Parameter, name: s
         raise click.BadParameter(f"there is no scenario {name!r}. {hint}")
     missing = scenarios.missing(scenarios.load(name))
     if missing is not None:
-        raise Cannot(f"the scenario {name} cannot run yet: it {missing}")
+        raise CommandError(f"the scenario {name} cannot run yet: it {missing}")
     return name
 
 

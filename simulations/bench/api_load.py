@@ -18,11 +18,11 @@ from simulations.bench.bench import Bench
 from simulations.bench.claims import for_each
 from simulations.bench.results import Row, Table
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
-from simulations.testbeds.hosts.announcing import create_service, create_slice
+from simulations.testbeds.hosts.announcing_cluster import create_service, create_slice
 from simulations.testbeds.installation import NAMESPACE, apply, install, slice_of
 from weaveipam.config.config import load
 from weaveipam.controller.manager import in_background
-from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.status import Forming, GetForming, MemberList
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
@@ -244,7 +244,7 @@ async def _start(stack: AsyncExitStack, access: Access, directory: Path, number:
     config = load({"kubernetes": True, "data_dir": str(folder)}, {}, None, host_name=name)
     here = Endpoint(_address(number), 6783)
 
-    async def ask(request: Request) -> Answer:
+    async def ask(request: Request) -> Response:
         if isinstance(request, GetForming):
             return Forming(time.monotonic(), Peer(name, 1), here, CLUSTER, sizes.daemons - 1, ())
         return MemberList(())

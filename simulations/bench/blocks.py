@@ -61,7 +61,7 @@ class _Pods:
         self.world.timeline.after(self.rng.expovariate(self.starts_per_s), self.start)
 
     def _answered(self, machine: Machine, key: str, answered: Answered | None) -> None:
-        if answered is not None and isinstance(answered.answer, Allocated):
+        if answered is not None and isinstance(answered.response, Allocated):
             self.world.timeline.after(self.rng.expovariate(1 / HOLD_S), self._end, machine, key)
 
     def _end(self, machine: Machine, key: str) -> None:

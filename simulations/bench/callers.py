@@ -29,7 +29,7 @@ class CallError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Spell:
+class CallSeries:
     """Several calls, one after the other or concurrent."""
 
     seconds: tuple[float, ...]
@@ -50,7 +50,7 @@ class Program:
     netns: str = "/var/run/netns/bench"
     """Of all containers; an IPAM program never enters it."""
 
-    def call(self, verb: str, first: int, count: int, at_once: int = 1) -> Spell:
+    def call(self, verb: str, first: int, count: int, at_once: int = 1) -> CallSeries:
         """
         Call it for that many containers, numbered from `first`.
 
@@ -63,14 +63,16 @@ class Program:
             "CNI_PATH": str(self.path.parent),
         }
         command = map(str, (self.callers, self.path, self.config, at_once, first, count))
-        with self.config.with_suffix(".answers").open("w+b") as answers:
-            ran = subprocess.run([*command], env=environ, stdout=subprocess.PIPE, stderr=answers, check=False)
+        with self.config.with_suffix(".answers").open("w+b") as responses:
+            ran = subprocess.run(
+                [*command], env=environ, stdout=subprocess.PIPE, stderr=responses, check=False
+            )
             if ran.returncode != 0:
-                answers.seek(0)
-                said = answers.read().decode(errors="replace")[-ANSWER_CHARACTERS:]
+                responses.seek(0)
+                said = responses.read().decode(errors="replace")[-ANSWER_CHARACTERS:]
                 raise CallError(f"{self.path.name} {verb} failed; the end of its answers: {said}")
         wall_ns, *each_ns = map(int, ran.stdout.split())
-        return Spell(tuple(duration_ns / 1e9 for duration_ns in each_ns), wall_ns / 1e9)
+        return CallSeries(tuple(duration_ns / 1e9 for duration_ns in each_ns), wall_ns / 1e9)
 
 
 def configuration(path: Path, ipam: Mapping[str, object]) -> Path:

@@ -13,7 +13,7 @@ from simulations.bench.bench import FailedError
 from simulations.bench.page import missed, section
 from simulations.bench.published import PART_ALIASES, benchmarks_page, scale_page
 from simulations.bench.results import Entry, FleetRun, Results, Table, Taken
-from simulations.options import Cannot, examples, names_option
+from simulations.options import CommandError, examples, names_option
 from simulations.simulator.session import EXIT_INTERRUPTED
 
 PAGE = Path("docs/reference/benchmarks.md")
@@ -68,7 +68,7 @@ def bench(*, only: list[str] | None, share: float, out: Path) -> None:
     report summarizes them.
     """
     if not out.parent.is_dir():
-        raise Cannot(f"the directory {out.parent} does not exist. Create it, or use another --out")
+        raise CommandError(f"the directory {out.parent} does not exist. Create it, or use another --out")
     results = _results(out.with_suffix(".json"), Taken)
     chosen = _parts() if only is None else {PART_ALIASES.get(name, name) for name in only}
     status = _measure((_part(name, share) for name in _parts() if name in chosen), results)
@@ -78,7 +78,7 @@ def bench(*, only: list[str] | None, share: float, out: Path) -> None:
 
 def _part(name: str, share: float) -> Iterator[Taken]:
     from simulations.bench.parts import PARTS  # noqa: PLC0415 - help must be quick
-    from simulations.bench.taking import take  # noqa: PLC0415 - as above
+    from simulations.bench.run_benchmark import take  # noqa: PLC0415 - as above
 
     taken = take(name, PARTS[name], share, _tell)
     yield taken
@@ -194,7 +194,7 @@ def _results(path: Path, kind: type[Entry]) -> Results[Entry]:
     try:
         return Results(path, kind)
     except (OSError, ValueError, LookupError, TypeError) as error:
-        raise Cannot(f"{path} is not a file of results: {error}") from None
+        raise CommandError(f"{path} is not a file of results: {error}") from None
 
 
 def _tell(line: str) -> None:

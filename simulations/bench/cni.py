@@ -7,8 +7,8 @@ from statistics import median
 from typing import TypeAlias
 
 from simulations.bench.bench import Bench
-from simulations.bench.callers import Spell
-from simulations.bench.peers import ECHO, HOST_LOCAL, NOTHING, OURS, Peers, peers, version
+from simulations.bench.callers import CallSeries
+from simulations.bench.plugins import ECHO, HOST_LOCAL, NOTHING, OURS, Peers, peers, version
 from simulations.bench.results import Row, Table
 from simulations.bench.timing import percentile
 
@@ -44,7 +44,7 @@ class Times:
 
     def __init__(self, peers: Peers) -> None:
         self._peers = peers
-        self._spells: dict[tuple[str, Load], list[Spell]] = {}
+        self._spells: dict[tuple[str, Load], list[CallSeries]] = {}
 
     def take(self, load: Load, count: int) -> None:
         """Call ADD for this many containers, and then DEL."""

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from simulations.bench.results import Results, Taken
-from simulations.report.words import reading
+from simulations.report.formatting import reading
 
 FACTOR_MIN = 1.15
 """Smallest change that is reported: medians of equal runs differ by some percent."""

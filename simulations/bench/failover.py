@@ -19,7 +19,7 @@ from typing import NamedTuple
 from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
-from simulations.testbeds.hosts.announcing import AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
 from simulations.testbeds.hosts.callers import OPEN
 from simulations.testbeds.hosts.keepalived import PROGRAM, Keepalived
 from simulations.testbeds.hosts.namespaces import why_unavailable
@@ -235,7 +235,7 @@ def _work_on_a_node(bench: Bench, site: _Site) -> Table:
             work(site, AWAY_S * min(1.0, bench.share))
             time.sleep(2.0)
         failed = [len(callers.failures) for callers in (ours, theirs)]
-        moved = [sum(len(names) > 1 for names in callers.answers.values()) for callers in (ours, theirs)]
+        moved = [sum(len(names) > 1 for names in callers.responses.values()) for callers in (ours, theirs)]
         rows.append(Row(text=f"{name}: failed connections", unit="", values=failed, bar=[0, None]))
         bar = None if work is _drain else [0, None]
         rows.append(Row(text=f"{name}: addresses that moved, of 2", unit="", values=moved, bar=bar))

@@ -10,10 +10,10 @@ from multiprocessing.connection import Connection
 
 from simulations.bench.bench import FailedError
 from simulations.bench.results import FleetRun, Key
+from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import Fleet, Shape
 from simulations.scale.measures import Measurement
 from simulations.scale.policies import POLICIES
-from simulations.scale.spreading import Readings
 from simulations.simulator.timeline import Timeline
 from simulations.sources import commit
 

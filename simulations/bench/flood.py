@@ -31,7 +31,7 @@ WORDS: dict[Kind | None, str] = {None: "quiet", "noise": "random bytes", "foreig
 
 
 @dataclass(frozen=True, slots=True)
-class Weather:
+class FloodResult:
     """One kind of flood, and the measurements under it."""
 
     target: str
@@ -72,9 +72,9 @@ def measure(bench: Bench) -> list[Table]:
         start(daemon)
         here = daemon.plan.place.bind
         weathers = {
-            "quiet": Weather(here),
-            "sent elsewhere": Weather(f"127.0.0.1:{free_port()}", "noise"),
-            **{WORDS[kind]: Weather(here, kind) for kind in get_args(Kind)},
+            "quiet": FloodResult(here),
+            "sent elsewhere": FloodResult(f"127.0.0.1:{free_port()}", "noise"),
+            **{WORDS[kind]: FloodResult(here, kind) for kind in get_args(Kind)},
         }
         for _ in range(bench.rounds(ROUNDS)):
             for sample in weathers.values():

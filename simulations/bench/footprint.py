@@ -11,7 +11,7 @@ from statistics import median
 from simulations.bench.bench import Bench, FailedError
 from simulations.bench.daemons import POLL_S, alone, give, start
 from simulations.bench.fleet_runs import fleet_runs
-from simulations.bench.peers import install
+from simulations.bench.plugins import install
 from simulations.bench.results import FleetRun, Row, Table
 from simulations.scale import live
 from simulations.scale.measures import Measurement

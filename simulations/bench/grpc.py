@@ -17,7 +17,7 @@ import grpc
 from simulations.bench.bench import Bench
 from simulations.bench.daemons import alone, give, start
 from simulations.bench.results import Row, Table
-from weaveipam.client.asynchronous import InternalClient
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.integrations.grpc import schemas
 
 HELD = 5000

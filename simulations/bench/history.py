@@ -12,7 +12,7 @@ from simulations.bench.bench import Bench
 from simulations.bench.callers import SOURCE, Program, build, configuration
 from simulations.bench.cni import VERBS, Times
 from simulations.bench.daemons import PREFIX_LENGTH, RANGE, alone, start
-from simulations.bench.peers import OURS, install
+from simulations.bench.plugins import OURS, install
 from simulations.bench.results import Row, Table
 from simulations.testbeds.hosts.processes import Daemon
 from weaveipam.config.config import HISTORY_DAYS, HISTORY_MB

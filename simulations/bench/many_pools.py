@@ -23,7 +23,7 @@ from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, define
-from weaveipam.client import asynchronous
+from weaveipam.client import internal_client
 from weaveipam.controller.machine_claims import cluster_api
 from weaveipam.controller.network_instances.objects import CLAIMS, INSTANCES
 from weaveipam.controller.pools.deletion import POOLS
@@ -273,7 +273,7 @@ async def _allocations(daemon: Daemon, count: int) -> None:
     """Waits until a daemon has so many allocations."""
     async with (
         asyncio.timeout(PATIENCE_S),
-        aclosing(asynchronous.InternalClient(str(daemon.socket))) as client,
+        aclosing(internal_client.InternalClient(str(daemon.socket))) as client,
     ):
         while len(await client.ask("GET", "/v1/allocations")) < count:  # noqa: ASYNC110 - another process
             await asyncio.sleep(0.25)

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 
 from simulations.bench.bench import Bench
-from simulations.bench.crowd import rush
 from simulations.bench.daemons import RANGE, start_all, together
+from simulations.bench.pod_burst import rush
 from simulations.bench.results import Row, Table
 from simulations.testbeds.hosts.processes import Daemon
 

@@ -71,8 +71,8 @@ def _allocate(world: World, machines: Sequence[Machine], count: int, *, durable:
 
     def heard(answered: Answered | None) -> None:
         assert answered is not None
-        assert isinstance(answered.answer, Allocated), answered.answer
-        given.append(answered.answer.allocation)
+        assert isinstance(answered.response, Allocated), answered.response
+        given.append(answered.response.allocation)
 
     rng = Random("clients")
     for number in range(count):

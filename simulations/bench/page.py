@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from simulations.bench.results import Column, Row, Table
-from simulations.report.words import reading
+from simulations.report.formatting import reading
 
 
 class Cell(NamedTuple):

@@ -15,7 +15,7 @@ from cni.conflists import MAIN_PROGRAM, Example, NetworkKind
 from simulations.bench.bench import Bench
 from simulations.bench.callers import SOURCE, Program, build, configuration
 from simulations.bench.daemons import RANGE, alone, start
-from simulations.bench.peers import HOST_LOCAL, OURS, PLUGIN_DIRECTORIES, install
+from simulations.bench.plugins import HOST_LOCAL, OURS, PLUGIN_DIRECTORIES, install
 from simulations.bench.results import Row, Table
 from simulations.testbeds.hosts.conflist import PluginError, find_plugin
 from simulations.testbeds.hosts.namespaces import Lab, why_unavailable

@@ -20,7 +20,7 @@ class Row:
 
     text: str
     unit: str
-    """As `simulations.report.words.reading` knows them; `x` for a ratio."""
+    """As `simulations.report.formatting.reading` knows them; `x` for a ratio."""
     values: Sequence[float | None]
     """By column; None: not measured."""
     bar: float | Sequence[float | None] | None = None

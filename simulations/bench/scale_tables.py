@@ -10,7 +10,7 @@ from typing import TypeAlias
 
 from simulations.bench.results import FleetRun, Row, Table
 from simulations.bench.timing import percentile
-from simulations.scale.spreading import LARGE, STATEMENTS, STATEMENTS_LARGE, statements
+from simulations.scale.dissemination import LARGE, STATEMENTS, STATEMENTS_LARGE, statements
 
 Fold: TypeAlias = Callable[[Sequence[float]], float]
 """Reduces many numbers to one."""

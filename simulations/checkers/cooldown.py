@@ -13,9 +13,9 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 
 from ring.address import subtract
+from simulations.checkers.acknowledged import Holder
 from simulations.checkers.base import Address, Questions, meet, shown
 from simulations.checkers.spans import Spans
-from simulations.checkers.told import Holder
 from simulations.simulator.facts import (
     Asked,
     Began,

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from simulations.checkers.acknowledged import Acknowledged, Holder
 from simulations.checkers.base import shown
-from simulations.checkers.told import Holder, Told
 from simulations.simulator.facts import Departed, Fact, Forgot, Moved, Observed, Taken
 
 
@@ -20,7 +20,7 @@ class Durability:
     name = "durability"
 
     def __init__(self) -> None:
-        self._told = Told()
+        self._told = Acknowledged()
         self._adrift: list[Holder] = []
         """Keys whose daemon has left, and which have not been found elsewhere since."""
         self._forgetful = False

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from simulations.checkers.acknowledged import Acknowledged, Question
 from simulations.checkers.base import CLIENTS_OWN, shown
-from simulations.checkers.told import Question, Told
 from simulations.simulator.facts import Changing, Fact, Given, Refused
 from weaveipam.core.protocol.requests.allocation import Allocate
 
@@ -25,7 +25,7 @@ class Idempotence:
     name = "idempotence"
 
     def __init__(self) -> None:
-        self._told = Told()
+        self._told = Acknowledged()
         self._wishes: dict[str, Allocate] = {}
         """The latest successful request of each key."""
         self._changing = False

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+from simulations.checkers.acknowledged import Acknowledged
 from simulations.checkers.base import Address, meet, shown
-from simulations.checkers.told import Told
 from simulations.simulator.facts import (
     Condemned,
     Down,
@@ -39,7 +39,7 @@ class Keys:
     name = "keys"
 
     def __init__(self) -> None:
-        self._others = Told()
+        self._others = Acknowledged()
         """The addresses of ordinary keys."""
         self._open: dict[int, NameAsked] = {}
         self._crossed: set[int] = set()
@@ -89,16 +89,16 @@ class Keys:
         self._held = {key: held for key, held in self._held.items() if not chosen(held.asked)}
         self._crossed.update(number for number, asked in self._open.items() if chosen(asked))
 
-    def _answer(self, asked: NameAsked, answer: NameAnswered) -> Iterator[str]:
+    def _answer(self, asked: NameAsked, response: NameAnswered) -> Iterator[str]:
         crossed = asked.request in self._crossed
         self._crossed.discard(asked.request)
-        if asked.wish is None or not answer.addresses:
+        if asked.wish is None or not response.addresses:
             return
-        new = _Held(asked, answer.addresses, answer.when)
-        if asked.wish.durable and not answer.durable:
+        new = _Held(asked, response.addresses, response.when)
+        if asked.wish.durable and not response.durable:
             yield f"{_told(new)}, but not as durable, which the client asked for"
         # An outdated answer is wrong only if the other key had the address during the whole request.
-        since = asked.when if crossed else answer.when
+        since = asked.when if crossed else response.when
         for held in (held for held in self._held.values() if held.since <= since):
             if held.asked.name != asked.name and meet(held.addresses, new.addresses):
                 yield f"{_told(new)}, but {_told(held)}"

@@ -77,11 +77,11 @@ class Majority:
             yield f"{_told(asked)} has no answer after {now - asked.when:.1f} s"
 
 
-def _judge(asked: Asked | Changing, answer: Given | Changed | Refused | Vanished) -> Iterator[str]:
-    if isinstance(answer, Refused):
-        yield f"{_told(asked)} was refused: {answer.reason}, {answer.detail}"
-    elif asked.when + PROMPT_S < answer.when:
-        yield f"{_told(asked)} took {answer.when - asked.when:.1f} s"
+def _judge(asked: Asked | Changing, response: Given | Changed | Refused | Vanished) -> Iterator[str]:
+    if isinstance(response, Refused):
+        yield f"{_told(asked)} was refused: {response.reason}, {response.detail}"
+    elif asked.when + PROMPT_S < response.when:
+        yield f"{_told(asked)} took {response.when - asked.when:.1f} s"
 
 
 def _told(asked: Asked | Changing) -> str:

@@ -120,8 +120,8 @@ class Names:
             if other.give != asked.give and _key_of(other) == key:
                 self._crossed.update((other.request, asked.request))
 
-    def _given(self, asked: Asked, answer: Given) -> Iterator[str]:
-        key, given = _key_of(asked), answer.addresses
+    def _given(self, asked: Asked, response: Given) -> Iterator[str]:
+        key, given = _key_of(asked), response.addresses
         for other, name in self._names.items():
             if other != key and meet(name.addresses, given):
                 name.addresses = ()
@@ -135,10 +135,10 @@ class Names:
             has, once = _listed(given), _listed(had)
             yield f"{asked.machine} gave {has} to {asked.key} in the name {key[1]}, which had {once}"
 
-    def _taken(self, asked: Asked, answer: Taken) -> Iterator[str]:
+    def _taken(self, asked: Asked, response: Taken) -> Iterator[str]:
         name, text = self._names.setdefault(_key_of(asked), _Name(holders={asked.life})), _name_of(asked)
         if name.is_released:
-            yield f"the name {text} was released, and {asked.machine} has {_listed(answer.addresses)} again"
+            yield f"the name {text} was released, and {asked.machine} has {_listed(response.addresses)} again"
         name.is_released = asked.request not in self._crossed and not self._is_mixed
 
 

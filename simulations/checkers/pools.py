@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from ring.address import Range, subtract
+from simulations.checkers.acknowledged import Acknowledged, Holder
 from simulations.checkers.base import shown
 from simulations.checkers.electorate import Electorate
-from simulations.checkers.told import Holder, Told
 from simulations.simulator.facts import (
     Began,
     Changed,
@@ -50,7 +50,7 @@ class Pools:
     name = "pools"
 
     def __init__(self) -> None:
-        self._told = Told()
+        self._told = Acknowledged()
         self._began = False
         """Whether the initial pools are known; before that, no address can be outside of them."""
         self._open: dict[int, _Change] = {}
@@ -113,9 +113,9 @@ class Pools:
         self._wanted.setdefault(asked.name, []).append(asked.wanted)
         self._look_again()
 
-    def _end_repeat(self, answer: Changed | Refused | Vanished) -> Iterator[str]:
-        asked, definitions = self._repeats.pop(answer.request)
-        if isinstance(answer, Changed) and asked.wanted not in (*definitions, *self._possible(asked.name)):
+    def _end_repeat(self, response: Changed | Refused | Vanished) -> Iterator[str]:
+        asked, definitions = self._repeats.pop(response.request)
+        if isinstance(response, Changed) and asked.wanted not in (*definitions, *self._possible(asked.name)):
             yield f"an operator was told that pool {asked.name} is {asked.wanted}, but that is outdated"
 
     def _confirm(self, told: Changed) -> Iterator[str]:

@@ -165,37 +165,36 @@ class Records:
         if asked.give != bool(key.addresses):
             key.addresses = None
 
-    def _answer(self, answer: RecordAnswered) -> Iterator[str]:
-        key = self._keys[answer.key]
-        asked, key.asked, key.quiet_at = key.asked, None, answer.when + QUIET_S
+    def _answer(self, response: RecordAnswered) -> Iterator[str]:
+        key = self._keys[response.key]
+        asked, key.asked, key.quiet_at = key.asked, None, response.when + QUIET_S
         assert asked is not None
-        had, has = key.addresses, answer.addresses
-        key.holders |= answer.holders
+        had, has = key.addresses, response.addresses
+        key.holders |= response.holders
         if has is None:
-            if had and answer.is_healthy:
-                text = f"{asked.machine} rejected {answer.key}, which has {_listed(had)}: {answer.detail}"
+            if had and response.is_healthy:
+                text = f"{asked.machine} rejected {response.key}, which has {_listed(had)}: {response.detail}"
                 yield from self._report("refused", key, text)
             return
         if had and had != has:
-            text = f"{asked.machine} gave {_listed(has)} to {answer.key}, which had {_listed(had)}"
+            text = f"{asked.machine} gave {_listed(has)} to {response.key}, which had {_listed(had)}"
             yield from self._report("changed", key, text)
-        yield from self._check_taken(answer.key, asked.machine, has)
+        yield from self._check_taken(response.key, asked.machine, has)
         if had != has:
             waits_for_quorum = key.kind == "sticky" or (key.kind == "cluster" and asked.give)
-            has_two_disks = answer.is_healthy or min(self._electors.values(), default=0) >= QUORUM_OF_TWO
+            has_two_disks = response.is_healthy or min(self._electors.values(), default=0) >= QUORUM_OF_TWO
             key.addresses = None if key.is_crossed else has
             key.life = max(self._lives.get(asked.machine, ()), default=None)
-            key.stated_at, key.is_replicated = answer.when, waits_for_quorum and has_two_disks
+            key.stated_at, key.is_replicated = response.when, waits_for_quorum and has_two_disks
 
-    def _release_other(self, asked: Asked, answer: Taken) -> Iterator[str]:
+    def _release_other(self, asked: Asked, response: Taken) -> Iterator[str]:
         key = self._keys.setdefault(asked.key, _Key("ordinary"))
         if key.addresses == () and key.is_replicated:
-            text = (
-                f"{asked.key} was released, and {asked.machine} had {_listed(answer.addresses)} for it again"
-            )
+            addresses = _listed(response.addresses)
+            text = f"{asked.key} was released, and {asked.machine} had {addresses} for it again"
             yield from self._report("revived", key, text)
         if not any(other.give and other.key == asked.key for other in self._questions):
-            key.addresses, key.stated_at, key.is_replicated = (), answer.when, False
+            key.addresses, key.stated_at, key.is_replicated = (), response.when, False
             key.holders.add(asked.machine)
 
     # Checks

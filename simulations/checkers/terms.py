@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from simulations.checkers.told import Told
+from simulations.checkers.acknowledged import Acknowledged
 from simulations.simulator.facts import Fact, Given, Observed
 
 
@@ -21,7 +21,7 @@ class Terms:
     name = "terms"
 
     def __init__(self) -> None:
-        self._told = Told()
+        self._told = Acknowledged()
         self._any = False
         """Whether there was any temporary allocation."""
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from simulations.checkers.acknowledged import Acknowledged, Holder
 from simulations.checkers.base import Address, shown
 from simulations.checkers.spans import Spans
-from simulations.checkers.told import Holder, Told
 from simulations.simulator.facts import Asked, Emptied, Fact, Forgot, Moved
 
 
@@ -20,7 +20,7 @@ class Uniqueness:
     name = "uniqueness"
 
     def __init__(self) -> None:
-        self._told = Told()
+        self._told = Acknowledged()
         self._noted: dict[Holder, tuple[Address, ...]] = {}
         """The entries of each key in `_holders`."""
         self._holders: Spans[Holder] = Spans()

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 
-from simulations.explorer import left_out, parked
-from simulations.explorer.atlas import WORLDS
+from simulations.explorer import parked, weakened_rules
+from simulations.explorer.catalog import WORLDS
 from simulations.explorer.invariants import Invariant
 from simulations.explorer.worlds import Claim, World, promised
 from weaveipam.core.rules import Rules
@@ -58,47 +58,54 @@ _OWNER_UNASKED = replace(
 
 CASES: Mapping[str, Case] = MappingProxyType(
     {
-        "R1": Case(left_out.AnythingNew(), WORLDS["again"]),
-        "R2": Case(left_out.TrustsFenced(), _SMALL),
-        "R2-serves": Case(left_out.ServesFenced(), _SMALL, (Invariant.NOTHING_LOST,)),
-        "R3": Case(left_out.GrowsInBallot(), WORLDS["chain"]),
-        "R4": Case(left_out.Majority(), _UNSEEN),
-        "R4-alone": Case(left_out.Alone(), World(seeds="abx", owners="ax")),
-        "R4-affirmed": Case(left_out.Unaffirmed(), WORLDS["electors"]),
-        "R4-half": Case(left_out.EitherHalf(), replace(WORLDS["apart"], seeds="ad"), (Invariant.AGREEMENT,)),
-        "R5": Case(left_out.AtOnce(), _SET_ASIDE),
-        "R6": Case(left_out.GoesOn(), World(seeds="ax", owners="ax", proposers="a", claim=Claim.FORCED)),
-        "R7": Case(left_out.HeardOrNot(), replace(WORLDS["mistaken"], seeds="ax")),
-        "admitted": Case(left_out.OneElector(), WORLDS["electors"]),
-        "enrols": Case(left_out.AdmitsAnyway(), WORLDS["growing"]),
-        "uses": Case(
-            left_out.GivesUpUsed(), World(seeds="ab", owners="b", users="b", extents=(None,)), _POOLS
+        "R1": Case(weakened_rules.AnythingNew(), WORLDS["again"]),
+        "R2": Case(weakened_rules.TrustsFenced(), _SMALL),
+        "R2-serves": Case(weakened_rules.ServesFenced(), _SMALL, (Invariant.NOTHING_LOST,)),
+        "R3": Case(weakened_rules.GrowsInBallot(), WORLDS["chain"]),
+        "R4": Case(weakened_rules.Majority(), _UNSEEN),
+        "R4-alone": Case(weakened_rules.Alone(), World(seeds="abx", owners="ax")),
+        "R4-affirmed": Case(weakened_rules.Unaffirmed(), WORLDS["electors"]),
+        "R4-half": Case(
+            weakened_rules.EitherHalf(), replace(WORLDS["apart"], seeds="ad"), (Invariant.AGREEMENT,)
         ),
-        "votes": Case(left_out.DropsVotes(), WORLDS["both-grow"]),
-        "taken-up": Case(left_out.AsksOnce(), WORLDS["taken-up"], _POOLS),
-        "late-call": Case(left_out.FollowsLastCall(), WORLDS["given-up"], _POOLS),
-        "answer-stands": Case(left_out.AnswerStands(), WORLDS["growing"]),
-        "passed-over": Case(left_out.TakesItForMade(), WORLDS["passed-over"], (Invariant.AGREEMENT,)),
-        "admits": Case(left_out.AdmitsAll(), WORLDS["unenrolled"], (Invariant.ADMITTED,)),
-        "majority": Case(left_out.AnyElector(), WORLDS["two-pools"]),
-        "new-electors": Case(left_out.ElectsSilently(), WORLDS["new-electors"], (Invariant.ADMITTED,)),
-        "closed": Case(left_out.FreesAtOnce(), replace(_UNSEEN, by_majority=True)),
-        "absent": Case(left_out.ServesAbsent(), parked.MARK_KNOWN),
-        "renewed": Case(left_out.FreesOldTokens(), parked.MARK_UNKNOWN),
-        "late-grant": Case(left_out.TakesLateGrants(), WORLDS["late-grant"]),
-        "owners": Case(left_out.AsksNoOwner(), _OWNER_UNASKED, _POOLS),
-        "withheld": Case(left_out.FollowsLastBallot(), WORLDS["owner-left-out"], _POOLS),
-        "restated": Case(left_out.KeepsTokens(), WORLDS["excluded"], _POOLS),
-        "caught-up": Case(left_out.LearnsOwnersLater(), WORLDS["missed"]),
-        "own-ballot": Case(left_out.AnyBallot(), WORLDS["outvoted"]),
-        "lost-majority": Case(left_out.HearsFenced(), WORLDS["lost-majority"], _POOLS),
-        "skips": Case(left_out.CountsOn(), WORLDS["unheard-of"], (Invariant.LATEST,)),
-        "name-stored": Case(left_out.NamesAlone(), WORLDS["name-taken"]),
-        "names-frozen": Case(left_out.StoresMeanwhile(), WORLDS["name-taken"]),
-        "names-passed": Case(left_out.KeepsNames(), WORLDS["name-of-old-elector"]),
-        "name-ended": Case(left_out.EndsAnyUse(), WORLDS["name-used-again"]),
-        "end-stored": Case(left_out.ForgetsEnds(), WORLDS["name-ended"], (Invariant.RELEASED,)),
-        "names-listed": Case(left_out.KeepsOldRecords(), WORLDS["end-forgotten"], (Invariant.RELEASED,)),
+        "R5": Case(weakened_rules.AtOnce(), _SET_ASIDE),
+        "R6": Case(
+            weakened_rules.IgnoresOwnRemoval(),
+            World(seeds="ax", owners="ax", proposers="a", claim=Claim.FORCED),
+        ),
+        "R7": Case(weakened_rules.HeardOrNot(), replace(WORLDS["mistaken"], seeds="ax")),
+        "admitted": Case(weakened_rules.OneElector(), WORLDS["electors"]),
+        "enrols": Case(weakened_rules.AdmitsAnyway(), WORLDS["growing"]),
+        "uses": Case(
+            weakened_rules.GivesUpUsed(), World(seeds="ab", owners="b", users="b", extents=(None,)), _POOLS
+        ),
+        "votes": Case(weakened_rules.DropsVotes(), WORLDS["both-grow"]),
+        "taken-up": Case(weakened_rules.AsksOnce(), WORLDS["taken-up"], _POOLS),
+        "late-call": Case(weakened_rules.FollowsLastCall(), WORLDS["given-up"], _POOLS),
+        "answer-stands": Case(weakened_rules.AnswerStands(), WORLDS["growing"]),
+        "passed-over": Case(weakened_rules.TakesItForMade(), WORLDS["passed-over"], (Invariant.AGREEMENT,)),
+        "admits": Case(weakened_rules.AdmitsAll(), WORLDS["unenrolled"], (Invariant.ADMITTED,)),
+        "majority": Case(weakened_rules.AnyElector(), WORLDS["two-pools"]),
+        "new-electors": Case(weakened_rules.ElectsSilently(), WORLDS["new-electors"], (Invariant.ADMITTED,)),
+        "closed": Case(weakened_rules.FreesAtOnce(), replace(_UNSEEN, by_majority=True)),
+        "absent": Case(weakened_rules.ServesAbsent(), parked.MARK_KNOWN),
+        "renewed": Case(weakened_rules.FreesOldTokens(), parked.MARK_UNKNOWN),
+        "late-grant": Case(weakened_rules.TakesLateGrants(), WORLDS["late-grant"]),
+        "owners": Case(weakened_rules.AsksNoOwner(), _OWNER_UNASKED, _POOLS),
+        "withheld": Case(weakened_rules.FollowsLastBallot(), WORLDS["owner-left-out"], _POOLS),
+        "restated": Case(weakened_rules.KeepsTokens(), WORLDS["excluded"], _POOLS),
+        "caught-up": Case(weakened_rules.LearnsOwnersLater(), WORLDS["missed"]),
+        "own-ballot": Case(weakened_rules.AnyBallot(), WORLDS["outvoted"]),
+        "lost-majority": Case(weakened_rules.HearsFenced(), WORLDS["lost-majority"], _POOLS),
+        "skips": Case(weakened_rules.CountsOn(), WORLDS["unheard-of"], (Invariant.LATEST,)),
+        "name-stored": Case(weakened_rules.NamesAlone(), WORLDS["name-taken"]),
+        "names-frozen": Case(weakened_rules.StoresMeanwhile(), WORLDS["name-taken"]),
+        "names-passed": Case(weakened_rules.KeepsNames(), WORLDS["name-of-old-elector"]),
+        "name-ended": Case(weakened_rules.EndsAnyUse(), WORLDS["name-used-again"]),
+        "end-stored": Case(weakened_rules.ForgetsEnds(), WORLDS["name-ended"], (Invariant.RELEASED,)),
+        "names-listed": Case(
+            weakened_rules.KeepsOldRecords(), WORLDS["end-forgotten"], (Invariant.RELEASED,)
+        ),
     }
 )
 """By the rule that is left out. `docs/design/safety.md` has the same names."""

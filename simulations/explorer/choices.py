@@ -13,7 +13,7 @@ from ring.ring import Peer
 from simulations.explorer.member import POOL, Member, Step
 from simulations.explorer.old_release import OldProposal
 from simulations.explorer.shell import Shell
-from simulations.explorer.words import names, pools
+from simulations.explorer.step_labels import names, pools
 from simulations.explorer.worlds import Claim, World, pool
 from weaveipam.core.decisions.acceptor import AcceptorState
 from weaveipam.core.decisions.ballot import DecisionRequest, Proposal

@@ -12,8 +12,8 @@ from random import Random
 
 import click
 
-from simulations.explorer.atlas import WORLDS
 from simulations.explorer.cases import CASES, Case
+from simulations.explorer.catalog import WORLDS
 from simulations.explorer.graph import Graph
 from simulations.explorer.invariants import Checker, Invariant
 from simulations.explorer.search import Found, Searched, breadth_first, walk

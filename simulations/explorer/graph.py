@@ -18,7 +18,7 @@ from ring.ring import Peer
 from simulations.explorer.choices import Scene, choices
 from simulations.explorer.member import Member, SentMessage, Step
 from simulations.explorer.shell import Shell
-from simulations.explorer.words import heard
+from simulations.explorer.step_labels import heard
 from simulations.explorer.worlds import SETTLE, Claim, World
 from weaveipam.core.protocol.messages.voting import AdmissionRequest
 from weaveipam.core.rules import Rules
@@ -92,7 +92,7 @@ class Graph:
         chosen: list[tuple[int, Callable[[], _Turn]]] = []
         for at, number in acting:
             pending = sent & (self._inboxes[self._peers[at]] | self._broadcast)
-            hearings += [(at, partial(self._hearing, number, bit, shell)) for bit in _bits(pending)]
+            hearings += [(at, partial(self._probe_results, number, bit, shell)) for bit in _bits(pending)]
             for words, step in choices(self.world, shell, self.members[number], scene):
                 chosen.append((at, partial(self._turn, number, words, step)))
         rng.shuffle(hearings)
@@ -149,13 +149,13 @@ class Graph:
         if found is None:
             found = [*self._own_turns(number, scene)]
             for bit in _bits(pending):
-                turn = self._hearing(number, bit, self._shell(scene))
+                turn = self._probe_results(number, bit, self._shell(scene))
                 if turn.after != number or turn.messages:
                     found.append(turn)
             self._turns[key] = found
         return found
 
-    def _hearing(self, number: int, message_number: int, shell: Shell) -> _Turn:
+    def _probe_results(self, number: int, message_number: int, shell: Shell) -> _Turn:
         key = (number, message_number, shell)
         found = self._heard.get(key)
         if found is None:

@@ -87,14 +87,14 @@ class World:
     def members(self) -> tuple[Member, ...]:
         """The first states of all members."""
         pools = (pool(Range(0, len(self.owners))),)
-        birth = ClusterGenesis(b"", tuple(Peer(name, 1) for name in sorted(self.seeds)), pools)
+        genesis = ClusterGenesis(b"", tuple(Peer(name, 1) for name in sorted(self.seeds)), pools)
         owners = [Peer(name, 1) for name in self.owners]
         ring = Ring.of(Run(at, at + 1, Token(0, 0), peer, peer) for at, peer in enumerate(owners))
         config = replace(
-            first_config(birth), by_majority=self.by_majority, absent=() if self.marked else None
+            first_config(genesis), by_majority=self.by_majority, absent=() if self.marked else None
         )
         return tuple(
-            Member(replace(AcceptorState.new(peer, birth), config=config), ring) for peer in self.peers
+            Member(replace(AcceptorState.new(peer, genesis), config=config), ring) for peer in self.peers
         )
 
 

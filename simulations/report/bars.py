@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from simulations.report.formatting import count, duration, moment
 from simulations.report.markup import Child, Markup, el, many
 from simulations.report.plot import WIDTH, percent
 from simulations.report.scene import Scene
-from simulations.report.words import count, duration, moment
 from simulations.simulator.outcome import Mark
 
 BAR_PX = 18

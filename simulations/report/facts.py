@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from simulations.report.formatting import count, duration, moment, noun, number, size, times
 from simulations.report.markup import Markup, el, many
-from simulations.report.words import count, duration, moment, noun, number, size, times
 from simulations.simulator.outcome import Outcome, Violation
 
 

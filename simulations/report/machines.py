@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from itertools import groupby
 
 from simulations.report.bars import bar_rows, css_class, draw_bars, height_of, is_bar
+from simulations.report.formatting import noun
+from simulations.report.markers import draw_signs, sign_key, table
 from simulations.report.markup import NOTHING, Markup, el, many
 from simulations.report.palette import Palette
 from simulations.report.plot import WIDTH, Area, draw, shape, stairs_between, thinned
 from simulations.report.scene import Scene
-from simulations.report.signs import draw_signs, sign_key, table
-from simulations.report.words import noun
 from simulations.simulator.outcome import Chart
 
 LANES_MAX = 60

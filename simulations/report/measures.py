@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from simulations.report.formatting import count, noun, number, size
 from simulations.report.markup import Markup, el, many
 from simulations.report.palette import Palette
 from simulations.report.plot import (
@@ -35,7 +36,6 @@ from simulations.report.readings import (
     sending,
 )
 from simulations.report.scene import Scene
-from simulations.report.words import count, noun, number, size
 from simulations.simulator.outcome import Chart
 
 POINTS_MAX = 600

@@ -12,8 +12,8 @@ from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from simulations.report.formatting import number
 from simulations.report.markup import NOTHING, Child, Markup, el, many
-from simulations.report.words import number
 
 WIDTH = 2000
 """Units from the left edge of an area to its right edge."""

@@ -8,8 +8,8 @@ from itertools import pairwise
 from statistics import median
 from typing import Any, NamedTuple
 
+from simulations.report.formatting import count
 from simulations.report.plot import thinned
-from simulations.report.words import count
 from simulations.simulator.outcome import Chart, Sample
 
 

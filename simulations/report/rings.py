@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import groupby
 
+from simulations.report.formatting import noun
 from simulations.report.markup import Markup, el, many
 from simulations.report.palette import Palette, machine_of
 from simulations.report.plot import WIDTH, Area, TimeAxis, draw, percent, shape, thinned
 from simulations.report.scene import Scene
-from simulations.report.words import noun
 from simulations.simulator.outcome import BAND_CELLS, Chart
 
 RECTANGLES_MAX = 24_000

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
+from simulations.report.distributions import draw_convergences
 from simulations.report.facts import failures, reached, tiled, verdict
+from simulations.report.formatting import count, duration, noun, size
 from simulations.report.markup import Markup, el, many
-from simulations.report.spreads import draw_convergences
-from simulations.report.words import count, duration, noun, size
 from simulations.simulator.outcome import Outcome, percentiles
 
 _COLUMNS = (

@@ -5,8 +5,8 @@ from __future__ import annotations
 from math import ceil
 from random import Random
 
+from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import Fleet, Host
-from simulations.scale.spreading import Readings
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 
 CHANGED = 0.1
@@ -87,7 +87,7 @@ def mass_join(fleet: Fleet, _rng: Random, seconds: float) -> Readings:
     refused: list[float] = []
 
     def heard(answered: object) -> None:
-        allocated = isinstance(getattr(answered, "answer", None), Allocated)
+        allocated = isinstance(getattr(answered, "response", None), Allocated)
         (given if allocated else refused).append(fleet.now - began)
 
     for number, host in enumerate(fresh, start=1):

@@ -14,8 +14,8 @@ from ipaddress import IPv4Address
 from random import Random
 
 from ring.ring import Peer, Run, Token
-from simulations.scale.counting import CountingNetwork
 from simulations.scale.policies import Policy
+from simulations.scale.traffic import CountingNetwork
 from simulations.simulator.disk import Disk, Opened, commit_s
 from simulations.simulator.machine import Machine
 from simulations.simulator.network import Quality
@@ -200,15 +200,15 @@ class Fleet:
         self._epochs: dict[str, int] = {}
         self._numbers: dict[str, int] = {}
         self._lives = [Peer(f"node-{number:04}", _incarnation(number)) for number in range(shape.nodes)]
-        self._birth = ClusterGenesis(Random(seed).randbytes(16), (self._lives[0],), _pools())
-        self.ring = RingId(self._birth.pools[0].network, self._birth.pools[0].ranges[0].family)
-        self._stop = self._birth.pools[0].ranges[0].range.stop
+        self._genesis = ClusterGenesis(Random(seed).randbytes(16), (self._lives[0],), _pools())
+        self.ring = RingId(self._genesis.pools[0].network, self._genesis.pools[0].ranges[0].family)
+        self._stop = self._genesis.pools[0].ranges[0].range.stop
         self._season()
 
     def _season(self) -> None:
         """Start all hosts, and let them settle."""
         members = [(identity, self._endpoint(number)) for number, identity in enumerate(self._lives)]
-        settled = Settled(self._birth, members, (Owned(self.ring, run) for run in self._runs()))
+        settled = Settled(self._genesis, members, (Owned(self.ring, run) for run in self._runs()))
         rng = Random(f"{self._seed}/fleet")
         for identity, endpoint in members:
             host = self._host(identity.name, endpoint, ())
@@ -239,7 +239,7 @@ class Fleet:
 
     def _runs(self) -> Iterator[Run]:
         """A share for each node; from the middle on, small runs of lost owners."""
-        (one,) = self._birth.pools[0].ranges
+        (one,) = self._genesis.pools[0].ranges
         whole, count = one.range, len(self._lives)
         foreign = max(0, self.shape.runs_count - count)
         size = whole.size // 2 // count
@@ -282,9 +282,9 @@ class Fleet:
 
     def runs(self, host: Host) -> tuple[Run, ...]:
         """The runs of the ring that a node knows."""
-        answer = host.show(GetRing(self.ring))
-        assert isinstance(answer, RingView)
-        return answer.runs
+        response = host.show(GetRing(self.ring))
+        assert isinstance(response, RingView)
+        return response.runs
 
     def running(self) -> list[Host]:
         """Hosts whose node runs, in order."""
@@ -292,7 +292,7 @@ class Fleet:
 
     def packet(self, peer: Peer, endpoint: Endpoint, messages: Sequence[Message]) -> bytes:
         """A packet of a member of the cluster."""
-        header = Header(codec.cluster_id(self._birth), peer, endpoint, codec.WIRE_VERSION)
+        header = Header(codec.cluster_id(self._genesis), peer, endpoint, codec.WIRE_VERSION)
         return self._seal.seal(codec.encode_content(header, messages), stream=False)
 
     def state(self, host: Host) -> tuple[int, int]:

@@ -16,8 +16,8 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
+from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import PORT, PRESET, Fleet, Host
-from simulations.scale.spreading import Readings
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from weaveipam.core.protocol.effects import Channel, Send

@@ -8,9 +8,9 @@ from functools import partial
 from random import Random
 from typing import TypeAlias
 
-from simulations.scale import bulk, live, members, pools, removing, spreading
+from simulations.scale import bulk, dissemination, live, members, pools, removals
+from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import Fleet, Shape
-from simulations.scale.spreading import Readings
 
 SIZES = (10, 100, 1000, 5000)
 
@@ -72,7 +72,7 @@ def _all() -> tuple[Measurement, ...]:
     once = {0: 5, 1000: 2, 5000: 1}
     ours = [
         *(
-            Measurement(name=f"spread-{name}", run=partial(spreading.spread, loss=loss), seeds=_SPREADS)
+            Measurement(name=f"spread-{name}", run=partial(dissemination.spread, loss=loss), seeds=_SPREADS)
             for name, loss in LOSSES.items()
         ),
         Measurement(name="idle", run=members.idle, seeds={0: 1}, seconds={0: 120.0, 5000: 60.0}),
@@ -84,17 +84,19 @@ def _all() -> tuple[Measurement, ...]:
             name="slowed", run=members.slowed, seeds={0: 1}, seconds={0: _HOUR_S, 1000: 300.0, 5000: 60.0}
         ),
         Measurement(name="mass-restart", run=members.mass_restart, seeds=once),
-        Measurement(name="reclaim", run=removing.reclaim, seeds={0: 5, 1000: 2}, nodes_max=1000),
-        Measurement(name="reclaim-900", run=removing.reclaim_most, seeds={0: 3, 1000: 1}, nodes_max=1000),
+        Measurement(name="reclaim", run=removals.reclaim, seeds={0: 5, 1000: 2}, nodes_max=1000),
+        Measurement(name="reclaim-900", run=removals.reclaim_most, seeds={0: 3, 1000: 1}, nodes_max=1000),
         Measurement(name="new-pool", run=pools.new_pool, seeds={0: 3, 1000: 1}, nodes_max=1000),
         Measurement(name="split", run=bulk.split, seeds={0: 1}, seconds={0: 600.0, 5000: 30.0}),
-        Measurement(name="missed", run=spreading.missed, policy="selective", seeds={0: 20, 1000: 5, 5000: 3}),
+        Measurement(
+            name="missed", run=dissemination.missed, policy="selective", seeds={0: 20, 1000: 5, 5000: 3}
+        ),
     ]
     theirs = [
         *(
             Measurement(
                 name=f"memberlist-{name}",
-                run=partial(spreading.spread, loss=loss),
+                run=partial(dissemination.spread, loss=loss),
                 seeds=_SPREADS,
                 policy="memberlist",
             )

@@ -10,8 +10,8 @@ from pathlib import Path
 from random import Random
 from resource import getpagesize
 
+from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import Fleet, Host
-from simulations.scale.spreading import Readings
 from simulations.simulator.machine import Machine
 from weaveipam.core.protocol.effects import Report
 

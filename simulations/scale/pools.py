@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from random import Random
 
+from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import Fleet, Host
-from simulations.scale.removing import once_all
-from simulations.scale.spreading import Readings
+from simulations.scale.removals import once_all
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from simulations.simulator.clients import Habits
 
 if TYPE_CHECKING:
-    from simulations.simulator.simulated import SimulatedStage
+    from simulations.simulator.simulated_stage import SimulatedStage
 
 NODES = 3
 MINUTES = 1.0
@@ -20,7 +20,7 @@ PER_NODE = "/27"
 def play(stage: SimulatedStage) -> None:
     """Another member has inherited the keys, but their clients still use the returned node."""
     records, host = stage.records, stage.names[-1]
-    stage.trouble.wait_for_members()
+    stage.fault_state.wait_for_members()
     records.allocate("repeated", "ordinary", host)
     records.allocate("released", "ordinary", host)
     stage.clients.load(Habits(adds_per_s=1.0, hold_s=3.0))

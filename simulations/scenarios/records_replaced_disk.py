@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from simulations.simulator.simulated import SimulatedStage
+    from simulations.simulator.simulated_stage import SimulatedStage
 
 NODES = 3
 MINUTES = 1.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from simulations.simulator.simulated import SimulatedStage
+    from simulations.simulator.simulated_stage import SimulatedStage
 
 NODES = 3
 MINUTES = 1.0
@@ -17,7 +17,7 @@ RECORDS = True
 def play(stage: SimulatedStage) -> None:
     """The releases are the only changes since the snapshot."""
     records, host = stage.records, stage.names[-1]
-    stage.trouble.wait_for_members()
+    stage.fault_state.wait_for_members()
     records.allocate("old-vm", "cluster", host)
     records.allocate("old-key", "ordinary", host)
     records.allocate("old-name", "sticky", host)

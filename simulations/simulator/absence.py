@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
+from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
 from simulations.simulator.releases import PREVIOUS
-from simulations.simulator.trouble import Trouble
 from simulations.simulator.views import progress_of
 from simulations.simulator.world import World
 from weaveipam.core.protocol.records import ConfigRecord, Voted
@@ -22,20 +22,20 @@ PATIENCE_S = 5
 """Seconds after the faults for which the others may lack a majority, before an operator helps."""
 
 
-def switch_off(trouble: Trouble, rng: Random) -> str:
+def switch_off(state: FaultState, rng: Random) -> str:
     """The fault `off`, as `Fault.begin`."""
     mean_s, most = rng.choice((2.0, 8.0)), rng.choice((1, 1, 2, 3))
 
     def lose(machine: Machine) -> None:
-        left = trouble.world.machines.keys() - trouble.gone
-        is_needed = machine.name in trouble.seeds[:1] or len(left) <= LEFT_MIN
-        if trouble.all_served and not is_needed and len(trouble.off) < most:
-            trouble.observer.mark("crash", f"{machine.name} is off, and nobody removes it", [machine.name])
-            trouble.count("off")
-            trouble.off.add(machine.name)
-            trouble.lose([machine])
+        left = state.world.machines.keys() - state.gone
+        is_needed = machine.name in state.seeds[:1] or len(left) <= LEFT_MIN
+        if state.all_served and not is_needed and len(state.off) < most:
+            state.observer.mark("crash", f"{machine.name} is off, and nobody removes it", [machine.name])
+            state.count("off")
+            state.off.add(machine.name)
+            state.lose([machine])
 
-    trouble.strike(mean_s, rng, lose)
+    state.strike(mean_s, rng, lose)
     return f"{most} at most, one every {mean_s:g} s"
 
 
@@ -71,11 +71,11 @@ def has_all_electors(world: World) -> bool:
     return is_upgraded and bool(electors) and electors <= {machine.life for machine in running}
 
 
-def help_without_majority(trouble: Trouble, remove_all: Callable[[], None], waited_s: int = 0) -> None:
+def help_without_majority(state: FaultState, remove_all: Callable[[], None], waited_s: int = 0) -> None:
     """Look every second, and have the machines that are off removed if the others cannot decide."""
     if waited_s >= PATIENCE_S:
-        trouble.off.clear()
+        state.off.clear()
         remove_all()
-    elif trouble.off:
-        waited_s = 0 if has_majority(trouble.world) else waited_s + 1
-        trouble.world.timeline.after(1.0, help_without_majority, trouble, remove_all, waited_s)
+    elif state.off:
+        waited_s = 0 if has_majority(state.world) else waited_s + 1
+        state.world.timeline.after(1.0, help_without_majority, state, remove_all, waited_s)

@@ -16,10 +16,10 @@ from random import Random
 
 from ring.address import Family, Range
 from simulations.simulator.machine import Machine
-from simulations.simulator.policies import Wish, drawn_wish, kind_for, told_by
+from simulations.simulator.policies import RequestOptions, drawn_wish, kind_for, told_by
 from simulations.simulator.world import World
 from weaveipam.core.protocol.name_pools import is_for_names
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal
+from weaveipam.core.protocol.requests import Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     Allocated,
@@ -156,7 +156,7 @@ class Clients:
             wants = tuple(Want(pools=(candidate.name,), kind=kind_for(candidate)) for candidate in mine)
         if self.world.layout.subnet_length:
             wants = (self._in_subnet(machine, pools[pool]),)
-        wish = Wish(network, wants)
+        wish = RequestOptions(network, wants)
         if habits.choosy and rng.random() < habits.choosy:
             wish = drawn_wish(tuple(pools.values()), rng)
         if habits.sticky and rng.random() < habits.sticky:
@@ -173,12 +173,12 @@ class Clients:
         stop = one.range.stop - size * list(self.world.machines).index(machine.name)
         return Want(one.family, (pool.name,), within=(Range(stop - size, stop),))
 
-    def _in_a_name(self, number: int) -> Wish:
+    def _in_a_name(self, number: int) -> RequestOptions:
         """The request of a client that returns again and again; always the same for one number."""
         pools = self.open_pools()
         pool = pools[number % len(pools)]
         wants = (Want(pools=(pool.name,), kind=kind_for(pool)),)
-        return Wish(pool.network, wants, f"s{number}", sticky=True)
+        return RequestOptions(pool.network, wants, f"s{number}", sticky=True)
 
     def open_pools(self) -> list[Pool]:
         """Pools from which clients request addresses."""
@@ -215,13 +215,13 @@ class Clients:
                     self.world.ask(machine, release, lambda _answer: None)
         return self.counters["inherited-released"] > before
 
-    def wish(self, machine: Machine, wish: Wish) -> Client:
+    def wish(self, machine: Machine, wish: RequestOptions) -> Client:
         """Add a client, as `add` does, with exactly this request."""
         client = Client(machine, f"k{next(self._numbers)}", durable=False, pool="", network=wish.network)
         self.here[client.key] = client
         return self._first(client, wish, Habits())
 
-    def _first(self, client: Client, wish: Wish, habits: Habits) -> Client:
+    def _first(self, client: Client, wish: RequestOptions, habits: Habits) -> Client:
         client.network = wish.network
         request = Allocate(
             client.key,
@@ -322,7 +322,7 @@ class Clients:
         number = self.world.next_request()
 
         def heard(answered: object) -> None:
-            refused = isinstance(getattr(answered, "answer", None), Refusal)
+            refused = isinstance(getattr(answered, "response", None), Refusal)
             if answered is None or refused:
                 self.world.timeline.after(RETRY_S, self._collect, machine, network)
 
@@ -360,7 +360,9 @@ class Clients:
             timeline.after(rng.choice((0.0, 0.001, 0.1)), self._cross, client)
 
     def _put(self, client: Client, request: Allocate) -> int:
-        return self.world.ask(client.machine, request, lambda answer: self._answered(client, request, answer))
+        return self.world.ask(
+            client.machine, request, lambda response: self._answered(client, request, response)
+        )
 
     def _again(self, client: Client, request: Allocate) -> None:
         if not client.leaving and self._follow(client) and client.machine.running:
@@ -379,36 +381,36 @@ class Clients:
             self.counters["crossed"] += 1
             self.leave(client)
 
-    def _answered(self, client: Client, request: Allocate, answer: Answer | None) -> None:
-        self.counters.update(told_by(request, answer, self.world.pools))
-        if isinstance(answer, Allocated):
+    def _answered(self, client: Client, request: Allocate, response: Response | None) -> None:
+        self.counters.update(told_by(request, response, self.world.pools))
+        if isinstance(response, Allocated):
             if client.ttl_s and not client.size:
                 self.world.timeline.after(client.ttl_s / RENEWALS, self._renew, client, request, client.ttl_s)
             client.heard_at = self.world.now
-            client.size = sum(assigned.range.size for assigned in answer.allocation.given)
+            client.size = sum(assigned.range.size for assigned in response.allocation.given)
             client.life = client.machine.life
             if client.key not in self.here:  # the client had left, but gets an allocation all the same
                 self.here[client.key] = client
                 self._release(client)
         elif client.leaving or client.size:
-            self._answered_late(client, answer)
-        elif answer is None or self._worth_another(answer):
+            self._answered_late(client, response)
+        elif response is None or self._worth_another(response):
             self.counters["retried"] += 1
             self.world.timeline.after(RETRY_S, self._retry, client, request)
         else:
             self.leave(client)
 
-    def _answered_late(self, client: Client, answer: Answer | None) -> None:
+    def _answered_late(self, client: Client, response: Response | None) -> None:
         """A client that renews may learn that its allocation was transferred, or that none is left for it."""
-        if client.leaving or client.ttl_s is None or not isinstance(answer, Refusal):
+        if client.leaving or client.ttl_s is None or not isinstance(response, Refusal):
             return
-        if answer.reason is Reason.NOT_OWNER:
+        if response.reason is Reason.NOT_OWNER:
             client.tags.add(HANDED)
-        elif answer.reason in OVER_REASONS:  # also the expired allocation of a name
+        elif response.reason in OVER_REASONS:  # also the expired allocation of a name
             self.leave(client)
 
-    def _worth_another(self, answer: Answer) -> bool:
-        return isinstance(answer, Refusal) and answer.reason is Reason.NOT_READY
+    def _worth_another(self, response: Response) -> bool:
+        return isinstance(response, Refusal) and response.reason is Reason.NOT_READY
 
     def _retry(self, client: Client, request: Allocate) -> None:
         if client.leaving:
@@ -449,15 +451,15 @@ class Clients:
         self.world.ask(
             client.machine,
             Release(key=client.key, network=client.network),
-            lambda answer: self._released(client, answer),
+            lambda response: self._released(client, response),
         )
 
-    def _released(self, client: Client, answer: Answer | None) -> None:
-        if isinstance(answer, Released):
+    def _released(self, client: Client, response: Response | None) -> None:
+        if isinstance(response, Released):
             self.here.pop(client.key, None)
             client.size = 0
         else:
-            if isinstance(answer, Refusal) and answer.reason is Reason.NOT_OWNER:
+            if isinstance(response, Refusal) and response.reason is Reason.NOT_OWNER:
                 client.tags.add(HANDED)
             self.world.timeline.after(RETRY_S, self._release, client)
 

@@ -14,8 +14,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from simulations.simulator.many import Runner, attempt, failed
 from simulations.simulator.outcome import Outcome
+from simulations.simulator.parallel import Runner, attempt, failed
 from simulations.simulator.plan import Plan
 from simulations.sources import commit, identity
 
@@ -78,16 +78,16 @@ def _connect(scheduler: str) -> Any:
 
 def _check(client: Any) -> None:
     """Reject a cluster whose sources differ from ours; the scheduler, too, unpickles what it passes on."""
-    answers: dict[str, object] = client.run(identity, on_error="return")
+    responses: dict[str, object] = client.run(identity, on_error="return")
     try:
         scheduler = client.run_on_scheduler(identity)
     except Exception as error:  # noqa: BLE001 - whatever came of importing our modules there
         scheduler = error
-    for place, answer in [("scheduler", scheduler), *sorted(answers.items())]:
-        if not isinstance(answer, str):
-            raise ClusterError(f"weaveipam cannot be imported at the Dask cluster's {place}: {answer}")
-        if answer != identity():
-            raise ClusterError(f"the Dask cluster's {place} has {answer}; here are {identity()}")
+    for place, response in [("scheduler", scheduler), *sorted(responses.items())]:
+        if not isinstance(response, str):
+            raise ClusterError(f"weaveipam cannot be imported at the Dask cluster's {place}: {response}")
+        if response != identity():
+            raise ClusterError(f"the Dask cluster's {place} has {response}; here are {identity()}")
 
 
 def _results(client: Any, plans: Sequence[Plan], job: Runner, patience_s: float) -> Generator[Outcome]:

@@ -16,9 +16,9 @@ from random import Random
 from simulations.simulator.clients import RETRY_S, Clients
 from simulations.simulator.facts import NameAnswered, NameAsked
 from simulations.simulator.machine import Answered, Machine
-from simulations.simulator.policies import Wish, kind_for
+from simulations.simulator.policies import RequestOptions, kind_for
 from simulations.simulator.views import addresses_of
-from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     Allocated,
@@ -28,7 +28,7 @@ from weaveipam.core.protocol.requests.allocation import (
     Released,
     Want,
 )
-from weaveipam.core.protocol.requests.remote import AskMembers, MemberAnswers
+from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation
 from weaveipam.core.state.sticky_names import sticky_name_of
 
@@ -140,8 +140,8 @@ class NameClients:
         number = self._world.next_request()
         self._world.hear(NameAsked(self._world.now, number, machine.name, name, key, remote=True))
 
-        def heard(answer: Answer | None) -> None:
-            complete = isinstance(answer, MemberAnswers) and not answer.silent
+        def heard(response: Response | None) -> None:
+            complete = isinstance(response, MemberResponses) and not response.silent
             if complete:
                 self._clients.counters["released-elsewhere"] += 1
                 self._world.hear(NameAnswered(self._world.now, number))
@@ -161,7 +161,7 @@ class NameClients:
             return
         given = had.given[0]
         want = Want(given.family, (given.pool,), (given.range,), kind=kind_for(pools.get(given.pool)))
-        client = self._clients.wish(self._rng.choice(machines), Wish(wants=(want,)))
+        client = self._clients.wish(self._rng.choice(machines), RequestOptions(wants=(want,)))
         self._clients.hold(client, self._rng.expovariate(1 / STAY_S))
 
     # Shared addresses
@@ -193,19 +193,19 @@ class NameClients:
         world, number = self._world, self._world.next_request()
         world.hear(NameAsked(world.now, number, machine.name, sticky_name_of(request), request.key, request))
 
-        def heard(answer: Answer | None) -> None:
-            if not isinstance(answer, Allocated):
+        def heard(response: Response | None) -> None:
+            if not isinstance(response, Allocated):
                 world.hear(NameAnswered(world.now, number))
                 return
-            allocation = self._had[request.key] = answer.allocation
-            self._clients.counters["key-elsewhere"] += answer.node is not None
+            allocation = self._had[request.key] = response.allocation
+            self._clients.counters["key-elsewhere"] += response.node is not None
             self._clients.counters["address-shared"] += request.shared
             world.hear(NameAnswered(world.now, number, addresses_of(allocation), allocation.durable))
 
         self._send(machine, request, heard)
 
-    def _send(self, machine: Machine, request: Request, then: Callable[[Answer | None], object]) -> None:
+    def _send(self, machine: Machine, request: Request, then: Callable[[Response | None], object]) -> None:
         def heard(answered: Answered | None) -> None:
-            then(None if answered is None else answered.answer)
+            then(None if answered is None else answered.response)
 
         machine.ask(self._world.next_request(), request, heard)

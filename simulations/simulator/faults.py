@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from simulations.simulator.absence import LEFT_MIN, switch_off
 from simulations.simulator.addresses import readdress
+from simulations.simulator.host_faults import FaultState, Restorable
 from simulations.simulator.machine import Machine
 from simulations.simulator.network import Quality
 from simulations.simulator.operators import change_pools, use_new_pools
@@ -23,7 +24,6 @@ from simulations.simulator.recoveries import is_witnessed, salvage
 from simulations.simulator.restores import restore_elector
 from simulations.simulator.scaling import scale_down
 from simulations.simulator.spot_nodes import park_node
-from simulations.simulator.trouble import Restorable, Trouble
 from simulations.simulator.upgrades import change_releases
 from simulations.simulator.world import World
 from weaveipam.core.protocol.keyring import Key, KeyRing
@@ -42,89 +42,89 @@ class Fault(NamedTuple):
 
     chance: float
     """The chance that a run has it."""
-    begin: Callable[[Trouble, Random], str]
+    begin: Callable[[FaultState, Random], str]
     """Starts the fault, which lasts until the trouble is over; returns its strength as text."""
 
 
 # The network
 
 
-def _loss(trouble: Trouble, rng: Random) -> str:
+def _loss(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.01, 0.05, 0.2, 0.4))
-    _worsen(trouble, loss=chance)
+    _worsen(state, loss=chance)
     return f"{chance:.0%} of datagrams"
 
 
-def _delay(trouble: Trouble, rng: Random) -> str:
+def _delay(state: FaultState, rng: Random) -> str:
     delay_s, jitter_s = rng.choice(((0.002, 0.001), (0.02, 0.01), (0.1, 0.05)))
-    _worsen(trouble, delay_s=delay_s, jitter_s=jitter_s)
+    _worsen(state, delay_s=delay_s, jitter_s=jitter_s)
     return f"{1000 * delay_s:g} ms and {1000 * jitter_s:g} ms of jitter"
 
 
-def _far(trouble: Trouble, rng: Random) -> str:
+def _far(state: FaultState, rng: Random) -> str:
     round_trip_s = rng.choice((0.4, 1.0, 2.0))
-    _worsen(trouble, delay_s=round_trip_s / 2)
+    _worsen(state, delay_s=round_trip_s / 2)
     return f"round trips of {round_trip_s:g} s"
 
 
-def _late(trouble: Trouble, rng: Random) -> str:
+def _late(state: FaultState, rng: Random) -> str:
     chance, late_s = rng.choice((0.02, 0.2)), rng.choice((0.5, 5.0))
-    _worsen(trouble, late=chance, late_s=late_s)
+    _worsen(state, late=chance, late_s=late_s)
     return f"{chance:.0%} of datagrams, by up to {late_s:g} s"
 
 
-def _duplicate(trouble: Trouble, rng: Random) -> str:
+def _duplicate(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.02, 0.3))
-    _worsen(trouble, duplicate=chance)
+    _worsen(state, duplicate=chance)
     return f"{chance:.0%} of datagrams"
 
 
-def _corrupt(trouble: Trouble, rng: Random) -> str:
+def _corrupt(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.001, 0.02))
-    _worsen(trouble, corrupt=chance)
+    _worsen(state, corrupt=chance)
     return f"{chance:.1%} of datagrams"
 
 
-def _replay(trouble: Trouble, rng: Random) -> str:
+def _replay(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.02, 0.3))
-    _worsen(trouble, replay=chance)
+    _worsen(state, replay=chance)
     return f"{chance:.0%} of datagrams"
 
 
-def _reset(trouble: Trouble, rng: Random) -> str:
+def _reset(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.02, 0.3))
-    _worsen(trouble, reset=chance)
+    _worsen(state, reset=chance)
     return f"{chance:.0%} of packets on streams"
 
 
-def _narrow(trouble: Trouble, rng: Random) -> str:
+def _narrow(state: FaultState, rng: Random) -> str:
     bytes_per_s = rng.choice((2_000.0, 20_000.0, 200_000.0))
-    _worsen(trouble, bytes_per_s=bytes_per_s)
+    _worsen(state, bytes_per_s=bytes_per_s)
     return f"{bytes_per_s / 1000:g} kB/s on every link"
 
 
-def _worsen(trouble: Trouble, **what: Any) -> None:
-    network = trouble.world.network
+def _worsen(state: FaultState, **what: Any) -> None:
+    network = state.world.network
     network.quality = replace(network.quality, **what)
 
 
-def _partition(trouble: Trouble, rng: Random) -> str:
+def _partition(state: FaultState, rng: Random) -> str:
     apart_s, pause_s = rng.choice((0.5, 3.0, 10.0)), rng.choice((1.0, 5.0))
     kinds = (_halves, _isolate, _one_way, _partial)
     flaps = rng.random() < 1 / 4
-    world = trouble.world
+    world = state.world
 
     def cut() -> None:
-        if world.network.is_cut or world.now < trouble.calm_until:
+        if world.network.is_cut or world.now < state.calm_until:
             return
         names = list(world.machines)
         rng.shuffle(names)
         seconds = rng.uniform(0.1, 0.5) if flaps else rng.expovariate(1 / apart_s)
         text = rng.choice(kinds)(world, names)
-        trouble.observer.mark("cut", text, names, seconds)
+        state.observer.mark("cut", text, names, seconds)
         world.timeline.after(seconds, world.network.heal)
 
-    trouble.every(0.3 if flaps else apart_s + pause_s, rng, cut)
+    state.every(0.3 if flaps else apart_s + pause_s, rng, cut)
     return "flapping" if flaps else f"for {apart_s:g} s, every {apart_s + pause_s:g} s"
 
 
@@ -154,41 +154,41 @@ def _partial(world: World, names: list[str]) -> str:
     return f"{names[0]} from {', '.join(sorted(other))}, but from nobody else"
 
 
-def _one_link(trouble: Trouble, rng: Random) -> str:
+def _one_link(state: FaultState, rng: Random) -> str:
     apart_s = rng.choice((8.0, 20.0))
-    world = trouble.world
+    world = state.world
 
     def cut() -> None:
-        if world.network.is_cut or world.now < trouble.calm_until:
+        if world.network.is_cut or world.now < state.calm_until:
             return
         source, target = rng.sample(list(world.machines), 2)
         world.network.cut([source], [target])
-        trouble.observer.mark("cut", f"one way, from {source} to {target}", [source, target], apart_s)
+        state.observer.mark("cut", f"one way, from {source} to {target}", [source, target], apart_s)
         world.timeline.after(apart_s, world.network.heal)
 
     if len(world.machines) > 1:
-        trouble.every(2.0, rng, cut)
+        state.every(2.0, rng, cut)
     return f"for {apart_s:g} s"
 
 
-def _slow_link(trouble: Trouble, rng: Random) -> str:
-    machine = rng.choice(list(trouble.world.machines.values()))
+def _slow_link(state: FaultState, rng: Random) -> str:
+    machine = rng.choice(list(state.world.machines.values()))
     quality = Quality(delay_s=rng.choice((0.05, 0.5)), loss=rng.choice((0.0, 0.3)), jitter_s=0.01)
-    trouble.world.network.impair([machine.name], quality)
+    state.world.network.impair([machine.name], quality)
     return f"{machine.name}: {1000 * quality.delay_s:g} ms, {quality.loss:.0%} lost"
 
 
 # Clocks
 
 
-def _drift(trouble: Trouble, rng: Random) -> str:
+def _drift(state: FaultState, rng: Random) -> str:
     most = rng.choice((1e-4, 0.01, 0.05))
-    for machine in trouble.world.machines.values():
+    for machine in state.world.machines.values():
         machine.clock.drift(1 + rng.uniform(-most, most))
     return f"up to {most:.2%} fast or slow"
 
 
-def _clock_jump(trouble: Trouble, rng: Random) -> str:
+def _clock_jump(state: FaultState, rng: Random) -> str:
     mean_s, most_s = rng.choice((5.0, 20.0)), rng.choice((0.5, 5.0, 60.0))
 
     def jump(machine: Machine) -> None:
@@ -196,172 +196,168 @@ def _clock_jump(trouble: Trouble, rng: Random) -> str:
         # Forward only: a clock set back before a disk is lost locks out the next identity until an operator
         # helps.
         machine.clock.set_wall(rng.uniform(0.0, most_s))
-        trouble.count("clock-jump")
-        trouble.observer.mark("clock", f"the clock of {machine.name} jumps", [machine.name])
+        state.count("clock-jump")
+        state.observer.mark("clock", f"the clock of {machine.name} jumps", [machine.name])
         machine.touch()
 
-    trouble.strike(mean_s, rng, jump)
+    state.strike(mean_s, rng, jump)
     return f"by up to {most_s:g} s, every {mean_s:g} s"
 
 
 # Machines
 
 
-def _crash(trouble: Trouble, rng: Random) -> str:
+def _crash(state: FaultState, rng: Random) -> str:
     mean_s = rng.choice((1.0, 5.0, 15.0))
 
     def crash(machine: Machine) -> None:
-        trouble.observer.mark("crash", f"kill -9 at {machine.name}", [machine.name])
+        state.observer.mark("crash", f"kill -9 at {machine.name}", [machine.name])
         machine.kill()
 
-    trouble.strike(mean_s, rng, crash)
+    state.strike(mean_s, rng, crash)
     return f"every {mean_s:g} s"
 
 
-def _stop(trouble: Trouble, rng: Random) -> str:
+def _stop(state: FaultState, rng: Random) -> str:
     mean_s = rng.choice((5.0, 15.0))
 
     def stop(machine: Machine) -> None:
-        trouble.observer.mark("stop", f"{machine.name} is stopped", [machine.name])
+        state.observer.mark("stop", f"{machine.name} is stopped", [machine.name])
         machine.stop()
 
-    trouble.strike(mean_s, rng, stop)
+    state.strike(mean_s, rng, stop)
     return f"every {mean_s:g} s"
 
 
-def _mortality(trouble: Trouble, rng: Random) -> str:
+def _mortality(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.0003, 0.001, 0.005))
-    for machine in trouble.world.machines.values():
+    for machine in state.world.machines.values():
         machine.mortality = chance
     return f"{chance:.2%} before each effect"
 
 
-def _power_cut(trouble: Trouble, rng: Random) -> str:
+def _power_cut(state: FaultState, rng: Random) -> str:
     mean_s, everybody = rng.choice((5.0, 20.0)), rng.random() < 1 / 3
 
     def cut(machine: Machine) -> None:
-        off = list(trouble.world.machines.values()) if everybody else [machine]
-        off = [machine for machine in off if machine.name not in trouble.gone]
-        trouble.observer.mark("power-cut", "no power", [machine.name for machine in off])
-        trouble.cut_power(off)
+        off = list(state.world.machines.values()) if everybody else [machine]
+        off = [machine for machine in off if machine.name not in state.gone]
+        state.observer.mark("power-cut", "no power", [machine.name for machine in off])
+        state.cut_power(off)
         for victim in off:
-            trouble.world.timeline.after(rng.expovariate(1 / trouble.downtime_s), trouble.settle_down, victim)
+            state.world.timeline.after(rng.expovariate(1 / state.downtime_s), state.settle_down, victim)
 
-    trouble.strike(mean_s, rng, cut)
+    state.strike(mean_s, rng, cut)
     return f"{'of all' if everybody else 'of one'}, every {mean_s:g} s"
 
 
-def _pause(trouble: Trouble, rng: Random) -> str:
+def _pause(state: FaultState, rng: Random) -> str:
     mean_s, long_s = rng.choice((2.0, 10.0)), rng.choice((0.3, 3.0, 15.0))
 
     def pause(machine: Machine) -> None:
         seconds = rng.expovariate(1 / long_s)
-        trouble.observer.mark("pause", f"{machine.name} is stopped for a while", [machine.name], seconds)
+        state.observer.mark("pause", f"{machine.name} is stopped for a while", [machine.name], seconds)
         machine.pause()
-        trouble.world.timeline.after(seconds, machine.resume)
+        state.world.timeline.after(seconds, machine.resume)
 
-    trouble.strike(mean_s, rng, pause)
+    state.strike(mean_s, rng, pause)
     return f"for {long_s:g} s, every {mean_s:g} s"
 
 
-def _remove(trouble: Trouble, rng: Random) -> str:
+def _remove(state: FaultState, rng: Random) -> str:
     mean_s, delay_s = rng.choice((3.0, 10.0)), rng.choice((0.1, 2.0, 8.0))
-    world = trouble.world
+    world = state.world
     most = rng.randint(1, 3)
 
     def lose(machine: Machine) -> None:
-        left = [machine for machine in world.machines.values() if machine.name not in trouble.gone]
-        others = [other for other in left if other is not machine and other.name not in trouble.seeds[:1]]
-        if (
-            not trouble.all_served
-            or machine.name in trouble.seeds[:1]
-            or len(trouble.gone - trouble.off) >= most
-        ):
+        left = [machine for machine in world.machines.values() if machine.name not in state.gone]
+        others = [other for other in left if other is not machine and other.name not in state.seeds[:1]]
+        if not state.all_served or machine.name in state.seeds[:1] or len(state.gone - state.off) >= most:
             return
         lost = [machine, *rng.sample(others, min(len(others), int(rng.random() < 1 / 4)))]
         if len(left) - len(lost) < LEFT_MIN:
             return
         names = [machine.name for machine in lost]
-        trouble.observer.mark("crash", f"{', '.join(names)} is lost", names)
-        trouble.count("lost")
-        trouble.lose(lost)
+        state.observer.mark("crash", f"{', '.join(names)} is lost", names)
+        state.count("lost")
+        state.lose(lost)
         if rng.random() < 1 / 3:
-            trouble.come_back(machine, rng)
+            state.come_back(machine, rng)
         for _ in range(1 + (rng.random() < 1 / 3)):
             told = names if rng.random() < 1 / 2 else [rng.choice(names)]
             world.timeline.after(rng.expovariate(1 / delay_s), remove, told)
 
     def remove(names: list[str]) -> None:
-        if not trouble.gone.issuperset(names):
+        if not state.gone.issuperset(names):
             return
-        up = [machine.name for machine in world.running() if machine.name not in trouble.gone]
+        up = [machine.name for machine in world.running() if machine.name not in state.gone]
         if up:
-            trouble.remove(names, rng.choice(up), rng, force=rng.random() < 1 / 5)
+            state.remove(names, rng.choice(up), rng, force=rng.random() < 1 / 5)
 
-    trouble.strike(mean_s, rng, lose)
+    state.strike(mean_s, rng, lose)
     return f"{most} at most, one every {mean_s:g} s, after {delay_s:g} s"
 
 
-def _leave(trouble: Trouble, rng: Random) -> str:
+def _leave(state: FaultState, rng: Random) -> str:
     mean_s, long_s, regret = rng.choice((5.0, 15.0)), rng.choice((0.3, 3.0)), rng.choice((0.0, 0.0, 0.3))
 
     def leave(machine: Machine) -> None:
-        if not trouble.all_served or machine.name in trouble.clients.cordoned:
+        if not state.all_served or machine.name in state.clients.cordoned:
             return
-        trouble.observer.mark("stop", f"{machine.name} is to leave", [machine.name])
-        trouble.tell_to_leave(machine)
+        state.observer.mark("stop", f"{machine.name} is to leave", [machine.name])
+        state.tell_to_leave(machine)
         if rng.random() < regret:
-            trouble.world.timeline.after(rng.expovariate(1 / long_s), trouble.tell_to_stay, machine)
+            state.world.timeline.after(rng.expovariate(1 / long_s), state.tell_to_stay, machine)
 
-    trouble.strike(mean_s, rng, leave)
+    state.strike(mean_s, rng, leave)
     return f"one every {mean_s:g} s; {regret:.0%} are told to stay, {long_s:g} s later"
 
 
-def _cordon(trouble: Trouble, rng: Random) -> str:
+def _cordon(state: FaultState, rng: Random) -> str:
     mean_s, long_s = rng.choice((3.0, 10.0)), rng.choice((2.0, 15.0))
     whom = rng.choice(("one", "one", "one", "all", "all but one"))
-    world = trouble.world
+    world = state.world
 
     def cordon(machine: Machine) -> None:
         """Clients still come, as the pods of DaemonSets do."""
         seconds = rng.expovariate(1 / long_s)
         others = [other for other in world.running() if other is not machine]
         for victim in {"one": [machine], "all": [machine, *others], "all but one": others}[whom]:
-            trouble.observer.mark("phase", f"{victim.name} is cordoned", [victim.name])
-            trouble.cordon(victim, may_stay=whom != "one" or rng.random() < 1 / 2)
-            world.timeline.after(seconds, trouble.uncordon, victim)
-        if whom == "all but one" and trouble.all_served:
+            state.observer.mark("phase", f"{victim.name} is cordoned", [victim.name])
+            state.cordon(victim, may_stay=whom != "one" or rng.random() < 1 / 2)
+            world.timeline.after(seconds, state.uncordon, victim)
+        if whom == "all but one" and state.all_served:
             world.timeline.after(seconds * rng.random(), fail, machine)
 
     def fail(machine: Machine) -> None:
         """The only node that is not cordoned loses power, as in a node pool upgrade that goes wrong."""
-        if not trouble.over and machine.name not in trouble.gone:
-            trouble.observer.mark("power-cut", "no power", [machine.name])
-            trouble.keep_off([machine], long_s)
+        if not state.over and machine.name not in state.gone:
+            state.observer.mark("power-cut", "no power", [machine.name])
+            state.keep_off([machine], long_s)
 
-    trouble.strike(mean_s, rng, cordon)
+    state.strike(mean_s, rng, cordon)
     return f"of {whom} for {long_s:g} s, every {mean_s:g} s"
 
 
-def _profiles(trouble: Trouble, rng: Random) -> str:
+def _profiles(state: FaultState, rng: Random) -> str:
     mean_s = rng.choice((0.5, 5.0))
 
     def publish(machine: Machine) -> None:
         if machine.running:
             content = rng.randbytes(rng.choice((0, 1, 300, 3000)))
-            machine.ask(trouble.world.next_request(), SetProfile(content), lambda _answered: None)
+            machine.ask(state.world.next_request(), SetProfile(content), lambda _answered: None)
 
-    trouble.strike(mean_s, rng, publish)
+    state.strike(mean_s, rng, publish)
     return f"one changes every {mean_s:g} s"
 
 
-def _slow_machine(trouble: Trouble, rng: Random) -> str:
-    machine = rng.choice(list(trouble.world.machines.values()))
+def _slow_machine(state: FaultState, rng: Random) -> str:
+    machine = rng.choice(list(state.world.machines.values()))
     machine.processor.slowness = rng.choice((2.0, 30.0))
     return f"{machine.name} takes {machine.processor.slowness:g} times as long for its work"
 
 
-def _join(trouble: Trouble, rng: Random) -> str:
+def _join(state: FaultState, rng: Random) -> str:
     most, mean_s = rng.randint(1, 4), rng.choice((3.0, 10.0))
     left = [most]
 
@@ -369,15 +365,15 @@ def _join(trouble: Trouble, rng: Random) -> str:
         if not left[0]:
             return
         left[0] -= 1
-        trouble.join()
+        state.join()
 
-    trouble.every(mean_s, rng, join)
+    state.every(mean_s, rng, join)
     return f"{most}, one every {mean_s:g} s"
 
 
-def _rekey(trouble: Trouble, rng: Random) -> str:
+def _rekey(state: FaultState, rng: Random) -> str:
     mean_s = rng.choice((0.1, 1.0))
-    world = trouble.world
+    world = state.world
     steps: list[KeyRing] = []
 
     def step() -> None:
@@ -393,21 +389,21 @@ def _rekey(trouble: Trouble, rng: Random) -> str:
         ):
             world.keyring = steps.pop(0)
             if not steps:
-                trouble.count("rekeyed")
-                trouble.observer.mark("phase", f"all use key {world.keyring.used.id}")
+                state.count("rekeyed")
+                state.observer.mark("phase", f"all use key {world.keyring.used.id}")
 
-    trouble.every(mean_s, rng, step)
+    state.every(mean_s, rng, step)
     return f"at a daemon every {mean_s:g} s"
 
 
-def _readdress(trouble: Trouble, rng: Random) -> str:
+def _readdress(state: FaultState, rng: Random) -> str:
     mean_s, numbers = rng.choice((2.0, 10.0)), count()
 
     def move(machine: Machine) -> None:
-        trouble.observer.mark("phase", f"{machine.name} gets another address", [machine.name])
-        readdress(trouble.world, machine, next(numbers))
+        state.observer.mark("phase", f"{machine.name} gets another address", [machine.name])
+        readdress(state.world, machine, next(numbers))
 
-    trouble.strike(mean_s, rng, move)
+    state.strike(mean_s, rng, move)
     return f"of one every {mean_s:g} s"
 
 
@@ -422,68 +418,68 @@ def _uses(world: World, machine: Machine, ring: KeyRing) -> bool:
 # Disks
 
 
-def _disk_loss(trouble: Trouble, rng: Random) -> str:
+def _disk_loss(state: FaultState, rng: Random) -> str:
     mean_s, damaged = rng.choice((5.0, 15.0)), rng.random() < 1 / 2
 
     def lose(machine: Machine) -> None:
-        if machine.name == trouble.seeds[0] or not trouble.all_served:
+        if machine.name == state.seeds[0] or not state.all_served:
             return
-        trouble.observer.mark("disk", f"the disk of {machine.name} is lost", [machine.name])
-        trouble.clients.follow()  # allocations transferred to this machine are lost with its disk
+        state.observer.mark("disk", f"the disk of {machine.name} is lost", [machine.name])
+        state.clients.follow()  # allocations transferred to this machine are lost with its disk
         machine.kill()
         if damaged:
             # A generator of its own, so that the damage does not change when and where disks are lost.
-            salvage(machine, Random(f"{machine.seed}/damage/{trouble.world.now}"))
+            salvage(machine, Random(f"{machine.seed}/damage/{state.world.now}"))
         else:
             machine.disk.wipe()
-        trouble.world.forgot(machine, cause="damaged" if damaged else "")
+        state.world.forgot(machine, cause="damaged" if damaged else "")
 
-    trouble.strike(mean_s, rng, lose)
+    state.strike(mean_s, rng, lose)
     return f"{'damaged' if damaged else 'replaced'}, every {mean_s:g} s"
 
 
-def _disk_full(trouble: Trouble, rng: Random) -> str:
+def _disk_full(state: FaultState, rng: Random) -> str:
     mean_s, long_s = rng.choice((5.0, 15.0)), rng.choice((0.5, 5.0))
 
     def fill(machine: Machine) -> None:
         machine.disk.fill()
         seconds = rng.expovariate(1 / long_s)
-        trouble.observer.mark("disk", f"the disk of {machine.name} is full", [machine.name], seconds)
-        trouble.world.timeline.after(seconds, machine.disk.free)
+        state.observer.mark("disk", f"the disk of {machine.name} is full", [machine.name], seconds)
+        state.world.timeline.after(seconds, machine.disk.free)
 
-    trouble.strike(mean_s, rng, fill)
+    state.strike(mean_s, rng, fill)
     return f"for {long_s:g} s, every {mean_s:g} s"
 
 
-def _slow_disk(trouble: Trouble, rng: Random) -> str:
+def _slow_disk(state: FaultState, rng: Random) -> str:
     slowness = rng.choice((5.0, 50.0, 300.0))
-    for machine in trouble.world.machines.values():
+    for machine in state.world.machines.values():
         machine.disk.slowness = slowness
     return f"{slowness:g} times as slow as usual"
 
 
-def _roll_back(trouble: Trouble, rng: Random) -> str:
+def _roll_back(state: FaultState, rng: Random) -> str:
     mean_s, old_s = rng.choice((5.0, 15.0)), rng.choice((1.0, 5.0))
-    world = trouble.world
+    world = state.world
     # Allocations that no other daemon knows of cannot be recovered: see `weaveipam.core.forming.rollback`.
-    trouble.wait_for_members()
+    state.wait_for_members()
 
     def remember(machine: Machine) -> None:
-        if machine.name != trouble.seeds[0] and trouble.all_served:
-            then = trouble.snapshot(machine)
-            trouble.world.timeline.after(rng.expovariate(1 / old_s), restore, machine, then)
+        if machine.name != state.seeds[0] and state.all_served:
+            then = state.snapshot(machine)
+            state.world.timeline.after(rng.expovariate(1 / old_s), restore, machine, then)
 
     def restore(machine: Machine, then: Restorable) -> None:
-        if trouble.over or machine.name in trouble.gone:
+        if state.over or machine.name in state.gone:
             return
         if world.network.is_cut or not machine.running or not is_witnessed(world, machine, WITNESSES_MIN):
             world.timeline.after(AGAIN_S, restore, machine, then)
         else:
-            trouble.calm_until = world.now + CALM_S
-            trouble.observer.mark("disk", f"{machine.name} is restored from a snapshot", [machine.name])
-            trouble.roll_back(machine, then)
+            state.calm_until = world.now + CALM_S
+            state.observer.mark("disk", f"{machine.name} is restored from a snapshot", [machine.name])
+            state.roll_back(machine, then)
 
-    trouble.strike(mean_s, rng, remember)
+    state.strike(mean_s, rng, remember)
     return f"by {old_s:g} s, every {mean_s:g} s"
 
 
@@ -540,15 +536,15 @@ def draw(seed: str, only: Sequence[str] | None) -> list[str]:
     return [name for name in drawn if only is None or name in only]
 
 
-def begin(names: Sequence[str], trouble: Trouble, seed: str) -> dict[str, str]:
+def begin(names: Sequence[str], state: FaultState, seed: str) -> dict[str, str]:
     """Start these faults; returns their strengths by name."""
-    return {name: FAULTS[name].begin(trouble, Random(f"{seed}/fault/{name}")) for name in names}
+    return {name: FAULTS[name].begin(state, Random(f"{seed}/fault/{name}")) for name in names}
 
 
-def end(trouble: Trouble) -> None:
+def end(state: FaultState) -> None:
     """Repair links, clocks and disks; daemons that are down stay down."""
-    world = trouble.world
-    trouble.kept_off.clear()
+    world = state.world
+    state.kept_off.clear()
     world.network.heal()
     world.network.quality = Quality()
     world.network.impair(list(world.machines), None)
@@ -559,5 +555,5 @@ def end(trouble: Trouble) -> None:
         machine.disk.free()
         if machine.paused:
             machine.resume()
-        trouble.tell_to_stay(machine)
-        trouble.uncordon(machine)
+        state.tell_to_stay(machine)
+        state.uncordon(machine)

@@ -12,7 +12,7 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from simulations.simulator.endings import FAILED, ApiServer, Controller
+from simulations.simulator.kubernetes_model import FAILED, ApiServer, Controller
 from simulations.simulator.machine import Answered, Machine
 from simulations.simulator.network import Network, Quality
 from simulations.simulator.timeline import Timeline
@@ -70,7 +70,7 @@ class Bootstrap:
         if answered is None:  # the daemon takes a new identity
             self._timeline.after(0.1, self._turn)
             return
-        node = answered.answer
+        node = answered.response
         assert isinstance(node, Forming)
         step = self.formation.next_step(node)
         endpoints = self.formation.endpoints(node)

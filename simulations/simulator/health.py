@@ -7,10 +7,10 @@ from itertools import permutations
 
 from ring.ring import Peer
 from simulations.simulator.facts import Holding, Replicated
+from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
 from simulations.simulator.network import Quality
 from simulations.simulator.releases import PREVIOUS
-from simulations.simulator.trouble import Trouble
 from simulations.simulator.views import addresses_of, progress_of
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
 from weaveipam.core.protocol.requests.status import GetStatus, Status
@@ -24,16 +24,16 @@ REPLICATION_REPEATS = 40
 class HealthMonitor:
     """States `Replicated` while the cluster is healthy. It only reads, so it does not change the run."""
 
-    def __init__(self, trouble: Trouble) -> None:
+    def __init__(self, state: FaultState) -> None:
         self.replicated_until = -math.inf
         """The `since` of the latest `Replicated`."""
-        self.replication_s = REPLICATION_REPEATS * trouble.world.allocation.repeat_s
+        self.replication_s = REPLICATION_REPEATS * state.world.allocation.repeat_s
         self.problem = "it has not been checked"
         """Why the cluster was unhealthy at the latest check; empty if it was healthy."""
         self.is_disturbed = False
         """Set it while random faults are injected, because a fault can begin and end between two checks."""
-        self._trouble = trouble
-        self._world = trouble.world
+        self._trouble = state
+        self._world = state.world
         self._since = math.inf
         self._starts: tuple[int, ...] = ()
         self._members: set[Peer] = set()

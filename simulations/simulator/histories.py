@@ -21,7 +21,7 @@ from weaveipam.core.protocol.requests.history import (
     HistoryRead,
     ReadHistory,
 )
-from weaveipam.core.protocol.requests.remote import AskMembers, MemberAnswers
+from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 from weaveipam.core.protocol.values import Allocation
 
 PAUSE_S = 0.5
@@ -85,14 +85,14 @@ class Investigators:
             self._rng.choice(machines).ask(self._world.next_request(), request, check)
 
     def _check(self, machine: Machine, node: object, had: Allocation, answered: Answered | None) -> None:
-        if machine.node is not node or answered is None or not isinstance(answered.answer, MemberAnswers):
+        if machine.node is not node or answered is None or not isinstance(answered.response, MemberResponses):
             return  # a daemon that is killed can lose its last entries
         if sum(other.life == machine.life for other in self._world.machines.values()) > 1:
             return  # a clone may have answered
-        for member in answered.answer.answers:
-            if member.peer == machine.life and isinstance(member.answer, History):
+        for member in answered.response.responses:
+            if member.peer == machine.life and isinstance(member.response, History):
                 self._counters["history-shown"] += 1
-                found = [(entry.allocation.key, entry.allocation.given) for entry in member.answer.entries]
+                found = [(entry.allocation.key, entry.allocation.given) for entry in member.response.entries]
                 if (had.key, had.given) not in found:
                     self._complain(f"the history of {machine.name} lacks key {had.key}")
 

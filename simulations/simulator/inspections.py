@@ -14,7 +14,7 @@ from weaveipam.core.protocol.requests import Request
 from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
 from weaveipam.core.protocol.requests.pools import PoolPage
-from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberAnswers, MemberReport
+from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberReport, MemberResponses
 
 PAUSE_S = 10.0
 """Mean time between two checks."""
@@ -65,11 +65,11 @@ class Inspectors:
             machine.ask(self._world.next_request(), request, self._heard)
 
     def _heard(self, answered: Answered | None) -> None:
-        if answered is None or not isinstance(answered.answer, MemberAnswers):
+        if answered is None or not isinstance(answered.response, MemberResponses):
             return
-        for member in answered.answer.answers:
-            if isinstance(member.answer, MemberReport) and member.answer.network is not None:
-                for finding in member.answer.network.findings:
+        for member in answered.response.responses:
+            if isinstance(member.response, MemberReport) and member.response.network is not None:
+                for finding in member.response.network.findings:
                     assert finding.detail == member.peer.name, (
                         f"{member.peer} has the finding of another node"
                     )

@@ -21,11 +21,11 @@ from typing import ParamSpec, TypeAlias, TypeVar
 
 from ring.ring import Peer
 from simulations.simulator.clock import Clock
+from simulations.simulator.cpu_cost import Processor
 from simulations.simulator.disk import Disk
 from simulations.simulator.network import Network, Port
 from simulations.simulator.timeline import Timeline
 from simulations.simulator.trace import Trace
-from simulations.simulator.work import Processor
 from weaveipam.core.gossip.seal import SESSION_BYTES
 from weaveipam.core.node.node import Node
 from weaveipam.core.protocol.effects import (
@@ -55,7 +55,7 @@ from weaveipam.core.protocol.records import (
     Record,
     RollbackMark,
 )
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.history import ReadHistory
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.settings import NodeSettings
@@ -94,10 +94,10 @@ class NodeError(Exception):
 class Answered:
     """An answer, and how the daemon found it."""
 
-    __slots__ = ("answer", "free_before", "immediate")
+    __slots__ = ("free_before", "immediate", "response")
 
-    def __init__(self, answer: Answer, *, immediate: bool, free_before: int | None) -> None:
-        self.answer = answer
+    def __init__(self, response: Response, *, immediate: bool, free_before: int | None) -> None:
+        self.response = response
         self.immediate = immediate
         """Whether the answer came with the request itself, without waiting for anything else."""
         self.free_before = free_before
@@ -351,7 +351,7 @@ class Machine:
             self._requests.append((request_id, False))
             self._pump()
 
-    def show(self, request: Request) -> Answer:
+    def show(self, request: Request) -> Response:
         """The daemon's answer to a request that changes nothing; the daemon must be `idle`."""
         assert self.node is not None
         effects = self.node.request(0, request, self._local)
@@ -360,7 +360,7 @@ class Machine:
             return Refusal(Reason.NOT_READY, "the daemon is adopting allocations")
         (reply,) = effects
         assert isinstance(reply, Reply)
-        return reply.answer
+        return reply.response
 
     def deliver(self, packet: bytes, source: Endpoint) -> None:
         """Deliver a packet to the daemon, which must run."""
@@ -551,10 +551,10 @@ class Machine:
         self.on_report(self, report)
 
     def _reply(self, reply: Reply) -> None:
-        self._trace.note(self.name, "reply", (reply.request_id, reply.answer))
+        self._trace.note(self.name, "reply", (reply.request_id, reply.response))
         waiting = self._waiting.pop(reply.request_id, None)
         if waiting is not None:
-            answered = Answered(reply.answer, immediate=not waiting.handed, free_before=waiting.free_before)
+            answered = Answered(reply.response, immediate=not waiting.handed, free_before=waiting.free_before)
             # Not from within: the client's next request is another input, and this batch is not done yet.
             self._timeline.after(0.0, waiting.then, answered)
 

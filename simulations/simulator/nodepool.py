@@ -11,8 +11,8 @@ from collections.abc import Collection
 
 from simulations.simulator.clock import WALL_EPOCH_S
 from simulations.simulator.facts import Condemned, Removed
+from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Answered, Machine
-from simulations.simulator.trouble import Trouble
 from weaveipam.controller.nodes.removal import Bindings, MemberInfo, NodeInfo, RemovalPlan, RemovalPlanner
 from weaveipam.controller.nodes.survivors import survivors_of
 from weaveipam.core.forming.new_identity import INCARNATION_RANDOM_BITS
@@ -31,9 +31,9 @@ INCARNATION_RATE = 1000 / 1024
 class NodePool:
     """The Nodes; every machine has one from the first check until its Node is deleted."""
 
-    def __init__(self, trouble: Trouble) -> None:
-        self._trouble = trouble
-        self._world = trouble.world
+    def __init__(self, state: FaultState) -> None:
+        self._trouble = state
+        self._world = state.world
         self._nodes: dict[str, NodeInfo] = {}
         """By name."""
         self._deleted: set[str] = set()
@@ -119,7 +119,7 @@ class NodePool:
             leader.ask(self._world.next_request(), request, self._heard)
 
     def _heard(self, answered: Answered | None) -> None:
-        view = None if answered is None else answered.answer
+        view = None if answered is None else answered.response
         if isinstance(view, DecisionProgress):
             self._needs_survivors = view.needs_survivors or (self._needs_survivors and bool(self.pending))
             self._note_removed({peer.name for peer in view.removed})

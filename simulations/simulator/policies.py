@@ -11,7 +11,7 @@ from ring.address import Family, Range, subtract, union
 from weaveipam.config.ranges import limited
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.refusals import Cause
-from weaveipam.core.protocol.requests import Answer, Refusal
+from weaveipam.core.protocol.requests import Refusal, Response
 from weaveipam.core.protocol.requests.allocation import NOBODY, Allocate, Allocated, Subject, Want
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import (
@@ -141,7 +141,7 @@ def _selector(rng: Random, *texts: str) -> str:
     return str(parse_selector(rng.choice(texts))) if rng.random() < 1 / 5 else ""
 
 
-class Wish(NamedTuple):
+class RequestOptions(NamedTuple):
     """The parameters of a client's request, apart from its key."""
 
     network: str = DEFAULT_NETWORK
@@ -152,14 +152,16 @@ class Wish(NamedTuple):
     routed: tuple[tuple[Family, Range], ...] = ()
 
 
-def drawn_wish(pools: Sequence[Pool], rng: Random) -> Wish:
+def drawn_wish(pools: Sequence[Pool], rng: Random) -> RequestOptions:
     """A random request for these pools, at least one; it may be impossible to serve."""
     pool = rng.choice(pools)
     named = (pool.name,) if rng.random() < 1 / 2 else ()
     draw = _spanning if pool.is_derived and rng.random() < 1 / 2 else rng.choice(WISHES)
     wish = draw(pool, named, rng)
     subject = _subject(rng)
-    if wish == Wish(wants=(Want(),)) and not subject.labels:  # some come from a host that routes one pool
+    if (
+        wish == RequestOptions(wants=(Want(),)) and not subject.labels
+    ):  # some come from a host that routes one pool
         wish = wish._replace(routed=tuple((part.family, part.range) for part in pool.ranges))
     return wish._replace(network=pool.network, subject=subject)
 
@@ -174,43 +176,43 @@ def _subject(rng: Random) -> Subject:
     )
 
 
-def _any(pool: Pool, named: tuple[str, ...], rng: Random) -> Wish:
+def _any(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
     """Any address that the client may have, sometimes from a range that all nodes share."""
     draw, first = rng.random(), pool.ranges[0]
     if draw < 1 / 4:
-        return Wish(wants=())
+        return RequestOptions(wants=())
     if draw > 3 / 4 and named:
         within = Range(first.range.stop - max(1, first.range.size // 4), first.range.stop)
-        return Wish(wants=(Want(first.family, named, (within,), ranged=True, shared=True),))
-    return Wish(wants=(Want(pools=named, fallback=bool(named)),))
+        return RequestOptions(wants=(Want(first.family, named, (within,), ranged=True, shared=True),))
+    return RequestOptions(wants=(Want(pools=named, fallback=bool(named)),))
 
 
-def _spanning(pool: Pool, _named: tuple[str, ...], rng: Random) -> Wish:
+def _spanning(pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
     """An address from a range that ends inside a pool, and includes all lower pools and the gaps."""
     last = rng.choice(pool.ranges)
     within = Range(0, rng.randrange(last.range.start, last.range.stop) + 1)
-    return Wish(wants=(Want(last.family, (), (within,), ranged=True, shared=True),))
+    return RequestOptions(wants=(Want(last.family, (), (within,), ranged=True, shared=True),))
 
 
-def _selected(_pool: Pool, _named: tuple[str, ...], rng: Random) -> Wish:
+def _selected(_pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
     """An address selected by labels of pools."""
-    return Wish(wants=(Want(selector=rng.choice(("tier=gold", "tier=silver", "tier"))),))
+    return RequestOptions(wants=(Want(selector=rng.choice(("tier=gold", "tier=silver", "tier"))),))
 
 
-def _named(pool: Pool, named: tuple[str, ...], rng: Random) -> Wish:
+def _named(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
     """The address kept for a name, if there is one; else any."""
     names = [preallocation.name for preallocation in pool.preallocations] or NAMES
-    return Wish(wants=(Want(pools=named),), name=rng.choice(names))
+    return RequestOptions(wants=(Want(pools=named),), name=rng.choice(names))
 
 
-def _by_index(pool: Pool, _named: tuple[str, ...], rng: Random) -> Wish:
+def _by_index(pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
     """An address by its index, which may be excluded, kept for another name, or out of range."""
     family = pool.ranges[0].family
     count = sum(addresses.range.size for addresses in pool.ranges if addresses.family is family)
-    return Wish(wants=(Want(family, pools=(pool.name,), index=rng.randint(0, count)),))
+    return RequestOptions(wants=(Want(family, pools=(pool.name,), index=rng.randint(0, count)),))
 
 
-def _exact(pool: Pool, named: tuple[str, ...], rng: Random) -> Wish:
+def _exact(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
     """One exact address, kept or reserved if there is one, for the name that may have it or for another."""
     names = _names(pool)
     kept = [(addresses.family, each) for addresses in pool.ranges for each in addresses.reserved]
@@ -218,10 +220,10 @@ def _exact(pool: Pool, named: tuple[str, ...], rng: Random) -> Wish:
     family, what = rng.choice(kept or [(addresses.family, addresses.range) for addresses in pool.ranges])
     address = rng.randrange(what.start, what.stop)
     name = names.get((family, address), "") if rng.random() < 2 / 3 else rng.choice(NAMES)
-    return Wish(wants=(Want(family, named, (Range(address, address + 1),)),), name=name)
+    return RequestOptions(wants=(Want(family, named, (Range(address, address + 1),)),), name=name)
 
 
-WISHES: tuple[Callable[[Pool, tuple[str, ...], Random], Wish], ...] = (
+WISHES: tuple[Callable[[Pool, tuple[str, ...], Random], RequestOptions], ...] = (
     _any,
     _any,
     _selected,
@@ -246,7 +248,7 @@ def kind_for(pool: Pool | None) -> str:
     return PrefixKind.LOOPBACK.value if pool is not None and pool.kind == PrefixKind.AGGREGATE else ""
 
 
-def exactly(pool: Pool) -> Iterator[Wish]:
+def exactly(pool: Pool) -> Iterator[RequestOptions]:
     """A request for each address that a pool keeps, by a client that may have it."""
     names = _names(pool)
     kept = {*names}
@@ -258,17 +260,17 @@ def exactly(pool: Pool) -> Iterator[Wish]:
         )
     for family, address in sorted(kept):
         want = Want(family, (pool.name,), (Range(address, address + 1),), kind=kind_for(pool))
-        yield Wish(pool.network, (want,), names.get((family, address), ""))
+        yield RequestOptions(pool.network, (want,), names.get((family, address), ""))
 
 
-def told_by(request: Allocate, answer: Answer | None, pools: Iterable[Pool]) -> Iterator[str]:
+def told_by(request: Allocate, response: Response | None, pools: Iterable[Pool]) -> Iterator[str]:
     """The landmarks that an answer to a client reaches, with these pools."""
-    if isinstance(answer, Refusal) and answer.cause is Cause.NODE_LIMIT:
+    if isinstance(response, Refusal) and response.cause is Cause.NODE_LIMIT:
         yield "node-limited"
-    if not isinstance(answer, Allocated):
+    if not isinstance(response, Allocated):
         return
     known = {pool.name: pool for pool in pools}
-    held = answer.allocation.given
+    held = response.allocation.given
     for want, assigned in zip(request.wants or (Want(),) * len(held), held, strict=False):
         pool = known.get(assigned.pool)
         if assigned.pool not in want.pools:

@@ -14,11 +14,11 @@ from simulations.checkers.base import Address
 from simulations.simulator.clients import RETRY_S
 from simulations.simulator.facts import RecordAnswered, RecordAsked, RecordKind
 from simulations.simulator.health import HealthMonitor
+from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
-from simulations.simulator.trouble import Trouble
 from simulations.simulator.views import addresses_of
 from weaveipam.core.protocol.keys import kept_key
-from weaveipam.core.protocol.requests import Answer, Refusal, Request
+from weaveipam.core.protocol.requests import Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     Allocated,
@@ -28,7 +28,7 @@ from weaveipam.core.protocol.requests.allocation import (
     Released,
     Want,
 )
-from weaveipam.core.protocol.requests.remote import AskMembers, MemberAnswers
+from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.state.replicas import renamed_key
 
@@ -58,10 +58,10 @@ class RecordClient:
 class RecordClients:
     """Sends the requests of `RecordClient`s, and states the facts about them."""
 
-    def __init__(self, trouble: Trouble, monitor: HealthMonitor) -> None:
+    def __init__(self, state: FaultState, monitor: HealthMonitor) -> None:
         self.by_key: dict[str, RecordClient] = {}
-        self._trouble = trouble
-        self._world = trouble.world
+        self._trouble = state
+        self._world = state.world
         self._monitor = monitor
 
     def add(self, key: str, kind: RecordKind, node: str) -> RecordClient:
@@ -86,12 +86,16 @@ class RecordClients:
             self._trouble.count("repeated-before-removal")
         end = self._begin(client, machine, give=True)
 
-        def heard(answer: Answer | None) -> None:
-            if isinstance(answer, Allocated):
-                client.addresses, client.is_held = addresses_of(answer.allocation), True
-                end(client.addresses, {machine.name if answer.node is None else answer.node.name}, answer)
+        def heard(response: Response | None) -> None:
+            if isinstance(response, Allocated):
+                client.addresses, client.is_held = addresses_of(response.allocation), True
+                end(
+                    client.addresses,
+                    {machine.name if response.node is None else response.node.name},
+                    response,
+                )
             else:
-                end(None, set(), answer)
+                end(None, set(), response)
             if client.kind == "sticky":
                 self._delete_pod(client, machine, request.key)
 
@@ -101,8 +105,8 @@ class RecordClients:
         """Release the key of a pod, so that its sticky name becomes idle. The client is busy until then."""
         client.is_busy = machine.name not in self._trouble.gone
 
-        def heard(answer: Answer | None) -> None:
-            client.is_busy = client.is_busy and not isinstance(answer, Released)
+        def heard(response: Response | None) -> None:
+            client.is_busy = client.is_busy and not isinstance(response, Released)
             if client.is_busy:
                 self._world.timeline.after(RETRY_S, self._delete_pod, client, machine, pod)
 
@@ -119,15 +123,15 @@ class RecordClients:
         # The release of a name does not affect a pod that uses the name, for example one in a snapshot.
         has_pod = client.kind == "sticky" and any(not held.waits for _, held in self.find(client))
 
-        def heard(answer: Answer | None) -> None:
-            replies: dict[str, object] = {machine.name: answer}
-            if isinstance(answer, MemberAnswers) and not answer.silent:
-                replies = {member.peer.name: member.answer for member in answer.answers}
+        def heard(response: Response | None) -> None:
+            replies: dict[str, object] = {machine.name: response}
+            if isinstance(response, MemberResponses) and not response.silent:
+                replies = {member.peer.name: member.response for member in response.responses}
             if has_pod or not all(isinstance(reply, Released) for reply in replies.values()):
-                end(None, set(), answer)
+                end(None, set(), response)
                 return
             client.is_releasing = False
-            end((), {name for name, reply in replies.items() if reply != Released(())}, answer)
+            end((), {name for name, reply in replies.items() if reply != Released(())}, response)
 
         if everywhere and self._world.network.quality.late:
             client.may_allocate_at = self._world.now + WAIT_S + self._world.network.quality.late_s
@@ -156,23 +160,23 @@ class RecordClients:
 
     def _begin(
         self, client: RecordClient, machine: Machine, *, give: bool
-    ) -> Callable[[tuple[Address, ...] | None, set[str], Answer | None], None]:
+    ) -> Callable[[tuple[Address, ...] | None, set[str], Response | None], None]:
         """State a request. Returns the function that states its end, with the fields of `RecordAnswered`."""
         assert not client.is_busy
         world, was_healthy = self._world, self._monitor.is_healthy
         client.is_busy = True
         world.hear(RecordAsked(world.now, client.key, client.kind, machine.name, give))
 
-        def end(addresses: tuple[Address, ...] | None, holders: set[str], answer: Answer | None) -> None:
+        def end(addresses: tuple[Address, ...] | None, holders: set[str], response: Response | None) -> None:
             client.is_busy = False
             is_healthy = was_healthy and self._monitor.is_healthy
-            detail = answer.detail if isinstance(answer, Refusal) else ""
+            detail = response.detail if isinstance(response, Refusal) else ""
             world.hear(
                 RecordAnswered(world.now, client.key, addresses, frozenset(holders), is_healthy, detail)
             )
 
         return end
 
-    def _send(self, machine: Machine, request: Request, then: Callable[[Answer | None], None]) -> None:
+    def _send(self, machine: Machine, request: Request, then: Callable[[Response | None], None]) -> None:
         number = self._world.next_request()
-        machine.ask(number, request, lambda answered: then(None if answered is None else answered.answer))
+        machine.ask(number, request, lambda answered: then(None if answered is None else answered.response))

@@ -17,7 +17,7 @@ from simulations.simulator.facts import RecordKind
 from simulations.simulator.machine import Machine
 from simulations.simulator.record_clients import RecordClient
 from simulations.simulator.recoveries import is_witnessed
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 
 TRANSIENT = frozenset(
     {"loss", "delay", "late", "duplicate", "corrupt", "reset", "narrow", "partition", "one-link", "slow-link"}
@@ -41,9 +41,9 @@ WITNESS_S = 10.0
 
 def play(stage: SimulatedStage, seed: str, nodes: int, drawn: Sequence[str], losses: list[str]) -> None:
     """Play and judge a run with these `TRANSIENT` faults. Appends a description of each loss to `losses`."""
-    stage.trouble.wait_for_members()
+    stage.fault_state.wait_for_members()
     stage.form(nodes)
-    stage.trouble.seeds = tuple(stage.names[: stage.world.layout.seeds])
+    stage.fault_state.seeds = tuple(stage.names[: stage.world.layout.seeds])
     stage.clients.load(Habits(adds_per_s=1.0, hold_s=3.0))
     workload = _Workload(stage, Random(f"{seed}/record-clients"))
     rounds = _Rounds(stage, seed, drawn)
@@ -102,7 +102,7 @@ class _Workload:
             return
         # While a member is down, only the daemon that has the record can confirm its release.
         found = self._clients.find(client)
-        is_settled = not self._stage.records.monitor.unremoved() and not self._stage.trouble.gone
+        is_settled = not self._stage.records.monitor.unremoved() and not self._stage.fault_state.gone
         if len(found) == 1 and is_settled and self._rng.random() < 1 / 2:
             self._clients.release(client, found[0][0], everywhere=False)
         else:
@@ -115,7 +115,7 @@ class _Rounds:
     def __init__(self, stage: SimulatedStage, seed: str, drawn: Sequence[str]) -> None:
         self._stage = stage
         self._records = stage.records
-        self._trouble = stage.trouble
+        self._trouble = stage.fault_state
         self._seed = seed
         self._drawn = drawn
         self._rng = Random(f"{seed}/record-rounds")
@@ -179,17 +179,17 @@ class _Rounds:
 
     def _disturb(self, seconds: float, *, may_downgrade: bool = False) -> None:
         """Inject the transient faults for some time, and repair them."""
-        trouble, world, rng = self._trouble, self._stage.world, self._rng
-        trouble.until = world.now + seconds
-        faults.begin(self._drawn, trouble, f"{self._seed}/{trouble.phase}")
-        machine = rng.choice([host for name, host in world.machines.items() if name not in trouble.gone])
+        state, world, rng = self._trouble, self._stage.world, self._rng
+        state.until = world.now + seconds
+        faults.begin(self._drawn, state, f"{self._seed}/{state.phase}")
+        machine = rng.choice([host for name, host in world.machines.items() if name not in state.gone])
         if rng.random() < OUTAGE:
-            trouble.observer.mark("power-cut", "no power", [machine.name], seconds)
-            trouble.keep_off([machine], seconds)
+            state.observer.mark("power-cut", "no power", [machine.name], seconds)
+            state.keep_off([machine], seconds)
         elif may_downgrade and rng.random() < DOWNGRADE:
             self._records.downgrade(machine.name)
         self._records.monitor.is_disturbed = True
         self._stage.run(seconds)
         self._records.monitor.is_disturbed = False
-        trouble.phase += 1
+        state.phase += 1
         self._records.repair()

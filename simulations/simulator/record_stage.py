@@ -10,11 +10,11 @@ from simulations.simulator import faults
 from simulations.simulator.disk import Snapshot
 from simulations.simulator.facts import RecordKind
 from simulations.simulator.health import CHECK_S, HealthMonitor
+from simulations.simulator.host_faults import FaultState, Restorable
 from simulations.simulator.machine import Machine
 from simulations.simulator.record_clients import RecordClient, RecordClients
 from simulations.simulator.recoveries import salvage
 from simulations.simulator.releases import PREVIOUS
-from simulations.simulator.trouble import Restorable, Trouble
 from simulations.simulator.upgrades import install
 from weaveipam.core.protocol.codec import WIRE
 
@@ -34,14 +34,14 @@ class RecordStage:
     """
 
     def __init__(
-        self, trouble: Trouble, rng: Random, run: Callable[[float], None], claim: Callable[[str, bool], None]
+        self, state: FaultState, rng: Random, run: Callable[[float], None], claim: Callable[[str, bool], None]
     ) -> None:
         """`run` and `claim` are the methods of the `Stage`."""
-        self.monitor = HealthMonitor(trouble)
-        self.clients = RecordClients(trouble, self.monitor)
+        self.monitor = HealthMonitor(state)
+        self.clients = RecordClients(state, self.monitor)
         self._claim = claim
-        self._trouble = trouble
-        self._world = trouble.world
+        self._trouble = state
+        self._world = state.world
         self._rng = rng
         self._run = run
         self._snapshots: dict[str, Snapshot] = {}
@@ -139,13 +139,13 @@ class RecordStage:
 
     def remove_lost(self) -> None:
         """Start the removal of all lost identities, unless a removal is in progress."""
-        trouble, world = self._trouble, self._world
+        state, world = self._trouble, self._world
         lost = self.monitor.unremoved()
         names = {peer.name for peer in lost}
         others = [machine.name for machine in world.running() if machine.name not in names]
-        if others and lost and all(removal.done for removal in trouble.removals):
-            named = [peer.name if peer.name in trouble.gone else str(peer) for peer in lost]
-            trouble.remove(named, self._rng.choice(others), self._rng)
+        if others and lost and all(removal.done for removal in state.removals):
+            named = [peer.name if peer.name in state.gone else str(peer) for peer in lost]
+            state.remove(named, self._rng.choice(others), self._rng)
 
     def remove_host(self, name: str) -> bool:
         """Remove a lost host, and wait for the removal. Returns whether it succeeded in time."""

@@ -182,19 +182,19 @@ class Removal:
             self._at = self._rng.choice(up)
 
     def _heard(self, answered: Answered | None) -> None:
-        answer = None if answered is None else answered.answer
+        response = None if answered is None else answered.response
         self._awaited = set()
-        match answer:
+        match response:
             case DecisionProgress():
-                self._read(answer)
-            case Refusal(cause=Cause.UNKNOWN_MEMBER) if answer.subject in (*self._names, *self._earlier):
+                self._read(response)
+            case Refusal(cause=Cause.UNKNOWN_MEMBER) if response.subject in (*self._names, *self._earlier):
                 # The error names one unknown member. A person deletes it from the command, and tries again.
-                self.told = answer.detail
-                self._not_known([answer.subject])
+                self.told = response.detail
+                self._not_known([response.subject])
                 self._world.timeline.after(REPEAT_S / 10, self.ask)
                 return
             case Refusal():
-                self.told = answer.detail
+                self.told = response.detail
                 self._turn(1.0)
             case _:
                 self._turn(TURN)

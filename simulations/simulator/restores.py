@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
+from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
 from simulations.simulator.pool_changes import new_pool
-from simulations.simulator.trouble import Trouble
 from simulations.simulator.views import is_ready, progress_of
-from weaveipam.core.protocol.requests import Answer
+from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.pools import PoolChanged
 
 QUIET_S = 1.5
@@ -27,35 +27,35 @@ RIVALS = (("before-restore", "10.70.0.0/29"), ("after-restore", "10.70.0.0/28"))
 """The pools of the two decisions."""
 
 
-def restore_elector(trouble: Trouble, rng: Random) -> str:
+def restore_elector(state: FaultState, rng: Random) -> str:
     """As `Fault.begin`. It happens once."""
-    trouble.wait_for_members()
+    state.wait_for_members()
     chosen: list[Machine] = []
 
     def choose(machine: Machine) -> None:
-        if not chosen and trouble.all_served and machine.name != trouble.seeds[0]:
+        if not chosen and state.all_served and machine.name != state.seeds[0]:
             chosen.append(machine)
-            trouble.clients.cordoned.add(machine.name)
-            trouble.world.timeline.after(QUIET_S, begin, machine)
+            state.clients.cordoned.add(machine.name)
+            state.world.timeline.after(QUIET_S, begin, machine)
 
     def begin(machine: Machine) -> None:
-        if trouble.over or not _Restore(trouble, machine, rng).begin():
-            trouble.clients.cordoned.discard(machine.name)
+        if state.over or not _Restore(state, machine, rng).begin():
+            state.clients.cordoned.discard(machine.name)
             chosen.clear()
 
-    trouble.strike(0.5, rng, choose)
+    state.strike(0.5, rng, choose)
     return "of an elector, while the others that know a decision are off"
 
 
 class _Restore:
     """The steps of one restore."""
 
-    def __init__(self, trouble: Trouble, elector: Machine, rng: Random) -> None:
-        self._trouble = trouble
-        self._world = trouble.world
+    def __init__(self, state: FaultState, elector: Machine, rng: Random) -> None:
+        self._trouble = state
+        self._world = state.world
         self._elector = elector
         self._rng = rng
-        self._then = trouble.snapshot(elector)
+        self._then = state.snapshot(elector)
         self._life = elector.life
 
     def begin(self) -> bool:
@@ -72,24 +72,28 @@ class _Restore:
         unaware = [machine for machine in left if machine is not elector and machine not in knowing]
         self._switch_off(unaware)
         change = new_pool(self._world, *RIVALS[0])
-        self._trouble.change_pool(knowing[0], change, lambda answer: self._restore(answer, knowing, unaware))
+        self._trouble.change_pool(
+            knowing[0], change, lambda response: self._restore(response, knowing, unaware)
+        )
         return True
 
     def _switch_off(self, machines: Sequence[Machine]) -> None:
         self._trouble.observer.mark("power-cut", "no power", [machine.name for machine in machines])
         self._trouble.keep_off(machines, OFF_S)
 
-    def _restore(self, answer: Answer | None, knowing: Sequence[Machine], unaware: Sequence[Machine]) -> None:
-        trouble, elector = self._trouble, self._elector
-        trouble.clients.cordoned.discard(elector.name)
-        is_spared = elector.name in {*trouble.gone, trouble.seeds[0]} or elector.life != self._life
-        if isinstance(answer, PoolChanged) and not trouble.over and not is_spared and not elector.unmarked:
-            self._switch_off([machine for machine in knowing if machine.name not in trouble.gone])
-            trouble.observer.mark("disk", f"{elector.name} is restored from a snapshot", [elector.name])
-            trouble.count("elector-restored")
-            trouble.roll_back(elector, self._then)
+    def _restore(
+        self, response: Response | None, knowing: Sequence[Machine], unaware: Sequence[Machine]
+    ) -> None:
+        state, elector = self._trouble, self._elector
+        state.clients.cordoned.discard(elector.name)
+        is_spared = elector.name in {*state.gone, state.seeds[0]} or elector.life != self._life
+        if isinstance(response, PoolChanged) and not state.over and not is_spared and not elector.unmarked:
+            self._switch_off([machine for machine in knowing if machine.name not in state.gone])
+            state.observer.mark("disk", f"{elector.name} is restored from a snapshot", [elector.name])
+            state.count("elector-restored")
+            state.roll_back(elector, self._then)
             self._world.timeline.after(ASK_S, self._contradict)
-        trouble.switch_on(unaware)
+        state.switch_on(unaware)
 
     def _contradict(self) -> None:
         ready = [host for host in self._world.running() if self._world.serving(host) and is_ready(host)]

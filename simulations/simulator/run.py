@@ -12,9 +12,9 @@ from types import ModuleType
 
 from ring.address import Family, format_range
 from simulations import scenarios
+from simulations.checkers.all_checkers import AllCheckers, all_checkers
 from simulations.checkers.cooldown import DRIFT_MARGIN
-from simulations.checkers.together import AllCheckers, all_checkers
-from simulations.simulator import aftermath, faults, landmarks, policies, record_runs
+from simulations.simulator import faults, final_trials, landmarks, policies, record_runs
 from simulations.simulator.absence import has_all_electors, has_majority, help_without_majority
 from simulations.simulator.clients import Habits
 from simulations.simulator.cluster_keys import NameClients
@@ -24,11 +24,11 @@ from simulations.simulator.inspections import Inspectors
 from simulations.simulator.machine import Machine, NodeError
 from simulations.simulator.outcome import Outcome, percentiles
 from simulations.simulator.plan import SWARM, Plan
-from simulations.simulator.quiet import let_adapt
+from simulations.simulator.quiescence import let_adapt
 from simulations.simulator.releases import RELEASES
 from simulations.simulator.removal import Attendant
 from simulations.simulator.scaling import rely_on
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.views import is_ready, members_of
 from simulations.simulator.world import Layout, World
 from simulations.sources import commit
@@ -236,20 +236,20 @@ def _live(
     stage: SimulatedStage, seed: str, nodes: int, drawn: list[str], habits: Habits, plan: Plan
 ) -> dict[str, str]:
     """Play a run with random faults: start during faults, continue under faults, repair, judge."""
-    world, trouble = stage.world, stage.trouble
+    world, state = stage.world, stage.fault_state
     rng = Random(f"{seed}/life")
     names = [f"n{number + 1}" for number in range(nodes)]
     machines = world.found(names)
-    trouble.seeds = tuple(names[: world.layout.seeds])
-    trouble.downtime_s = rng.choice((0.3, 2.0, 8.0))
+    state.seeds = tuple(names[: world.layout.seeds])
+    state.downtime_s = rng.choice((0.3, 2.0, 8.0))
     world.on_end = _caretaker(stage, Random(f"{seed}/caretaker"))
     for machine in machines:
         machine.stepwise = rng.random() < STEPWISE
     stage.observer.start()
     _monitor_health(stage, habits)
-    strengths = faults.begin(drawn, trouble, seed)
+    strengths = faults.begin(drawn, state, seed)
     for machine in machines:
-        world.timeline.at(rng.choice((0.0, 0.0, rng.uniform(0.0, 5.0))), trouble.settle_down, machine)
+        world.timeline.at(rng.choice((0.0, 0.0, rng.uniform(0.0, 5.0))), state.settle_down, machine)
     stage.clients.load(habits)
     if habits.sticky and Random(f"{seed}/keys").random() < CLUSTER_KEYS:
         named = NameClients(stage.clients, Random(f"{seed}/key-clients"))
@@ -271,17 +271,17 @@ def _live(
         removes = removes or Random(f"{seed}/last-word").random() < REMOVED_CORES
         strengths[CORE] = f"only {', '.join(core)} are healed"
         if "readdress" in strengths:  # two that have both moved cannot meet if they join only lost ones
-            rely_on(stage.trouble, stage.world.machines[core[0]])
+            rely_on(stage.fault_state, stage.world.machines[core[0]])
         _abandon(stage, core)
-    faults.end(trouble)
+    faults.end(state)
     remove_all = partial(_remove_all, stage, Random(f"{seed}/removal"))
-    if trouble.off and (RESTORING.intersection(drawn) or Random(f"{seed}/neglect").random() >= NEGLECTED):
-        trouble.off.clear()
+    if state.off and (RESTORING.intersection(drawn) or Random(f"{seed}/neglect").random() >= NEGLECTED):
+        state.off.clear()
         removes = True
     if removes:
         remove_all()
-    help_without_majority(trouble, remove_all)
-    Attendant(trouble, Random(f"{seed}/attendant")).look()
+    help_without_majority(state, remove_all)
+    Attendant(state, Random(f"{seed}/attendant")).look()
     stage.judge()
     let_adapt(stage)
     _try_out(stage, seed, drawn)
@@ -291,16 +291,16 @@ def _live(
 def _monitor_health(stage: SimulatedStage, habits: Habits) -> None:
     """Let the checkers know when releases of durable keys are replicated, if the cluster is small."""
     if habits.durable and len(stage.names) <= QUICK_MAX:
-        HealthMonitor(stage.trouble).start()
+        HealthMonitor(stage.fault_state).start()
 
 
 def _try_out(stage: SimulatedStage, seed: str, drawn: Sequence[str]) -> None:
     """Make the trials that belong to the faults of a run, as long as everything holds."""
-    world, trouble = stage.world, stage.trouble
-    is_away = bool(trouble.gone - trouble.removed) or world.forgetful
+    world, state = stage.world, stage.fault_state
+    is_away = bool(state.gone - state.removed) or world.forgetful
     if is_away and not stage.checkers.violations and has_majority(world):
-        aftermath.grow(stage, Random(f"{seed}/growth"))
-    for name, trial in aftermath.TRIALS.items():
+        final_trials.grow(stage, Random(f"{seed}/growth"))
+    for name, trial in final_trials.TRIALS.items():
         if name in drawn and not stage.checkers.violations and has_all_electors(world):
             trial(stage, Random(f"{seed}/trial/{name}"))
 
@@ -308,7 +308,7 @@ def _try_out(stage: SimulatedStage, seed: str, drawn: Sequence[str]) -> None:
 def _core(stage: SimulatedStage, rng: Random) -> list[str] | None:
     """Machines that go on alone: all serve, and one of them has met the others. None: all machines."""
     machines = stage.world.machines
-    gone = stage.trouble.gone
+    gone = stage.fault_state.gone
     served = [
         name
         for name, machine in machines.items()
@@ -325,25 +325,27 @@ def _core(stage: SimulatedStage, rng: Random) -> list[str] | None:
 
 def _abandon(stage: SimulatedStage, core: Sequence[str]) -> None:
     lost = [
-        machine for name, machine in stage.world.machines.items() if name not in {*core, *stage.trouble.gone}
+        machine
+        for name, machine in stage.world.machines.items()
+        if name not in {*core, *stage.fault_state.gone}
     ]
-    stage.trouble.lose(lost)
+    stage.fault_state.lose(lost)
 
 
 def _remove_all(stage: SimulatedStage, rng: Random) -> None:
     """Have all lost daemons removed, but for those that nobody removes."""
-    trouble, machines = stage.trouble, stage.world.machines
-    left = [name for name in machines if name not in trouble.gone]
-    if trouble.gone - trouble.off:
-        trouble.remove(trouble.gone - trouble.off, rng.choice(left), rng)
+    state, machines = stage.fault_state, stage.world.machines
+    left = [name for name in machines if name not in state.gone]
+    if state.gone - state.off:
+        state.remove(state.gone - state.off, rng.choice(left), rng)
 
 
 def _caretaker(stage: SimulatedStage, rng: Random) -> Callable[[Machine, str], None]:
     """Restart ended daemons after a while, as service managers do."""
 
     def care(machine: Machine, _how: str) -> None:
-        delay_s = rng.expovariate(1 / stage.trouble.downtime_s)
-        stage.world.timeline.after(delay_s, stage.trouble.settle_down, machine)
+        delay_s = rng.expovariate(1 / stage.fault_state.downtime_s)
+        stage.world.timeline.after(delay_s, stage.fault_state.settle_down, machine)
 
     return care
 
@@ -478,7 +480,7 @@ def _outcome(plan: Plan, stage: SimulatedStage, strengths: Mapping[str, str], wa
 
 
 def _reached(stage: SimulatedStage) -> dict[str, int]:
-    counts: Counter[str] = Counter(stage.trouble.counts)
+    counts: Counter[str] = Counter(stage.fault_state.counts)
     counts.update(stage.world.network.counters)
     counts.update(stage.clients.counters)
     counts.update(stage.world.counters)

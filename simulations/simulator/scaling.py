@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from random import Random
 
+from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
-from simulations.simulator.trouble import Trouble
 from simulations.simulator.views import is_ready, members_of
 from weaveipam.core.protocol.requests.membership import ReplaceElectors
 from weaveipam.core.protocol.requests.settings import SetJoin
@@ -19,30 +19,30 @@ REPEAT_S = 1.0
 """Seconds between two requests of the controller."""
 
 
-def scale_down(trouble: Trouble, rng: Random) -> str:
+def scale_down(state: FaultState, rng: Random) -> str:
     """As `Fault.begin`. It happens once, and the nodes that are gone are removed."""
-    world = trouble.world
+    world = state.world
     ways = rng.choice(ANNOUNCEMENTS) if rng.random() < 2 / 3 else ()
     notice_s = rng.choice((0.3, 3.0)) if ways else 0.0
 
     def begin(first: Machine) -> None:
-        others = [name for name in world.machines if name not in {*trouble.gone, first.name}]
-        if "scaled-down" in trouble.counts or not (trouble.all_served and others and _knows(first, others)):
+        others = [name for name in world.machines if name not in {*state.gone, first.name}]
+        if "scaled-down" in state.counts or not (state.all_served and others and _knows(first, others)):
             return
-        trouble.count("scaled-down")
+        state.count("scaled-down")
         going = [world.machines[name] for name in rng.sample(others, rng.randint(1, len(others)))]
-        rely_on(trouble, first)
-        announce(trouble, going, ways)
+        rely_on(state, first)
+        announce(state, going, ways)
         world.timeline.after(notice_s, end, first, going)
 
     def end(first: Machine, going: Sequence[Machine]) -> None:
-        names = [machine.name for machine in going if machine.name not in trouble.gone]
-        if names and not trouble.over and _knows(first, names):
-            trouble.observer.mark("crash", f"the cluster shrinks by {', '.join(names)}", names)
-            trouble.lose([world.machines[name] for name in names])
-            trouble.remove(names, first.name, rng)
+        names = [machine.name for machine in going if machine.name not in state.gone]
+        if names and not state.over and _knows(first, names):
+            state.observer.mark("crash", f"the cluster shrinks by {', '.join(names)}", names)
+            state.lose([world.machines[name] for name in names])
+            state.remove(names, first.name, rng)
 
-    trouble.strike(trouble.until / 3, rng, begin)
+    state.strike(state.until / 3, rng, begin)
     return f"announced by {' and '.join(ways)}, {notice_s:g} s before" if ways else "unannounced"
 
 
@@ -51,27 +51,27 @@ def _knows(machine: Machine, names: Sequence[str]) -> bool:
     return machine.idle and is_ready(machine) and members_of(machine).issuperset(names)
 
 
-def rely_on(trouble: Trouble, machine: Machine) -> None:
+def rely_on(state: FaultState, machine: Machine) -> None:
     """Make a machine the one that keeps its disk, and by which all others join from now on."""
-    trouble.seeds = (machine.name,)
-    for other in trouble.world.machines.values():
+    state.seeds = (machine.name,)
+    for other in state.world.machines.values():
         join = tuple(dict.fromkeys((*other.settings.join, machine.settings.endpoint)))
         if other is not machine:
             other.settings = replace(other.settings, join=join)
             if other.running:
-                other.ask(trouble.world.next_request(), SetJoin(join), lambda _answered: None)
+                other.ask(state.world.next_request(), SetJoin(join), lambda _answered: None)
 
 
-def announce(trouble: Trouble, going: Sequence[Machine], ways: Sequence[str]) -> None:
+def announce(state: FaultState, going: Sequence[Machine], ways: Sequence[str]) -> None:
     """Say in these ways that some machines will go, until they are gone or may stay."""
-    world, names = trouble.world, tuple(sorted(machine.name for machine in going))
+    world, names = state.world, tuple(sorted(machine.name for machine in going))
     for machine in going if ways else ():
-        trouble.clients.drain(machine)
+        state.clients.drain(machine)
         if CORDON in ways:
-            trouble.cordon(machine)
+            state.cordon(machine)
 
     def replace_electors() -> None:
-        if any(name in trouble.clients.cordoned and name not in trouble.gone for name in names):
+        if any(name in state.clients.cordoned and name not in state.gone for name in names):
             for leader in [machine for machine in world.running() if machine.name not in names][:1]:
                 leader.ask(world.next_request(), ReplaceElectors(names), lambda _answered: None)
             world.timeline.after(REPEAT_S, replace_electors)

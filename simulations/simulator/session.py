@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Protocol, TextIO
 
 from simulations.progress import Meter
-from simulations.report.words import noun
+from simulations.report.formatting import noun
 from simulations.simulator.cluster_dask import run_on
-from simulations.simulator.many import attempt, cores, run_all
 from simulations.simulator.outcome import Outcome
+from simulations.simulator.parallel import attempt, cores, run_all
 from simulations.simulator.plan import Plan
 from simulations.simulator.shrink import HeldError, shrink
 from simulations.simulator.summary import of_many, of_one

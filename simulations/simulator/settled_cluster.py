@@ -50,7 +50,7 @@ class Settled:
     """
 
     def __init__(
-        self, birth: ClusterGenesis, members: Sequence[tuple[Peer, Endpoint]], owned: Iterable[Owned]
+        self, genesis: ClusterGenesis, members: Sequence[tuple[Peer, Endpoint]], owned: Iterable[Owned]
     ) -> None:
         self.rumours = tuple(Rumour(peer, endpoint, MemberState.ALIVE, 0) for peer, endpoint in members)
         """That each member is alive."""
@@ -58,8 +58,8 @@ class Settled:
         """The record by which a daemon finds each member."""
         self._roster = [RosterEntry(peer) for peer, _ in members]
         self._electors = next_electors(frozenset(), frozenset(peer for peer, _ in members), {})
-        config = ClusterConfig(1, self._electors, birth.pools, by_majority=True)
-        self.common: Sequence[Record] = (Born(birth), ConfigRecord(config), Admitted(config.number), *owned)
+        config = ClusterConfig(1, self._electors, genesis.pools, by_majority=True)
+        self.common: Sequence[Record] = (Born(genesis), ConfigRecord(config), Admitted(config.number), *owned)
         """The records on all disks."""
 
     def own(self, member: Peer) -> list[Record]:
@@ -72,10 +72,10 @@ def season(world: World, machines: Sequence[Machine], rng: Random) -> None:
     peers = [Peer(machine.name, 1 + rng.getrandbits(40)) for machine in machines]
     endpoints = [machine.settings.endpoint for machine in machines]
     seeds = tuple(sorted(peers[: world.layout.seeds]))
-    birth = ClusterGenesis(
+    genesis = ClusterGenesis(
         rng.randbytes(16), seeds, tuple(sorted(world.layout.pools, key=lambda pool: pool.name))
     )
-    settled = Settled(birth, [*zip(peers, endpoints, strict=True)], _shares(birth.pools, peers))
+    settled = Settled(genesis, [*zip(peers, endpoints, strict=True)], _shares(genesis.pools, peers))
     common = _written(Disk(rng), settled.common)
     told = MemberShare(0, PLACES, False, settled.rumours)
     teller = Seal(world.layout.keyring, rng.randbytes(SESSION_BYTES))
@@ -84,7 +84,7 @@ def season(world: World, machines: Sequence[Machine], rng: Random) -> None:
         known = [settled.known[other] for other in met if other != number]
         machine.disk = _written(common.copy(Random(rng.random())), [*settled.own(peers[number]), *known])
         machine.start()
-        header = Header(codec.cluster_id(birth), peers[met[0]], endpoints[met[0]], codec.WIRE_VERSION)
+        header = Header(codec.cluster_id(genesis), peers[met[0]], endpoints[met[0]], codec.WIRE_VERSION)
         packet = teller.seal(codec.encode_content(header, (told,)), stream=True)
         machine.deliver(packet, header.endpoint)
 

@@ -11,9 +11,9 @@ import math
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
-from simulations.report.words import duration, noun
-from simulations.simulator.many import Runner
+from simulations.report.formatting import duration, noun
 from simulations.simulator.outcome import Outcome
+from simulations.simulator.parallel import Runner
 from simulations.simulator.plan import Plan
 
 RUNS_MAX = 200

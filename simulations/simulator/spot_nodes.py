@@ -4,49 +4,49 @@ from __future__ import annotations
 
 from random import Random
 
+from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
-from simulations.simulator.trouble import Trouble
 
 OTHERS_MIN = 2
 """Machines besides the parked one, so that they can be a majority."""
 SPOTS_MAX = 8
 
 
-def park_node(trouble: Trouble, rng: Random) -> str:
+def park_node(state: FaultState, rng: Random) -> str:
     """As `Fault.begin`."""
-    parking = _Parking(trouble, rng)
-    trouble.strike(1.0, rng, parking.park)
-    trouble.every(2 * parking.life_s, rng, parking.add_spot)
+    parking = _Parking(state, rng)
+    state.strike(1.0, rng, parking.park)
+    state.every(2 * parking.life_s, rng, parking.add_spot)
     reach = "cannot" if parking.is_hidden else "can"
     return f"for {parking.apart_s:g} s, with spot nodes of {parking.life_s:g} s that {reach} reach it"
 
 
 class _Parking:
-    def __init__(self, trouble: Trouble, rng: Random) -> None:
-        self._trouble, self._world, self._rng = trouble, trouble.world, rng
+    def __init__(self, state: FaultState, rng: Random) -> None:
+        self._trouble, self._world, self._rng = state, state.world, rng
         self.apart_s, self.life_s = rng.choice((8.0, 30.0)), rng.choice((1.0, 4.0))
         self.is_hidden = rng.random() < 1 / 2
         """If not, spot nodes reach the parked node, and only they would know of a transfer to it."""
         self._parked: list[str] = []
 
     def park(self, machine: Machine) -> None:
-        trouble, world = self._trouble, self._world
-        others = [name for name in world.machines if name not in {*trouble.gone, machine.name}]
-        if self._parked or world.network.is_cut or world.now < trouble.calm_until or not trouble.all_served:
+        state, world = self._trouble, self._world
+        others = [name for name in world.machines if name not in {*state.gone, machine.name}]
+        if self._parked or world.network.is_cut or world.now < state.calm_until or not state.all_served:
             return
-        if machine.name == trouble.seeds[0] or len(others) < OTHERS_MIN:
+        if machine.name == state.seeds[0] or len(others) < OTHERS_MIN:
             return
         self._parked = [machine.name]
-        trouble.observer.mark("cut", f"{machine.name} is parked", [machine.name], self.apart_s)
+        state.observer.mark("cut", f"{machine.name} is parked", [machine.name], self.apart_s)
         self._cut_off(others)
         world.timeline.after(self.apart_s, self._unpark)
 
     def add_spot(self) -> None:
-        trouble = self._trouble
-        if not self._parked or not self._world.network.is_cut or trouble.counts.get("spot", 0) >= SPOTS_MAX:
+        state = self._trouble
+        if not self._parked or not self._world.network.is_cut or state.counts.get("spot", 0) >= SPOTS_MAX:
             return
-        trouble.count("spot")
-        spot = trouble.join()
+        state.count("spot")
+        spot = state.join()
         if self.is_hidden:
             self._cut_off([spot.name])
         self._world.timeline.after(self.life_s * self._rng.uniform(0.5, 1.5), self._vanish, spot)
@@ -60,9 +60,9 @@ class _Parking:
         self._world.network.heal()
 
     def _vanish(self, spot: Machine) -> None:
-        trouble, at = self._trouble, self._trouble.seeds[0]
-        if trouble.over or spot.name in {*trouble.gone, at}:
+        state, at = self._trouble, self._trouble.seeds[0]
+        if state.over or spot.name in {*state.gone, at}:
             return
-        trouble.observer.mark("crash", f"{spot.name} is lost", [spot.name])
-        trouble.lose([spot])
-        trouble.remove([spot.name], at, self._rng, force=True)
+        state.observer.mark("crash", f"{spot.name} is lost", [spot.name])
+        state.lose([spot])
+        state.remove([spot.name], at, self._rng, force=True)

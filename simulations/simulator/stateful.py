@@ -13,9 +13,9 @@ from random import Random
 from ring.address import Family
 from simulations.simulator.clients import RETRY_S, Client, Clients
 from simulations.simulator.machine import Machine
-from simulations.simulator.policies import Wish, kind_for
+from simulations.simulator.policies import RequestOptions, kind_for
 from weaveipam.core.protocol.keys import kept_key
-from weaveipam.core.protocol.requests import Answer
+from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.allocation import (
     Allocations,
     GetAllocations,
@@ -110,7 +110,7 @@ class StatefulSets:
         if exactly is not None:
             want = Want(exactly.given[0].family, (name.pool,), (exactly.given[0].range,), kind=kind)
         name.pod = self._clients.wish(
-            self._rng.choice(machines), Wish(wants=(want,), name=name.text, sticky=True)
+            self._rng.choice(machines), RequestOptions(wants=(want,), name=name.text, sticky=True)
         )
         return name.pod
 
@@ -141,7 +141,7 @@ class StatefulSets:
         shown = machine.show(GetAllocations(key=key)) if self._world.serving(machine) else None
         return isinstance(shown, Allocations) and any(kept.key == key for kept in shown.allocations)
 
-    def _released(self, answer: Answer | None) -> None:
-        if isinstance(answer, Released) and answer.allocations:
+    def _released(self, response: Response | None) -> None:
+        if isinstance(response, Released) and response.allocations:
             self._clients.counters["name-ended"] += 1
-            self._freed += answer.allocations
+            self._freed += response.allocations

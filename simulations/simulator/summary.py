@@ -7,7 +7,7 @@ import textwrap
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
-from simulations.report.words import count, duration, moment, noun, size
+from simulations.report.formatting import count, duration, moment, noun, size
 from simulations.simulator.outcome import Outcome
 
 TOLD_MAX = 1

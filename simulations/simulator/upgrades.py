@@ -6,15 +6,15 @@ from dataclasses import replace
 from random import Random
 
 from simulations.simulator.facts import Mixed
+from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
 from simulations.simulator.releases import PREVIOUS, RELEASES
-from simulations.simulator.trouble import Trouble
 from weaveipam.core.protocol.codec import WIRE, Wire
 
 
-def change_releases(trouble: Trouble, rng: Random) -> str:
+def change_releases(state: FaultState, rng: Random) -> str:
     """Upgrade and downgrade daemons, as `Fault.begin`."""
-    mean_s, world = rng.choice((3.0, 10.0)), trouble.world
+    mean_s, world = rng.choice((3.0, 10.0)), state.world
     is_past = rng.random() < 2 / 3
     older, newer = (PREVIOUS, WIRE) if is_past else (RELEASES["older"], RELEASES["newer"])
     world.layout = replace(world.layout, wire=rng.choice((older, newer)))  # in force from the next start on
@@ -28,17 +28,17 @@ def change_releases(trouble: Trouble, rng: Random) -> str:
         wire = rng.choice(goals)
         others = [other for other in world.running() if other.settings.wire is not wire]
         for changed in others if wire is newer and rng.random() < 1 / 2 else [machine]:
-            install(trouble, changed, wire)
+            install(state, changed, wire)
 
-    trouble.strike(mean_s, rng, change)
+    state.strike(mean_s, rng, change)
     return f"or downgrade, every {mean_s:g} s, with the {'previous' if is_past else 'next'} release"
 
 
-def install(trouble: Trouble, machine: Machine, wire: Wire) -> None:
+def install(state: FaultState, machine: Machine, wire: Wire) -> None:
     """Stop a daemon, and install the release that its next start uses."""
     text = f"{machine.name} gets the release with wire version {wire.own.version}"
-    trouble.observer.mark("stop", text, [machine.name])
+    state.observer.mark("stop", text, [machine.name])
     machine.stop()
     if wire is PREVIOUS:
-        trouble.world.hear(Mixed(trouble.world.now))
+        state.world.hear(Mixed(state.world.now))
     machine.settings = replace(machine.settings, wire=wire)

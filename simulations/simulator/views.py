@@ -33,36 +33,36 @@ def addresses_of(allocation: Allocation) -> tuple[tuple[RingId, Range], ...]:
 
 def runs_of(machine: Machine, ring: RingId) -> tuple[Run, ...]:
     """The runs that a daemon shows; empty while it belongs to no cluster."""
-    answer = machine.show(GetRing(ring))
-    return answer.runs if isinstance(answer, RingView) else ()
+    response = machine.show(GetRing(ring))
+    return response.runs if isinstance(response, RingView) else ()
 
 
 def is_ready(machine: Machine) -> bool:
     """Whether a daemon says that it serves."""
-    answer = machine.show(GetStatus())
-    assert isinstance(answer, Status)
-    return answer.ready
+    response = machine.show(GetStatus())
+    assert isinstance(response, Status)
+    return response.ready
 
 
 def pools_of(machine: Machine) -> tuple[Pool, ...]:
     """The pools that a daemon shows."""
-    answer = machine.show(GetPools())
-    assert isinstance(answer, PoolList)
-    return tuple(pool.pool for pool in answer.pools)
+    response = machine.show(GetPools())
+    assert isinstance(response, PoolList)
+    return tuple(pool.pool for pool in response.pools)
 
 
 def owns(machine: Machine) -> bool:
     """Whether a daemon confirms the ownership that it shows: it serves, or is leaving."""
-    answer = machine.show(GetStatus())
-    assert isinstance(answer, Status)
-    return answer.ready or answer.state == "leaving"
+    response = machine.show(GetStatus())
+    assert isinstance(response, Status)
+    return response.ready or response.state == "leaving"
 
 
 def members_of(machine: Machine) -> frozenset[str]:
     """The names of all members that a daemon knows, in whatever state, itself included."""
-    answer = machine.show(GetMembers())
-    assert isinstance(answer, MemberList)
-    return frozenset(member.peer.name for member in answer.members)
+    response = machine.show(GetMembers())
+    assert isinstance(response, MemberList)
+    return frozenset(member.peer.name for member in response.members)
 
 
 def owned_by(machine: Machine, rings: tuple[RingId, ...]) -> Mapping[RingId, tuple[Run, ...]] | None:
@@ -74,8 +74,8 @@ def owned_by(machine: Machine, rings: tuple[RingId, ...]) -> Mapping[RingId, tup
 
 def progress_of(machine: Machine, names: Iterable[str] = ()) -> DecisionProgress | None:
     """What a daemon shows of decisions, and of the removals of some daemons; None without a cluster."""
-    answer = machine.show(GetDecisionProgress(tuple(names)))
-    return answer if isinstance(answer, DecisionProgress) else None
+    response = machine.show(GetDecisionProgress(tuple(names)))
+    return response if isinstance(response, DecisionProgress) else None
 
 
 def _configuration_of(
@@ -102,9 +102,9 @@ def free_for(machine: Machine, request: Allocate) -> int | None:
         return None
     if request.name or want.fallback or not want.pools:
         return None
-    answer = machine.show(GetPools())
-    assert isinstance(answer, PoolList)
-    asked = [pool for pool in answer.pools if pool.pool.name in want.pools]
+    response = machine.show(GetPools())
+    assert isinstance(response, PoolList)
+    asked = [pool for pool in response.pools if pool.pool.name in want.pools]
     return (
         None
         if any(_is_hidden(pool_use.pool) for pool_use in asked)

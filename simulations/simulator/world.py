@@ -44,7 +44,7 @@ from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.protocol.codec import WIRE, Wire
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.keyring import KEYS_MAX, UNSEALED, KeyRing
-from weaveipam.core.protocol.requests import Answer, Refusal, Request
+from weaveipam.core.protocol.requests import Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Released, Want
 from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
 from weaveipam.core.protocol.requests.settings import SetKeyring, SetNodeLabels
@@ -86,7 +86,7 @@ class Layout:
     """Whether the wall clock of each new machine is right; else it is off by up to a day."""
 
 
-Heard = Callable[[Answer | None], None]
+Heard = Callable[[Response | None], None]
 """Called once with the answer to a request; None: there will be none."""
 
 
@@ -321,7 +321,7 @@ class World:
 
         def heard(answered: Answered | None) -> None:
             self._answered(number, give, answered, then)
-            if wish is not None and wish.sticky and answered and isinstance(answered.answer, Allocated):
+            if wish is not None and wish.sticky and answered and isinstance(answered.response, Allocated):
                 self.on_name_given(machine)
 
         machine.ask(number, request, heard)
@@ -334,14 +334,14 @@ class World:
         self.hear(Changing(self.now, number, request.name, request.wanted, _only_adds(request), is_repeat))
 
         def heard(answered: Answered | None) -> None:
-            match None if answered is None else answered.answer:
+            match None if answered is None else answered.response:
                 case PoolChanged(pool):
                     self.hear(Changed(self.now, number, pool))
                 case Refusal(reason, detail):
                     self.hear(Refused(self.now, number, str(reason), detail))
                 case _:
                     self.hear(Vanished(self.now, number))
-            then(None if answered is None else answered.answer)
+            then(None if answered is None else answered.response)
 
         machine.ask(number, request, heard)
 
@@ -370,7 +370,7 @@ class World:
             self._count_failure("no-answer", give)
             then(None)
             return
-        match answered.answer:
+        match answered.response:
             case Allocated(allocation):
                 self.given_count += 1
                 self.counters["waited"] += not answered.immediate
@@ -387,7 +387,7 @@ class World:
             case Refusal(reason, detail):
                 self.hear(Refused(now, number, str(reason), detail, answered.free_before))
                 self._count_failure(str(reason), give)
-        then(answered.answer)
+        then(answered.response)
 
     def _count_early(self, addresses: Sequence[tuple[RingId, Range]]) -> None:
         """Count an answer that allocates addresses before their cooldown has ended."""

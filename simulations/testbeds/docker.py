@@ -26,8 +26,8 @@ from typing import Any
 from simulations.testbeds import debian
 from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.processes import READY_TIMEOUT_S, WEAVEIPAM, Daemon, Process
-from simulations.testbeds.kubernetes import controlgroups
-from simulations.testbeds.kubernetes.entering import (
+from simulations.testbeds.kubernetes import cgroups
+from simulations.testbeds.kubernetes.node_namespaces import (
     CLONE_NEWNS,
     CLONE_NEWPID,
     in_network,
@@ -144,7 +144,7 @@ class Engine(Closable):
         """Makes the namespaces, with an empty /run. It starts none of the programs."""
         for name in ("run", "lib", "etc"):
             (self.directory / name).mkdir(parents=True, exist_ok=True)
-        controlgroups.create(self._namespace)
+        cgroups.create(self._namespace)
         command = [program("bash"), "-ec", _BOOT, "boot", str(self.directory)]
         path = Path("/run/netns", self._namespace)
         self._records.add(
@@ -191,7 +191,7 @@ class Engine(Closable):
         # The first process ends last: the kernel waits until all others have been reaped.
         self._records.end([DOCKERD, CONTAINERD], signal.SIGKILL)
         self._records.end([_INIT], signal.SIGKILL)
-        controlgroups.remove(self._namespace)
+        cgroups.remove(self._namespace)
         shutil.rmtree(self.directory / "run", ignore_errors=True)
 
     def _launch(self, name: str, command: list[str]) -> None:

@@ -214,5 +214,5 @@ async def _create(client: Client, kind: Kind, item: dict[str, Any], namespace: s
 
 
 async def _token(client: Client, account: str) -> str:
-    answer = await client.create(Kind(f"serviceaccounts/{account}/token"), {"spec": {}}, NAMESPACE)
-    return str(answer["status"]["token"])
+    response = await client.create(Kind(f"serviceaccounts/{account}/token"), {"spec": {}}, NAMESPACE)
+    return str(response["status"]["token"])

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.sources
 
 def names_route(node: ast.AST) -> bool:
     """Whether a node is a path of the HTTP API, or an import of a function that builds one."""
-    if isinstance(node, ast.ImportFrom) and node.module == "weaveipam.client.blocking":
+    if isinstance(node, ast.ImportFrom) and node.module == "weaveipam.client.sync_transport":
         return any(alias.name in {"path_of", "target_of"} for alias in node.names)
     return isinstance(node, ast.Constant) and str(node.value).startswith("/v1/")
 

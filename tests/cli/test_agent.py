@@ -27,8 +27,8 @@ from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Process
 from simulations.testbeds.ports import free_port
 from support.patience import PATIENCE_S
-from weaveipam.client.blocking import Transport
 from weaveipam.client.errors import DaemonError, RefusedError
+from weaveipam.client.sync_transport import Transport
 
 HOME = Path(__file__).parents[2]
 SERVES = "STATUS=ready"

@@ -10,7 +10,7 @@ from click.testing import CliRunner, Result
 
 from cni.conflists import STANDARD_PLUGINS, NetworkKind
 from cni.install import CONFLIST, overlay_mtu, program_path
-from cni.standard import SOURCES
+from cni.standard_plugins import SOURCES
 from weaveipam.cli.cni import cni, why_unused
 from weaveipam.errors import ConfigError
 

@@ -19,7 +19,7 @@ from click.testing import CliRunner, Result
 
 from support.nesting_cases import document
 from weaveipam.cli.program import program
-from weaveipam.client.blocking import Transport
+from weaveipam.client.sync_transport import Transport
 
 pytestmark = pytest.mark.slow
 

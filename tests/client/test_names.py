@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from support.lone_daemon import lone_daemon
-from weaveipam.client.asynchronous import InternalClient, Listed
+from weaveipam.client.internal_client import InternalClient, Listed
 from weaveipam.client.names import ask_owner, list_named
 from weaveipam.core.protocol.keys import cluster_name, kept_key
 

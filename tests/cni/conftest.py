@@ -24,7 +24,7 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     Allocated,
@@ -67,7 +67,7 @@ class Allocator:
 
     held: dict[str, Allocation] = field(default_factory=dict)
     asked: list[Request] = field(default_factory=list)
-    answers: list[Answer | Exception] = field(default_factory=list)
+    responses: list[Response | Exception] = field(default_factory=list)
     """Given instead, in this order, as long as there are any."""
     gate: asyncio.Event = field(default_factory=asyncio.Event)
     """Answers wait for it."""
@@ -90,7 +90,7 @@ class Allocator:
         """`asked` without listings."""
         return [request for request in self.asked if not isinstance(request, GetAllocations)]
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """Answers a request of the plugin."""
         self.asked.append(request)
         try:
@@ -98,14 +98,14 @@ class Allocator:
         except asyncio.CancelledError:
             self.cancelled += 1
             raise
-        if self.answers:
-            answer = self.answers.pop(0)
+        if self.responses:
+            answer = self.responses.pop(0)
             if isinstance(answer, Exception):
                 raise answer
             return answer
         return self._answer(request)
 
-    def _answer(self, request: Request) -> Answer:
+    def _answer(self, request: Request) -> Response:
         match request:
             case Allocate():
                 return self._allocate(request)
@@ -133,7 +133,7 @@ class Allocator:
             case _:
                 raise AssertionError(request)
 
-    def _allocate(self, request: Allocate) -> Answer:
+    def _allocate(self, request: Allocate) -> Response:
         if request.key in self.held:
             return Allocated(self.held[request.key])
         taken: list[Assigned] = []

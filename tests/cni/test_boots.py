@@ -46,7 +46,7 @@ async def test_the_first_call_releases_addresses_of_earlier_boots(
 async def test_a_daemon_that_is_not_ready_is_asked_again(allocator: Any, make_call: MakeCall) -> None:
     """The next call tries to release the addresses again."""
     plugin = Plugin(Boots(allocator.ask, lambda _: None, "b2").ask)
-    allocator.answers.append(Refusal(Reason.NOT_READY, "starting"))
+    allocator.responses.append(Refusal(Reason.NOT_READY, "starting"))
     for container in ("c1", "c2", "c3"):
         await plugin.answer(make_call("ADD", container=container))
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from cni.adding import read_request
+from cni.add_request import read_request
 from cni.claims import FIRST_NETWORK, MACHINE, claim_of, wants_again
 from cni.codes import CniError, Code
 from cni.ipam import exactly

@@ -12,7 +12,7 @@ import pytest
 
 from cni.conflists import STANDARD_PLUGINS, Example, NetworkKind
 from cni.install import config_files, install_conflist, install_programs, program_path, uninstall
-from cni.standard import RECORD, SOURCES
+from cni.standard_plugins import RECORD, SOURCES
 from weaveipam.errors import ConfigError
 
 BRIDGE = Example(Path("/run/x/cni.sock"))

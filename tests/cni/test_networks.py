@@ -13,7 +13,7 @@ import pytest
 from cni.framing import Call
 from cni.plugin import Plugin
 from cni.pods import Boots
-from cni.vanished import CHECKS, Vanished
+from cni.vanished_pods import CHECKS, Vanished
 from support.cluster import Cluster
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests import Request

@@ -295,7 +295,7 @@ async def test_every_refusal_has_a_code(
     plugin: Plugin, allocator: Any, make_call: MakeCall, reason: Reason, code: int
 ) -> None:
     """The message is that of the refusal, and its reason determines the code."""
-    allocator.answers = [Refusal(reason, "because")]
+    allocator.responses = [Refusal(reason, "because")]
     error = await refused(plugin, make_call("ADD"))
 
     assert (error["code"], error["msg"]) == (code, "because")
@@ -303,7 +303,7 @@ async def test_every_refusal_has_a_code(
 
 async def test_only_try_later_may_be_repeated(plugin: Plugin, allocator: Any, make_call: MakeCall) -> None:
     """A reply says whether the same call may succeed later."""
-    allocator.answers = [Refusal(Reason.NOT_READY, "soon"), Refusal(Reason.EXHAUSTED, "full")]
+    allocator.responses = [Refusal(Reason.NOT_READY, "soon"), Refusal(Reason.EXHAUSTED, "full")]
     later, full = await plugin.answer(make_call("ADD")), await plugin.answer(make_call("ADD"))
 
     assert (later.again, full.again) == (True, False)

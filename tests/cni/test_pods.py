@@ -31,7 +31,7 @@ async def test_calls_have_the_boot_of_this_host(allocator: Any, make_call: Calla
 async def test_addresses_of_earlier_boots_are_released_without_a_call(allocator: Any, until: Until) -> None:
     """The task ends with the daemon."""
     reports: list[Report] = []
-    allocator.answers.append(StorageError("the disk is full"))
+    allocator.responses.append(StorageError("the disk is full"))
     async with contextlib.AsyncExitStack() as stack:
         plugin_of_host(stack, allocator.ask, reports.append, settled_s=0)
         await until(lambda: bool(reports))

@@ -16,7 +16,7 @@ from cni.framing import Call
 from cni.plugin import Plugin
 from cni.ranges import read_range_sets
 from ring.address import Family, Range, parse_address
-from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Released
 from weaveipam.core.protocol.values import Allocation, Assigned
 
@@ -73,7 +73,7 @@ class FirstFit:
     def __init__(self) -> None:
         self.taken: set[tuple[Family, int]] = set()
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """Answers the requests of an ADD."""
         if isinstance(request, Release):
             return Released(())

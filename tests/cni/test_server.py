@@ -214,7 +214,7 @@ async def test_no_answer_in_time_is_try_later(host: Any, make_call: MakeCall) ->
 async def test_an_exception_is_try_later(host: Any, make_call: MakeCall) -> None:
     """It is reported, and other calls are served."""
     await host.serve()
-    host.allocator.answers = [RuntimeError("a bug"), RuntimeError("a bug")]
+    host.allocator.responses = [RuntimeError("a bug"), RuntimeError("a bug")]
 
     assert [await code(host, make_call("ADD")), await code(host, make_call("DEL"))] == [11, AGAIN]
     assert ["cni-call-failed"] * 2 == [report.event for report in host.reports]
@@ -245,7 +245,7 @@ async def test_every_failed_add_is_recorded(host: Any, make_call: MakeCall, caus
     answers = {"refusal": Refusal(Reason.EXHAUSTED, "the pool is full"), "exception": RuntimeError("a bug")}
     for _ in range(3):
         now += 15
-        host.allocator.answers = [answers.get(cause, Refusal(Reason.NOT_READY, "soon"))]
+        host.allocator.responses = [answers.get(cause, Refusal(Reason.NOT_READY, "soon"))]
         await code(host, make_call("ADD"))
 
     (problem,) = host.refusals.problems()
@@ -258,7 +258,7 @@ async def test_a_successful_add_ends_its_refusals(host: Any, make_call: MakeCall
     now = 0.0
     host.refusals = RefusalTracker(lambda: now)
     await host.serve()
-    host.allocator.answers = [Refusal(Reason.EXHAUSTED, "the pool is full")]
+    host.allocator.responses = [Refusal(Reason.EXHAUSTED, "the pool is full")]
     await code(host, make_call("ADD"))
     now = 15.0
     await exchange(host, encode_request(make_call("DEL")))
@@ -271,7 +271,7 @@ async def test_a_successful_add_ends_its_refusals(host: Any, make_call: MakeCall
 async def test_a_deletion_that_must_wait_is_spooled(host: Any, make_call: MakeCall) -> None:
     """Other errors are returned to the runtime."""
     await host.serve()
-    host.allocator.answers = [Refusal(Reason.NOT_READY, "soon"), Refusal(Reason.CONFLICT, "no")]
+    host.allocator.responses = [Refusal(Reason.NOT_READY, "soon"), Refusal(Reason.CONFLICT, "no")]
 
     assert [await code(host, make_call("DEL")), await code(host, make_call("DEL"))] == [AGAIN, 103]
 
@@ -304,10 +304,10 @@ async def test_an_add_waits_for_its_deletion(host: Any, make_call: MakeCall) -> 
     await host.serve(drain_interval_s=60)
     await exchange(host, encode_request(make_call("VERSION")))
     spooled(host, make_call("DEL"))
-    host.allocator.answers = [Refusal(Reason.NOT_READY, "soon")]
+    host.allocator.responses = [Refusal(Reason.NOT_READY, "soon")]
     assert await code(host, make_call("ADD")) == AGAIN
 
-    host.allocator.answers = [Refusal(Reason.NOT_READY, "soon")]
+    host.allocator.responses = [Refusal(Reason.NOT_READY, "soon")]
     assert (await exchange(host, encode_request(make_call("ADD", container="c2"))) or (None,))[0] == 0
     assert (await exchange(host, encode_request(make_call("ADD"))) or (None,))[0] == 0
 
@@ -347,7 +347,7 @@ async def test_calls_during_the_stop_are_to_be_repeated(host: Any, make_call: Ma
     await until(lambda: bool(host.allocator.asked))
 
     host.server.retire()
-    host.allocator.answers = [Refusal(Reason.NOT_READY, "the daemon is stopping")]
+    host.allocator.responses = [Refusal(Reason.NOT_READY, "the daemon is stopping")]
     host.allocator.gate.set()
 
     assert (await running or (None,))[0] == AGAIN

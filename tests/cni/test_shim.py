@@ -243,7 +243,7 @@ async def test_a_link_that_leads_nowhere_loses_no_deletion(host: Any, conf: Conf
     await host.run("ADD")
     await host.run("ADD", container="c2")
     shutil.rmtree(host.disk.parent)
-    host.allocator.answers = [Refusal(Reason.NOT_READY, "soon")]
+    host.allocator.responses = [Refusal(Reason.NOT_READY, "soon")]
     assert await host.run("DEL") == (0, None)
     fallback = host.spool.with_name("spool.local")
     assert len(list(fallback.glob("*.del"))) == 1

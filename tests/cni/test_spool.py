@@ -56,7 +56,7 @@ async def test_a_deletion_that_must_wait_stays(
     """Its container is listed as unfinished, and later deletions are carried out."""
     first = record(spool, 1, make_call("DEL", container="c1"))
     record(spool, 2, make_call("DEL", container="c2"))
-    allocator.answers = [Refusal(Reason.NOT_READY, "soon")]
+    allocator.responses = [Refusal(Reason.NOT_READY, "soon")]
 
     assert await spool.drain(plugin) == 1
     assert ([first], ["c1"]) == (list(spool.waiting()), list(spool.unfinished))
@@ -70,7 +70,7 @@ async def test_an_exception_loses_no_deletion(
     """The deletion stays, the others are carried out, and the exception is reported."""
     record(spool, 1, make_call("DEL"))
     record(spool, 2, make_call("DEL", container="c2"))
-    allocator.answers = [RuntimeError("a bug")]
+    allocator.responses = [RuntimeError("a bug")]
 
     assert await spool.drain(plugin) == 1
     assert {"c1"} == spool.unfinished

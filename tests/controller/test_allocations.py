@@ -12,13 +12,13 @@ import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
 from support.management import until
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.errors import RefusedError
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.controller.allocations import (
     ANSWER_S,
-    AwayError,
     DaemonAllocations,
     TakenError,
+    UnavailableError,
 )
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.free_list import AddressRange
@@ -143,7 +143,7 @@ async def test_allocations_while_a_daemon_is_away(pair: list[Daemon], allocation
     await asyncio.to_thread(until, lambda: pair[1].ask("GET", "/v1/status")["members_alive"] == 1)
 
     began = time.monotonic()
-    with pytest.raises(AwayError, match="owned by a"):
+    with pytest.raises(UnavailableError, match="owned by a"):
         await leader.allocate(KEYS[1], AddressRange.of("10.1.0.2"))
     assert not without(address_set(["10.1.0.0/26"]), leader.away().ranges)
     for _ in range(2):
@@ -187,7 +187,7 @@ async def test_held_addresses_are_avoided_and_keep_their_pool(
     await allocations.sync_pools()
     daemon.ask("PATCH", "/v1/pools/claims", {"hold": ["10.1.0.0/30"]})
 
-    with pytest.raises(AwayError, match="held"):
+    with pytest.raises(UnavailableError, match="held"):
         await allocations.allocate(KEYS[0], AddressRange.of("10.1.0.1"))
     assert address_set(["10.1.0.0/30"]) == allocations.away().ranges
     wanted.clear()

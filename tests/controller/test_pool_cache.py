@@ -16,7 +16,7 @@ from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from support.daemon_clients import Counting
 from support.loopback import own_place
 from support.manager import managing, until
-from weaveipam.client import asynchronous
+from weaveipam.client import internal_client
 from weaveipam.client.documents import Document
 from weaveipam.client.errors import RefusedError
 from weaveipam.client.results import Address, Allocation
@@ -58,7 +58,7 @@ async def test_a_reading_names_only_the_changes_of_others(tmp_path: Path) -> Non
     with Daemon(plan) as daemon:
         daemon.start()
         daemon.wait_ready()
-        async with aclosing(asynchronous.InternalClient(str(daemon.socket))) as client:
+        async with aclosing(internal_client.InternalClient(str(daemon.socket))) as client:
             pools = PoolCache(client, Clock(), Log(lambda _: None))
             with pools.subscribed(heard.append):
                 await pools.refresh()
@@ -103,7 +103,7 @@ async def test_a_reading_has_only_the_changed_pools(daemon: Daemon) -> None:
     assert ([1, 0, 1, 0], [["pods"], [], ["c"], ["c"]], ["pods"]) == (found, heard, [*pools.tables])
 
 
-class LateAnswer(asynchronous.InternalClient):
+class LateAnswer(internal_client.InternalClient):
     """The answer to a patch of a pool arrives after a reading that shows the change."""
 
     cache: PoolCache

@@ -9,7 +9,7 @@ import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
 from support.manager import managing, until
-from weaveipam.client.blocking import Transport
+from weaveipam.client.sync_transport import Transport
 from weaveipam.controller.manager import RESTART_S, Controller, Manager, Unserved
 from weaveipam.controller.unserved import INTERVAL_S, UNSERVED_S, UnservedReporter
 from weaveipam.daemon.http.controller_report import TTL_S, ControllerReport

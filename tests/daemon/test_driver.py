@@ -33,7 +33,7 @@ from weaveipam.core.protocol.effects import (
 from weaveipam.core.protocol.keyring import UNSEALED
 from weaveipam.core.protocol.notifications import Loss
 from weaveipam.core.protocol.records import KnownPeer
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal
+from weaveipam.core.protocol.requests import Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Lookup
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.values import Endpoint
@@ -351,7 +351,7 @@ async def test_stopping_works_off_the_queue(world: _World) -> None:
     await world.finish()
 
     assert ["request 1", "request 2", *["packet p"] * 200] == world.log
-    answers: list[Answer] = [await asking[0], await asking[1], refused]
+    answers: list[Response] = [await asking[0], await asking[1], refused]
     assert answers[0] == ANSWER
     for answer in answers[1:]:
         assert isinstance(answer, Refusal)

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from ring.ring import Peer
-from weaveipam.client.blocking import Transport
 from weaveipam.client.errors import DaemonError
+from weaveipam.client.sync_transport import Transport
 from weaveipam.config.config import Config, load
 from weaveipam.core.protocol.records import Identity
 from weaveipam.daemon.identity import name_in_force

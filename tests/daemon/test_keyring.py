@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from weaveipam.core.protocol.keyring import PLAIN, Key, KeyRing
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.settings import Keyring, SetKeyring
 from weaveipam.daemon.keyring import FILE_BYTES_MAX, KeyringEditor, KeyringFile
 from weaveipam.errors import ConfigError
@@ -23,7 +23,7 @@ class Node:
     def __init__(self) -> None:
         self.rings: list[KeyRing] = []
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """Accepts each key ring."""
         assert isinstance(request, SetKeyring)
         await asyncio.sleep(0)

@@ -12,7 +12,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from ring.address import Family, Range
 from ring.ring import Peer
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, Quorum
 from weaveipam.core.protocol.requests.pools import PoolList, PoolUse
@@ -60,8 +60,8 @@ PROGRESS = DecisionProgress(0, False, (), (), False, "", (), quorum=QUORUM)
 class _Daemon:
     """A node with fixed answers, and the counters of a daemon."""
 
-    def __init__(self, answer: Answer = STATUS) -> None:
-        self.answer = answer
+    def __init__(self, answer: Response = STATUS) -> None:
+        self.response = answer
         counts = dict.fromkeys((*driver.COUNTERS, *transport.COUNTERS), 0.0)
         counts |= {
             "errors.EPERM": 2,
@@ -72,12 +72,16 @@ class _Daemon:
         counts |= {"commit_seconds.process": 0.25, "commit_seconds.host": 1.5, "lag_s": 0.125, "pending": 7}
         self.metrics = Metrics(self.ask, lambda: counts)
 
-    async def ask(self, request: Request) -> Answer:
-        if isinstance(request, GetDecisionProgress) and self.answer is STATUS:
+    async def ask(self, request: Request) -> Response:
+        if isinstance(request, GetDecisionProgress) and self.response is STATUS:
             return PROGRESS
-        if isinstance(request, GetReport) and self.answer is STATUS:
+        if isinstance(request, GetReport) and self.response is STATUS:
             return REPORT
-        return STATUS if isinstance(request, GetStatus) and isinstance(self.answer, PoolList) else self.answer
+        return (
+            STATUS
+            if isinstance(request, GetStatus) and isinstance(self.response, PoolList)
+            else self.response
+        )
 
     async def samples(self) -> dict[str, float]:
         """The values by name and labels, as printed."""
@@ -156,7 +160,7 @@ async def test_allocating_is_timed_and_counted() -> None:
     daemon = _Daemon(Refusal(Reason.EXHAUSTED, "no address is free"))
     await daemon.metrics.ask(Allocate("k1"))
     await daemon.metrics.ask(GetStatus())
-    daemon.answer = STATUS
+    daemon.response = STATUS
     await daemon.metrics.ask(Allocate("k2"))
 
     samples = await daemon.samples()

@@ -11,7 +11,7 @@ from support.patience import PATIENCE_S
 from weaveipam.config.options import ROUTES_SOCKET_NAME
 from weaveipam.core.protocol.effects import Notify
 from weaveipam.core.protocol.notifications import InspectionWanted
-from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.conflicts import Check, Problem
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
 from weaveipam.core.state.inspections import Inspections
@@ -24,7 +24,7 @@ async def inspected(api: Path) -> NodeNetwork:
     inspector, inspections, done = Inspector(api, restart_s=0), Inspections(), asyncio.Event()
     inspection = Inspection(Depth.HOST, 7)
 
-    async def ask(request: Request) -> Answer:
+    async def ask(request: Request) -> Response:
         assert isinstance(request, ReportNetwork)
         if inspection in request.done:
             inspections.take(request)

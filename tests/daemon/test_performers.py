@@ -36,7 +36,7 @@ from weaveipam.core.protocol.effects import (
 )
 from weaveipam.core.protocol.keyring import UNSEALED
 from weaveipam.core.protocol.records import Identity, KnownPeer
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal
+from weaveipam.core.protocol.requests import Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Release
 from weaveipam.core.protocol.requests.pools import PoolList
 from weaveipam.core.protocol.values import Endpoint
@@ -119,7 +119,7 @@ class Performer(Protocol):
     """Runs the node. It handles inputs from before `start` together."""
 
     script: Script
-    answers: dict[int, list[Answer | None]]
+    responses: dict[int, list[Response | None]]
     """The answers by request. None: the daemon ended before it could answer."""
 
     def now(self) -> float:
@@ -160,8 +160,8 @@ class DriverPerformer:
 
     def __init__(self) -> None:
         self.script = Script()
-        self.answers: dict[int, list[Answer | None]] = {}
-        self._asking: dict[int, asyncio.Task[Answer]] = {}
+        self.responses: dict[int, list[Response | None]] = {}
+        self._asking: dict[int, asyncio.Task[Response]] = {}
         self._refuses = False
         self._inbox = Inbox(clock=lambda: math.inf)  # no packet gets old on a busy machine
         self._driver = Driver(self.script, self, self, self._told, self._inbox, self.script.again)
@@ -198,17 +198,17 @@ class DriverPerformer:
     async def ask(self) -> int:
         """Sends a client's request, and returns its number."""
         number = len(self._asking) + 1
-        self.answers[number] = []
+        self.responses[number] = []
         self._asking[number] = asyncio.ensure_future(self._driver.ask(REQUEST))
         self._asking[number].add_done_callback(lambda task: self._answered(number, task))
         await asyncio.sleep(0)
         return number
 
-    def _answered(self, number: int, task: asyncio.Task[Answer]) -> None:
+    def _answered(self, number: int, task: asyncio.Task[Response]) -> None:
         if not task.cancelled():
             answer = task.result()
             gone = isinstance(answer, Refusal) and answer.reason is Reason.NOT_READY
-            self.answers[number].append(None if gone else answer)
+            self.responses[number].append(None if gone else answer)
 
     async def give_up(self, number: int) -> None:
         """Cancels a client's request."""
@@ -280,7 +280,7 @@ class MachinePerformer:
 
     def __init__(self, *, stepwise: bool) -> None:
         self.script = Script()
-        self.answers: dict[int, list[Answer | None]] = {}
+        self.responses: dict[int, list[Response | None]] = {}
         self._timeline = Timeline()
         network = Network(self._timeline, Random(1), Quality(delay_s=0.001, jitter_s=0.0))
         self._peer = network.attach("peer", PEER, lambda _packet, _source: None)
@@ -306,13 +306,13 @@ class MachinePerformer:
 
     async def ask(self) -> int:
         """Sends a client's request, and returns its number."""
-        number = len(self.answers) + 1
-        self.answers[number] = []
+        number = len(self.responses) + 1
+        self.responses[number] = []
         self._machine.ask(number, REQUEST, lambda answered: self._answered(number, answered))
         return number
 
     def _answered(self, number: int, answered: Answered | None) -> None:
-        self.answers[number].append(None if answered is None else answered.answer)
+        self.responses[number].append(None if answered is None else answered.response)
 
     async def give_up(self, number: int) -> None:
         """Cancels a client's request."""
@@ -372,7 +372,7 @@ async def test_a_request_is_answered_once(performer: Performer) -> None:
     performer.start()
     await performer.finish()
 
-    assert performer.answers == {number: [ANSWER]}
+    assert performer.responses == {number: [ANSWER]}
 
 
 async def test_each_asker_gets_its_own_answer(performer: Performer) -> None:
@@ -390,7 +390,7 @@ async def test_each_asker_gets_its_own_answer(performer: Performer) -> None:
     performer.start()
     await performer.finish()
 
-    assert performer.answers == {number: [Refusal(Reason.INVALID, str(number))] for number in numbers}
+    assert performer.responses == {number: [Refusal(Reason.INVALID, str(number))] for number in numbers}
 
 
 @pytest.mark.parametrize("durability", list(Durability))
@@ -469,7 +469,7 @@ async def test_a_client_that_goes_away_is_cancelled_at_the_node(performer: Perfo
     await performer.finish()
 
     assert performer.script.log == ["request 1", "cancel 1", "packet late"]
-    assert performer.answers == {number: []}
+    assert performer.responses == {number: []}
 
 
 async def test_a_request_cancelled_in_the_queue_never_reaches_the_node(performer: Performer) -> None:
@@ -553,7 +553,7 @@ async def test_a_node_is_made_anew(performer: Performer) -> None:
         line for line in performer.script.log if line != "send a"
     ]  # the packet is first if inputs are not batched
     assert log == [*first, *second, *ended, "packet b", "send b"]
-    assert performer.answers[number] == [ANSWER]
+    assert performer.responses[number] == [ANSWER]
 
 
 async def test_who_waits_for_a_life_that_ends_is_told(performer: Performer) -> None:
@@ -570,7 +570,7 @@ async def test_who_waits_for_a_life_that_ends_is_told(performer: Performer) -> N
     await performer.until("request 2")
     await performer.finish()
 
-    assert performer.answers == {waits: [None], number: [ANSWER]}
+    assert performer.responses == {waits: [None], number: [ANSWER]}
 
 
 @pytest.mark.parametrize("durability", list(Durability))
@@ -584,7 +584,7 @@ async def test_a_disk_that_refuses_ends_everything(batcher: Performer, durabilit
     await batcher.finish()
 
     assert batcher.script.log == ["request 1", "packet p"]
-    assert batcher.answers == {number: [None]}
+    assert batcher.responses == {number: [None]}
 
 
 async def test_a_node_can_end_its_daemon(performer: Performer) -> None:
@@ -607,4 +607,4 @@ async def test_who_waits_when_it_ends_is_told(performer: Performer) -> None:
     await performer.until("request 1")
     await performer.finish()
 
-    assert performer.answers == {number: [None]}
+    assert performer.responses == {number: [None]}

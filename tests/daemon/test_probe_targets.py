@@ -6,7 +6,12 @@ import pytest
 
 from ring.ring import Peer
 from weaveipam.core.protocol.requests.network import NodeNetwork
-from weaveipam.core.protocol.requests.remote import MemberAnswer, MemberAnswers, MemberReport, SilentMember
+from weaveipam.core.protocol.requests.remote import (
+    MemberReport,
+    MemberResponse,
+    MemberResponses,
+    SilentMember,
+)
 from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.probe_targets import TARGETS_MAX, choose, targets_of
@@ -39,7 +44,7 @@ def test_members_without_addresses_are_skipped_with_the_reason() -> None:
     ready = NodeNetwork(routes=True, addresses=("10.32.0.1",))
     networks = {"me": ready, "new": ready, "old": None, "plain": NodeNetwork()}
     answers = tuple(
-        MemberAnswer(Peer(name, 1), MemberReport("1", "ready", "", (), network=network))
+        MemberResponse(Peer(name, 1), MemberReport("1", "ready", "", (), network=network))
         for name, network in networks.items()
     )
     silent = (SilentMember(Peer("off", 1), MemberState.ALIVE, 1),)
@@ -49,4 +54,4 @@ def test_members_without_addresses_are_skipped_with_the_reason() -> None:
         ("old", [], "old runs an earlier release"),
         ("plain", [], "weaveipam routes does not run on plain"),
         ("off", [], "off does not answer"),
-    ] == [tuple(target.values()) for target in targets_of(MemberAnswers(answers, silent), "me")]
+    ] == [tuple(target.values()) for target in targets_of(MemberResponses(answers, silent), "me")]

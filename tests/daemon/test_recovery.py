@@ -68,8 +68,8 @@ def test_allocations_return_from_unacknowledged_grants() -> None:
     """A stored allocation takes precedence, so no address ends up with two keys."""
     run, stored = Run(0, 9, Token(0, 1), OTHER, ME), Leased(allocation("stored", 1), "boot")
     sent = (allocation("sent", 2), allocation("same address", 1))
-    grant = PendingGrant(1, OTHER, RingId("default", Family.V4), (run,), leases=sent)
-    arrived = replace(grant, grant=2, leases=(allocation("arrived", 3),), acknowledged=True)
+    grant = PendingGrant(1, OTHER, RingId("default", Family.V4), (run,), allocations=sent)
+    arrived = replace(grant, grant=2, allocations=(allocation("arrived", 3),), acknowledged=True)
 
     assert (stored, Leased(sent[0])) == recovered([grant, arrived, stored])
 

@@ -18,7 +18,7 @@ from weaveipam.config.reload_plan import Difference, PoolOutcome
 from weaveipam.config.toml_writer import toml_text
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.keyring import Key, KeyRing
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.pools import (
     ChangeNetwork,
     ChangePool,
@@ -58,7 +58,7 @@ class Node:
     refuses: bool = False
     """Whether all changes of pools are refused."""
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """Returns an answer after a moment."""
         await asyncio.sleep(0)
         match request:

@@ -15,8 +15,8 @@ import pytest
 
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from support.patience import PATIENCE_S
-from weaveipam.client.blocking import Transport
 from weaveipam.client.errors import DaemonError
+from weaveipam.client.sync_transport import Transport
 
 UNAVAILABLE = why_unavailable()
 

@@ -15,7 +15,7 @@ from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.pinger import ping_once
 from simulations.testbeds.hosts.place import within
-from simulations.testbeds.hosts.routed import RoutedCluster
+from simulations.testbeds.hosts.routed_cluster import RoutedCluster
 from simulations.testbeds.hosts.segments import set_sysctl
 from support.cluster_objects import as_list, block, calico_pool, owner, pod_owner
 

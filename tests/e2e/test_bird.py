@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.apiserver import ApiServer
-from simulations.testbeds.hosts.announcing import AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from weaveipam.kube.service_status import SERVICES, Announced

@@ -15,7 +15,7 @@ import pytest
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.pinger import ping_once
 from simulations.testbeds.hosts.place import GOSSIP_PORT, within
-from simulations.testbeds.hosts.routed import RoutedCluster
+from simulations.testbeds.hosts.routed_cluster import RoutedCluster
 
 pytestmark = [
     pytest.mark.root,

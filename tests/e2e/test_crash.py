@@ -73,8 +73,8 @@ def test_kill_at_random_times_keeps_every_acknowledged_allocation(
     for runtime in trio.runtimes.values():
         for container in runtime.containers():
             runtime.check(container)
-    assert trio.answers.duplicates == []
-    assert trio.answers.answers_count > 3 * KILLS
+    assert trio.responses.duplicates == []
+    assert trio.responses.answers_count > 3 * KILLS
 
 
 def lose_store(daemon: Daemon, *, corrupt: bool) -> None:
@@ -112,7 +112,7 @@ def test_a_lost_store_means_a_new_incarnation(trio: Cluster, *, corrupt: bool) -
     assert corrupt == ("store-set-aside" in daemon.log_tail(1000))
     assert lost == [run for run in trio.rings()[0] if run["owner_incarnation"] == before]
     trio.runtimes["b"].add("again")
-    assert trio.answers.duplicates == []
+    assert trio.responses.duplicates == []
 
 
 @pytest.mark.essential("cni")

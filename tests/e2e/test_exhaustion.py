@@ -30,7 +30,7 @@ def test_every_usable_address_can_be_had_through_one_daemon(small: Cluster) -> N
         small.runtimes["b"].add(f"c{n}")
 
     expected = {f"10.32.0.{n}" for n in range(2, 31)}
-    assert expected == {address for got in small.answers.held().values() for address in got}
+    assert expected == {address for got in small.responses.held().values() for address in got}
     with pytest.raises(PluginError, match=EXHAUSTED):
         small.runtimes["b"].add("one-more")
 
@@ -42,7 +42,7 @@ def test_every_usable_address_can_be_had_at_once_through_all(small: Cluster) -> 
     with ThreadPoolExecutor(8) as workers:
         list(workers.map(lambda job: small.runtimes[job[0]].add(job[1]), jobs))
 
-    assert (small.answers.duplicates, small.answers.answers_count) == ([], USABLE)
+    assert (small.responses.duplicates, small.responses.answers_count) == ([], USABLE)
     for runtime in small.runtimes.values():
         with pytest.raises(PluginError, match=EXHAUSTED):
             runtime.add("one-more")
@@ -53,7 +53,7 @@ def test_an_address_given_back_can_be_had_elsewhere(small: Cluster) -> None:
     small.wait_agreed()
     for n in range(USABLE):
         small.runtimes["abc"[n % 3]].add(f"c{n}")
-    freed = small.answers.held()["c0"]
+    freed = small.responses.held()["c0"]
     small.runtimes["a"].delete("c0")
 
     assert small.runtimes["c"].add("late") == freed

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
-from simulations.testbeds.hosts.announcing import AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
 from simulations.testbeds.hosts.callers import OPEN
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from weaveipam.kube.service_status import Announced
@@ -126,12 +126,12 @@ def test_no_connection_fails(cluster: AnnouncingCluster) -> None:
         check_busy(cluster)
         check_upgrade(cluster)
         check_another_node_cut_off(cluster)
-        assert [{FIRST}, {FIRST}] == [answers.keys() for answers in callers.answers.values()]
+        assert [{FIRST}, {FIRST}] == [answers.keys() for answers in callers.responses.values()]
 
         cluster.move_endpoints("web", [SECOND])
         with cluster.cordoned(FIRST):
             wait_for_only(cluster, SECOND)
-        count = OPEN + max(answers[SECOND] for answers in callers.answers.values())
+        count = OPEN + max(answers[SECOND] for answers in callers.responses.values())
         cluster.wait(lambda: callers.are_answered(SECOND, count), "all connections were used again")
 
     assert [] == callers.failures

@@ -43,12 +43,12 @@ def test_a_newcomer_joins_and_allocates(
     plan = plan_cluster(["a", "b", "c", "d"], relay, tmp_path, ("pods=10.32.0.0/24",))[3]
     newcomer = start_daemon(replace(plan, seeds=()))
     newcomer.wait_ready()
-    runtime = HostRuntime(program, newcomer.cni_socket, None, trio.answers)
+    runtime = HostRuntime(program, newcomer.cni_socket, None, trio.responses)
     for n in range(10):
         trio.runtimes["a"].add(f"a{n}")
         runtime.add(f"d{n}")
 
-    assert trio.answers.duplicates == []
+    assert trio.responses.duplicates == []
     assert "d" in {run["owner"] for run in newcomer.ask("GET", "/v1/ring")}
 
 

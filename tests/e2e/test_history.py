@@ -18,7 +18,7 @@ from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.hosts.relay import Relay
 from weaveipam import Client, InvalidRequestError
-from weaveipam.client.blocking import Transport
+from weaveipam.client.sync_transport import Transport
 
 pytestmark = pytest.mark.slow
 POD = {"namespace": "shop", "pod": "web-0"}

@@ -26,7 +26,7 @@ from cni.install import program_path
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.installation import NAMESPACE, install, install_controller
-from weaveipam.client.blocking import Transport
+from weaveipam.client.sync_transport import Transport
 from weaveipam.controller.nodes.bindings import NAME as BINDINGS
 from weaveipam.core.protocol.keyring import parse_keyring
 from weaveipam.daemon.kubernetes.node_watch import UID_NAME

@@ -30,14 +30,14 @@ FRONTS = ("files", "calls", "objects")
 """Names of fixtures."""
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     """What a document gets. An instance has no prefix."""
 
     prefix: str | None = None
     refusal: str | None = None
 
 
-Front = Callable[[list[Document]], list[Answer]]
+Front = Callable[[list[Document]], list[Response]]
 """Carries out documents of one or several instances, and waits for their answers."""
 
 
@@ -73,7 +73,7 @@ def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
 def files(daemon: Daemon) -> Front:
     """`weaveipam fill`, with the file `plan.yaml`."""
 
-    def carry_out(documents: list[Document]) -> list[Answer]:
+    def carry_out(documents: list[Document]) -> list[Response]:
         path = daemon.plan.directory / "plan.yaml"
         path.write_text(yaml.safe_dump_all(documents))
         ran = subprocess.run(
@@ -82,7 +82,7 @@ def files(daemon: Daemon) -> Front:
         assert ran.stdout, ran.stderr
         result = json.loads(ran.stdout)
         assert result["problems"] == []
-        answers = [Answer(row["prefix"], row["detail"]) for row in result["resources"]]
+        answers = [Response(row["prefix"], row["detail"]) for row in result["resources"]]
         assert ran.returncode == any(answer.refusal for answer in answers)
         return answers
 
@@ -102,24 +102,24 @@ def calls(daemon: Daemon) -> Iterator[Front]:
         send = channel.unary_unary(method.path, method.request.SerializeToString, method.response.FromString)
         return send(request, timeout=PATIENCE_S, wait_for_ready=True)
 
-    def claim(item: Document, owner_kind: str, **more: Any) -> Answer:
+    def claim(item: Document, owner_kind: str, **more: Any) -> Response:
         spec = item["spec"] | more | ({} if owner_kind == "IPClaim" else {"createPrefix": True})
         owner = {"nephio.org/owner-gvk": f"{owner_kind}.v1alpha1.{GROUP}"}
         spec["labels"] = spec.get("labels", {}) | owner
         try:
             response = call("Claim", item | {"kind": "IPClaim", "spec": spec}, owner_kind)
         except grpc.RpcError as error:
-            return Answer(refusal=error.details())
-        return Answer(json.loads(response.status)["status"]["prefix"])
+            return Response(refusal=error.details())
+        return Response(json.loads(response.status)["status"]["prefix"])
 
-    def carry_out(item: Document) -> Answer:
+    def carry_out(item: Document) -> Response:
         if item["kind"] != "NetworkInstance":
             return claim(item, item["kind"])
         call("CreateIndex", item, item["kind"])
         name, (entry,) = item["metadata"]["name"], item["spec"]["prefixes"]
         dashed = entry["prefix"].replace("/", "-").replace(":", "-")
         aggregate = document("IPClaim", f"{dashed}-{name}-aggregate", kind="aggregate", **entry)
-        return Answer(refusal=claim(aggregate, item["kind"], networkInstance={"name": name}).refusal)
+        return Response(refusal=claim(aggregate, item["kind"], networkInstance={"name": name}).refusal)
 
     with beside(daemon, "grpc", f"--listen={path}"), grpc.insecure_channel(f"unix:{path}") as channel:
         yield lambda documents: [carry_out(item) for item in documents]
@@ -136,18 +136,18 @@ def kubectl(daemon: Daemon, any_kubeconfig: Path) -> Iterator[Kubectl]:
         yield admin
 
 
-def settled(kubectl: Kubectl, documents: list[Document]) -> list[Answer]:
+def settled(kubectl: Kubectl, documents: list[Document]) -> list[Response]:
     """Waits until the controller has accepted or refused each object."""
     kinds = ",".join({f"{item['kind']}.{GROUP}" for item in documents})
 
-    def answers() -> list[Answer]:
+    def answers() -> list[Response]:
         found = {}
         for item in kubectl.items(kinds):
             status = item.get("status", {})
             for condition in status.get("conditions", []):
                 if condition["type"] == "Ready":
                     refusal = None if condition["status"] == "True" else condition["message"]
-                    found[item["metadata"]["name"]] = Answer(status.get("prefix"), refusal)
+                    found[item["metadata"]["name"]] = Response(status.get("prefix"), refusal)
         names = [item["metadata"]["name"] for item in documents]
         return [found[name] for name in names] if found.keys() >= set(names) else []
 
@@ -158,7 +158,7 @@ def settled(kubectl: Kubectl, documents: list[Document]) -> list[Answer]:
 def objects(kubectl: Kubectl) -> Front:
     """Objects at the API server."""
 
-    def carry_out(documents: list[Document]) -> list[Answer]:
+    def carry_out(documents: list[Document]) -> list[Response]:
         kubectl("create", "-f", "-", typed=yaml.safe_dump_all(documents))
         return settled(kubectl, documents)
 
@@ -177,7 +177,7 @@ def check(front: Front, chosen: list[Case]) -> None:
         asked = case.new["spec"]["prefix"]
         assert ip_interface(str(old.prefix)).network.overlaps(ip_interface(asked).network)
         refused = answer.prefix is None and str(answer.refusal).endswith(".")
-        if not (answer == Answer(asked) if case.accepted else refused):
+        if not (answer == Response(asked) if case.accepted else refused):
             wrong[case.name] = answer
     assert wrong == {}
 
@@ -236,7 +236,7 @@ def test_filled_claims_keep_their_addresses(
     files([*reversed(claims), network, instance])
     path = daemon.plan.directory / "plan.yaml"
     written = {item["metadata"]["name"]: item.get("status") for item in yaml.safe_load_all(path.read_text())}
-    wanted = [Answer(written[item["metadata"]["name"]]["prefix"]) for item in claims]
+    wanted = [Response(written[item["metadata"]["name"]]["prefix"]) for item in claims]
     assert len(set(wanted)) == len(claims)
 
     kubectl(

@@ -26,7 +26,7 @@ def test_both_sides_allocate_and_converge(trio: Cluster, relay: Relay) -> None:
     relay.heal("c")
     trio.wait_agreed()
 
-    assert trio.answers.duplicates == []
+    assert trio.responses.duplicates == []
     assert len({address for answer in answers for address in answer}) == len(jobs)
 
 
@@ -58,4 +58,4 @@ def test_three_cuts_in_a_row(trio: Cluster, relay: Relay) -> None:
         relay.heal(name)
     trio.wait_agreed()
 
-    assert (trio.answers.duplicates, len(trio.answers.held())) == ([], 3 * 3 * 9)
+    assert (trio.responses.duplicates, len(trio.responses.held())) == ([], 3 * 3 * 9)

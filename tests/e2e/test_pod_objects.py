@@ -32,8 +32,8 @@ from simulations.testbeds.installation import (
     install,
     install_controller,
 )
-from weaveipam.client.blocking import Transport
 from weaveipam.client.errors import UnreachableError
+from weaveipam.client.sync_transport import Transport
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.kube.access import ACCOUNT, from_kubeconfig
 from weaveipam.kube.client import IPAM_CLAIMS, NODES, PODS, Client, Object

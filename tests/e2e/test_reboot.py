@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from simulations.testbeds.hosts.cluster import AnswerLog, HostRuntime
+from simulations.testbeds.hosts.cluster import HostRuntime, ResponseLog
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.hosts.relay import Relay
 
@@ -46,7 +46,7 @@ def test_pods_end_with_the_boot(
     )
     daemon = start_daemon(plan)
     daemon.wait_ready()
-    runtime = HostRuntime(program, daemon.cni_socket, None, AnswerLog())
+    runtime = HostRuntime(program, daemon.cni_socket, None, ResponseLog())
     for container in ("c1", "c2"):
         runtime.add(container)
     daemon.ask("POST", "/v1/allocations", {"key": "vm"})

@@ -93,7 +93,7 @@ def test_a_daemon_that_is_there_is_removed_by_force_alone(trio: Cluster) -> None
     trio.wait_agreed()
     trio.runtimes["c"].add("c1")
     trio.runtimes["a"].add("a1")
-    assert [] == trio.answers.duplicates
+    assert [] == trio.responses.duplicates
 
 
 def test_durable_allocations_are_kept_until_the_operator_releases_them(trio: Cluster) -> None:

@@ -22,7 +22,7 @@ from simulations.testbeds.hosts.conflist import Attachment, ConflistRunner, Plug
 from simulations.testbeds.hosts.namespaces import Lab, ping
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import Daemon
-from simulations.testbeds.hosts.routed import RoutesProcess
+from simulations.testbeds.hosts.routed_cluster import RoutesProcess
 from weaveipam.routing.state import read_state
 
 HOST = "172.30.0.11"

@@ -21,7 +21,7 @@ from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.pinger import Pinger, ping_once
 from simulations.testbeds.hosts.place import Place, within
 from simulations.testbeds.hosts.processes import Daemon
-from simulations.testbeds.hosts.routed import Pod, RoutedCluster, RoutesProcess
+from simulations.testbeds.hosts.routed_cluster import Pod, RoutedCluster, RoutesProcess
 from simulations.testbeds.hosts.segments import set_sysctl
 from support.management import until
 from weaveipam.routing.state import read_state

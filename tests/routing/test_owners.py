@@ -16,8 +16,8 @@ import pytest
 
 from simulations.testbeds.hosts import forks
 from support.patience import PATIENCE_S
-from weaveipam.client.blocking import Transport
 from weaveipam.client.routes_client import RoutesClient
+from weaveipam.client.sync_transport import Transport
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.main import RoutesLoop

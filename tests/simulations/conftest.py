@@ -10,9 +10,9 @@ from types import ModuleType
 
 import pytest
 
-from simulations.checkers.together import AllCheckers, all_checkers
+from simulations.checkers.all_checkers import AllCheckers, all_checkers
 from simulations.simulator.run import pools_of
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.world import Layout, World
 from weaveipam.core.protocol.values import Pool
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from simulations.testbeds.hosts.cluster import AnswerLog, plan_cluster
+from simulations.testbeds.hosts.cluster import ResponseLog, plan_cluster
 from simulations.testbeds.hosts.relay import Relay
 
 
 def test_an_address_held_by_two_is_a_duplicate() -> None:
     """The report names the second container, and the one that already has the address."""
-    ledger = AnswerLog()
+    ledger = ResponseLog()
     ledger.given("one", ["10.0.0.1"])
     ledger.given("two", ["10.0.0.2", "10.0.0.1"])
 
@@ -19,7 +19,7 @@ def test_an_address_held_by_two_is_a_duplicate() -> None:
 
 def test_an_address_that_was_returned_may_be_given_again() -> None:
     """When a container returns its addresses, others may get them."""
-    ledger = AnswerLog()
+    ledger = ResponseLog()
     ledger.given("one", ["10.0.0.1"])
     ledger.returned("one")
     ledger.given("two", ["10.0.0.1"])
@@ -29,7 +29,7 @@ def test_an_address_that_was_returned_may_be_given_again() -> None:
 
 def test_the_same_answer_again_is_no_duplicate() -> None:
     """A repeated ADD with the same answer counts once."""
-    ledger = AnswerLog()
+    ledger = ResponseLog()
     ledger.given("one", ["10.0.0.1"])
     ledger.given("one", ["10.0.0.1"])
 
@@ -38,7 +38,7 @@ def test_the_same_answer_again_is_no_duplicate() -> None:
 
 def test_another_answer_for_the_same_container_is_reported() -> None:
     """A repeated ADD must not get another address."""
-    ledger = AnswerLog()
+    ledger = ResponseLog()
     ledger.given("one", ["10.0.0.1"])
     ledger.given("one", ["10.0.0.2"])
 
@@ -47,7 +47,7 @@ def test_another_answer_for_the_same_container_is_reported() -> None:
 
 def test_returning_an_unknown_container_is_harmless() -> None:
     """A DEL of an unknown container changes nothing."""
-    ledger = AnswerLog()
+    ledger = ResponseLog()
     ledger.returned("none")
 
     assert ledger.held() == {}

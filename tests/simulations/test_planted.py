@@ -9,7 +9,7 @@ from itertools import chain
 
 import pytest
 
-from simulations.checkers.together import all_checkers
+from simulations.checkers.all_checkers import all_checkers
 from support.defects import DEFECTS, Defect, look_for
 
 MORE_SEEDS = range(1, 21)

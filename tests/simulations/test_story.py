@@ -8,7 +8,7 @@ from pathlib import Path
 from rich.console import Console
 
 from ring.address import parse_cidr
-from simulations.testbeds.hosts.story import Story, size_of
+from simulations.testbeds.hosts.demo_output import DemoOutput, size_of
 
 RUNS = [
     {"range": "10.0.0.0/25", "owner": "alpha"},
@@ -17,10 +17,10 @@ RUNS = [
 ]
 
 
-def tell() -> tuple[Story, io.StringIO]:
+def tell() -> tuple[DemoOutput, io.StringIO]:
     """A story, and the text that it prints."""
     text = io.StringIO()
-    return Story(("alpha", "beta"), Console(file=text, width=100)), text
+    return DemoOutput(("alpha", "beta"), Console(file=text, width=100)), text
 
 
 def test_a_story_without_claims_did_not_hold() -> None:
@@ -66,7 +66,7 @@ def test_size_counts_an_owners_addresses_in_a_range() -> None:
 
 def test_what_was_printed_can_be_kept(tmp_path: Path) -> None:
     """The saved text has all lines, without colours."""
-    story = Story(("alpha",), Console(file=io.StringIO(), record=True, force_terminal=True))
+    story = DemoOutput(("alpha",), Console(file=io.StringIO(), record=True, force_terminal=True))
     story.claim("first", held=False)
     story.save(tmp_path / "story.txt")
 

@@ -7,8 +7,8 @@ import sys
 from pathlib import Path
 
 from tools.openapi import pools
-from tools.openapi.answers import nullable, records, ref, schema_of
-from weaveipam.client import answers
+from tools.openapi.responses import nullable, records, ref, schema_of
+from weaveipam.client import responses
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.daemon.http.application import BODY_BYTES_MAX
 from weaveipam.daemon.http.documents import PROBLEMS
@@ -104,8 +104,8 @@ def parameter(name: str, field: Field, place: str) -> Schema:
 def described(name: str, tag: str, operation: Operation) -> Schema:
     """One operation."""
     summary, _, more = operation.description.partition(". ")
-    media = "text/plain" if operation.answer is str else "application/json"
-    schema = schema_of(operation.answer)
+    media = "text/plain" if operation.response is str else "application/json"
+    schema = schema_of(operation.response)
     statuses = sorted({400, 401, 403, 500, 503, *operation.refusals, *([413] if operation.body else [])})
     found: Schema = {
         "operationId": name,
@@ -141,7 +141,7 @@ def document() -> Schema:
             methods[operation.method.lower()] = described(name, tag, operation)
     report = {"description": "The report of `weaveipam routes`. Its format is unstable.", "type": "object"}
     itself = {"description": "This document.", "type": "object"}
-    schemas = records(answers.Refusal, *(operation.answer for operation in OPERATIONS.values()))
+    schemas = records(responses.Refusal, *(operation.response for operation in OPERATIONS.values()))
     schemas |= {**pools.schemas(), "NodeReport": report, "OpenApi": itself}
     for operation in OPERATIONS.values():
         if operation.body and operation.body.form:

@@ -7,7 +7,7 @@ import tomllib
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from tools.openapi.answers import by_name, nullable, ref
+from tools.openapi.responses import by_name, nullable, ref
 from tools.pool_settings import ROUTE, SCHEMAS, TEXT, Words, one_line
 from weaveipam.config.pool_settings import DNS_SETTINGS, RANGE_SETTINGS, SETTINGS, Setting, Type
 from weaveipam.daemon.http.fields import Schema

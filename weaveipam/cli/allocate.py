@@ -13,8 +13,8 @@ from weaveipam.cli.cluster_requests import ask_cluster, names_of
 from weaveipam.cli.common import Failure, Refused, Unreachable, ask, common, duration, filled, note
 from weaveipam.cli.completion import complete_key, complete_member, complete_network, complete_pool
 from weaveipam.cli.output import emit
-from weaveipam.client.blocking import path_of, query_of
-from weaveipam.client.unanswered import advice_for
+from weaveipam.client.silent_members import advice_for
+from weaveipam.client.sync_transport import path_of, query_of
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 

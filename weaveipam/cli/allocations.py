@@ -13,7 +13,7 @@ from weaveipam.cli.common import Failure, ask, common, filled
 from weaveipam.cli.completion import complete_key, complete_member, complete_network, complete_pool
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.watch_and_wait import watchable
-from weaveipam.client.blocking import path_of, query_of
+from weaveipam.client.sync_transport import path_of, query_of
 
 ALLOCATION_COLUMNS = (
     "key range pool network prefix_length gateway node? durable+ ttl+ expires_at+ since+ labels?"
@@ -99,8 +99,8 @@ def lookup(subject: str, network: str | None) -> None:
         raise Failure(f"not-found: {who} has {_not_found(subject)}")
     else:
         address = parse_address(subject)
-        answer = NOT_KNOWN if document["unanswered"] else "no"
-        facts = {"in use": _set_apart(document["pool"], address) or answer}
+        response = NOT_KNOWN if document["unanswered"] else "no"
+        facts = {"in use": _set_apart(document["pool"], address) or response}
         row = {**document, "range": format_address(*address)}
         emit(document, Table(FREE_COLUMNS, [row]), facts=facts)
 

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from weaveipam.cli.common import SECONDS, ask, ask_members, note
-from weaveipam.client.blocking import query_of
-from weaveipam.client.unanswered import name_of
+from weaveipam.client.silent_members import name_of
+from weaveipam.client.sync_transport import query_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 NAMED_MAX = 10

@@ -28,7 +28,7 @@ from weaveipam.client.errors import DaemonError, RefusedError, UnreachableError
 from weaveipam.errors import WeaveipamError
 
 if TYPE_CHECKING:
-    from weaveipam.client.blocking import Transport
+    from weaveipam.client.sync_transport import Transport
 
 C = TypeVar("C", bound=click.Command)
 T = TypeVar("T")
@@ -168,8 +168,8 @@ def client() -> Transport:
         Failure: the file with the token or the authorities cannot be read.
     """
     # Imported here because it is slow, and help must be quick.
-    from weaveipam.client.blocking import Transport  # noqa: PLC0415 - see above
     from weaveipam.client.endpoint import Endpoint  # noqa: PLC0415 - see above
+    from weaveipam.client.sync_transport import Transport  # noqa: PLC0415 - see above
 
     host, file = _flag(HOST), _flag(TOKEN_FILE)
     if host is None:
@@ -260,7 +260,7 @@ def ask_members(
 
     Says on standard error if the decision waits for a dead member.
     """
-    from weaveipam.client.blocking import query_of  # noqa: PLC0415 - slow to import
+    from weaveipam.client.sync_transport import query_of  # noqa: PLC0415 - slow to import
 
     answered = threading.Event()
     threading.Thread(target=_report_stalls, args=(client(), timeout_s, answered), daemon=True).start()

@@ -35,6 +35,6 @@ def stored_containers(store: Path) -> list[str]:
     except StorageError:
         return []
     with closing(opened.store):
-        leases = [record.allocation for record in opened.records if isinstance(record, Leased)]
-    found = [dict(lease.labels) for lease in leases if lease.key.startswith(PREFIX)]
+        allocations = [record.allocation for record in opened.records if isinstance(record, Leased)]
+    found = [dict(allocation.labels) for allocation in allocations if allocation.key.startswith(PREFIX)]
     return sorted({labels.get(CONTAINER_LABEL, labels[MAC_LABEL]) for labels in found if MAC_LABEL in labels})

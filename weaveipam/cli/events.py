@@ -12,7 +12,7 @@ import click
 
 from weaveipam.cli.common import Refused, Unreachable, ask, common, output_format
 from weaveipam.cli.output import Table, emit, print_progress, printable
-from weaveipam.client.blocking import query_of
+from weaveipam.client.sync_transport import query_of
 
 COLUMNS = "at level+ event+ text"
 WAIT_S = 60.0

@@ -14,7 +14,7 @@ from weaveipam.cli.cluster_requests import ask_cluster
 from weaveipam.cli.common import common, filled, note
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.timestamps import period
-from weaveipam.client.blocking import path_of
+from weaveipam.client.sync_transport import path_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 _POD_NAME = re.compile(r"(?![\d.]+$)[a-z0-9.-]+")

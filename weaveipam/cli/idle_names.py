@@ -13,8 +13,8 @@ from weaveipam.cli.allocations import allocation_rows
 from weaveipam.cli.cluster_requests import ask_cluster, names_of, short_time
 from weaveipam.cli.common import Failure, ask, common, duration, filled, note
 from weaveipam.cli.output import Table, emit
-from weaveipam.client.blocking import path_of, query_of
 from weaveipam.client.names import NAMED_RANGE
+from weaveipam.client.sync_transport import path_of, query_of
 from weaveipam.core.protocol.keys import CLAIM, KEPT
 from weaveipam.core.protocol.values import IDLE_LABEL
 
@@ -88,9 +88,9 @@ def _released(names: Sequence[dict[str, Any]], silent: dict[str, Any]) -> Iterat
     for count, entry in enumerate(names, 1):
         if entry["node"] not in silent:
             path = path_of("v1", "cluster", "allocations", entry["key"])
-            answer = ask("DELETE", path + query_of(network=entry["network"], node=entry["node"]))
-            silent.update((member["name"], member) for member in answer["unanswered"])
-            if answer["released"]:
+            response = ask("DELETE", path + query_of(network=entry["network"], node=entry["node"]))
+            silent.update((member["name"], member) for member in response["unanswered"])
+            if response["released"]:
                 yield entry
         if count % TOLD_EVERY == 0:
             note(f"{count} of {len(names)} names")

@@ -11,7 +11,7 @@ from typing import Any
 from weaveipam.cli.cluster_requests import short_names
 from weaveipam.cli.common import Failure, ask
 from weaveipam.cli.output import print_progress
-from weaveipam.client.unanswered import advice_for
+from weaveipam.client.silent_members import advice_for
 from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
 from weaveipam.daemon.keyring import new_key
 from weaveipam.errors import ConfigError

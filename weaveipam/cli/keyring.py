@@ -10,7 +10,7 @@ import click
 from weaveipam.cli.cluster_requests import short_names
 from weaveipam.cli.common import Failure, ask, common, note
 from weaveipam.cli.output import Table, emit
-from weaveipam.client.blocking import path_of
+from weaveipam.client.sync_transport import path_of
 from weaveipam.core.protocol.keyring import KEY_BYTES, Key, format_keyring
 from weaveipam.core.protocol.text import decode_text
 

@@ -127,7 +127,7 @@ def _run(config: NetBoxConfig, work: Callable[[Synchroniser], Awaitable[T]], *, 
     import asyncio  # noqa: PLC0415 - as above
 
     from weaveipam.cli.output import printable  # noqa: PLC0415 - as above
-    from weaveipam.client.asynchronous import InternalClient  # noqa: PLC0415 - as above
+    from weaveipam.client.internal_client import InternalClient  # noqa: PLC0415 - as above
     from weaveipam.core.protocol.reports import Level  # noqa: PLC0415 - as above
     from weaveipam.integrations.netbox.client import NetBox, token_reader  # noqa: PLC0415 - as above
     from weaveipam.integrations.netbox.main import FAILURES, Synchroniser  # noqa: PLC0415 - as above

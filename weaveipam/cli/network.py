@@ -9,7 +9,7 @@ import click
 from weaveipam.cli.common import ask, ask_members, common, until_agreed
 from weaveipam.cli.completion import complete_network
 from weaveipam.cli.output import Table, emit
-from weaveipam.client.blocking import path_of
+from weaveipam.client.sync_transport import path_of
 
 COLUMNS = "name pools families size owned used"
 CHANGED_COLUMNS = "name exists"

@@ -14,7 +14,7 @@ from weaveipam.cli.completion import complete_member
 from weaveipam.cli.flags import timeout_option
 from weaveipam.cli.kept_allocations import release_kept, report_kept
 from weaveipam.cli.output import Table, emit, print_progress
-from weaveipam.client.blocking import path_of
+from weaveipam.client.sync_transport import path_of
 
 POLL_S = 0.5
 """Seconds between two requests for the progress."""

@@ -14,7 +14,7 @@ from weaveipam.cli.output import Table, emit
 from weaveipam.cli.pool_flags import CLEARABLE, pool_options, table_of_options
 from weaveipam.cli.pool_usage import POOL_COLUMNS, cluster_rows, node_tables, read_cluster_counts, with_counts
 from weaveipam.cli.status import pools
-from weaveipam.client.blocking import path_of
+from weaveipam.client.sync_transport import path_of
 from weaveipam.config.pool_warnings import node_in_pool
 
 COLUMNS = "name network ranges gateways excluded+ disabled kind+"

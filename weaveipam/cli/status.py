@@ -21,7 +21,7 @@ from weaveipam.cli.pool_usage import (
 )
 from weaveipam.cli.quorum import peer_of, read_quorum
 from weaveipam.cli.watch_and_wait import repeat_until, wait_options, watchable
-from weaveipam.client.blocking import query_of
+from weaveipam.client.sync_transport import query_of
 
 CLUSTER_POOL_COLUMNS = (
     "name family size used free cooling unreachable set_apart+ network+ ranges+ kind+ parent+ gateways+ "

@@ -7,7 +7,7 @@ import click
 from weaveipam.cli.common import ask, common, format_flag
 from weaveipam.cli.completion import complete_pool
 from weaveipam.cli.output import Table, emit
-from weaveipam.client.blocking import path_of
+from weaveipam.client.sync_transport import path_of
 
 COLUMNS = "name scope pools created"
 

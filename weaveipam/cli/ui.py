@@ -45,8 +45,8 @@ async def _serve(listening: socket.socket) -> None:
     """Serves the page until the process is asked to end."""
     # Imported here because they are slow, and help must be quick.
     from weaveipam.daemon.http.application import serve  # noqa: PLC0415 - see above
-    from weaveipam.daemon.http.page import Login  # noqa: PLC0415 - see above
     from weaveipam.daemon.http.proxy import application  # noqa: PLC0415 - see above
+    from weaveipam.daemon.http.web_ui import Login  # noqa: PLC0415 - see above
 
     token = secrets.token_urlsafe(24)
     ended = stop_event()

@@ -10,11 +10,11 @@ from pathlib import Path
 import click
 
 from cni import install
-from cni.attached import attached_pods
+from cni.attached_pods import attached_pods
 from weaveipam.cli.common import Failure, common, failing_on
 from weaveipam.cli.output import print_progress
-from weaveipam.client.blocking import Transport
 from weaveipam.client.errors import RefusedError, UnreachableError
+from weaveipam.client.sync_transport import Transport
 from weaveipam.config.options import CNI_SOCKET_NAME, DEFAULT_SOCKET
 from weaveipam.config.routes import RoutesConfig
 

@@ -10,11 +10,11 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from weaveipam.client import operations
 from weaveipam.client.async_transport import AsyncTransport
-from weaveipam.client.blocking import TIMEOUT_S
 from weaveipam.client.errors import DaemonError, NotFoundError
 from weaveipam.client.operations import Call, Listing
 from weaveipam.client.results import Allocation, Change
 from weaveipam.client.runner import RETRY_S, Retries, check_times, described, endpoint_of
+from weaveipam.client.sync_transport import TIMEOUT_S
 from weaveipam.client.watch import Watch, watch
 
 P = ParamSpec("P")

@@ -11,8 +11,15 @@ from typing import Any
 import aiohttp
 from yarl import URL
 
-from weaveipam.client.blocking import CHUNK_BYTES, CLOSED, TIMEOUT_S, ListParser, check_length, refusal_of
 from weaveipam.client.endpoint import Endpoint
+from weaveipam.client.sync_transport import (
+    CHUNK_BYTES,
+    CLOSED,
+    TIMEOUT_S,
+    ListParser,
+    check_length,
+    refusal_of,
+)
 
 CONNECTIONS_MAX = 32
 """Further requests wait for a connection."""

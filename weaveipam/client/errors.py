@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from weaveipam.client.unanswered import advice_about
+from weaveipam.client.silent_members import advice_about
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.errors import WeaveipamError
 

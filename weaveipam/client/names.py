@@ -13,7 +13,7 @@ from ring.address import Family, format_address, format_range
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAMES
 
 if TYPE_CHECKING:  # so that commands start sooner
-    from weaveipam.client.asynchronous import InternalClient, Listed
+    from weaveipam.client.internal_client import InternalClient, Listed
 
 NAMED_RANGE = format_range(Family.V6, NAMES)
 """The parameter `range` of the HTTP API that selects the allocations with a name."""

@@ -14,7 +14,6 @@ from datetime import UTC, date, datetime, time
 from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypeVar
 
-from weaveipam.client.blocking import target_of
 from weaveipam.client.documents import Document
 from weaveipam.client.errors import IncompleteError, InvalidRequestError, NoSuchPoolError
 from weaveipam.client.results import (
@@ -36,10 +35,11 @@ from weaveipam.client.results import (
     silent_member_of,
     usage_of,
 )
+from weaveipam.client.sync_transport import target_of
 from weaveipam.core.protocol.refusals import Reason
 
 if TYPE_CHECKING:  # so that the client starts sooner
-    from weaveipam.client import answers
+    from weaveipam.client import responses
 
 T = TypeVar("T")
 WAIT_S_MAX = 86_400.0
@@ -81,7 +81,7 @@ def call(
     return Call(method, target_of(*path, wait_s=wait, **query), read, plain(body), wait)
 
 
-def _own_name(status: answers.Status) -> str:
+def _own_name(status: responses.Status) -> str:
     return status["name"]
 
 
@@ -228,8 +228,8 @@ def release(
 def _release_at_holder(allocation: Allocation, network: str, wait: float | None) -> Call[Allocation | None]:
     """Looks up the address, and releases the key at the daemon where it still has it."""
 
-    def read(answer: answers.ClusterFinding) -> Call[Allocation | None] | None:
-        found = lookup_of(answer)
+    def read(response: responses.ClusterFinding) -> Call[Allocation | None] | None:
+        found = lookup_of(response)
         for held in found.allocations:
             if held.key == allocation.key:
                 return release_at(held, wait=wait)
@@ -252,14 +252,14 @@ def release_at(
     return call(_released, "DELETE", "cluster", "allocations", key, network=network, node=node, wait=wait)
 
 
-def _released(answer: answers.ClusterReleased) -> Allocation | None:
-    if answer["unanswered"]:
-        raise IncompleteError([*map(silent_member_of, answer["unanswered"])])
-    return _first_released(answer)
+def _released(response: responses.ClusterReleased) -> Allocation | None:
+    if response["unanswered"]:
+        raise IncompleteError([*map(silent_member_of, response["unanswered"])])
+    return _first_released(response)
 
 
-def _first_released(answer: answers.Released) -> Allocation | None:
-    return next(map(allocation_of, answer["released"]), None)
+def _first_released(response: responses.Released) -> Allocation | None:
+    return next(map(allocation_of, response["released"]), None)
 
 
 def lookup(
@@ -286,8 +286,8 @@ def lookup(
         IncompleteError: see `partial`.
     """
 
-    def read(answer: answers.ClusterFinding) -> Lookup:
-        found = lookup_of(answer)
+    def read(response: responses.ClusterFinding) -> Lookup:
+        found = lookup_of(response)
         if found.unanswered and not found.allocations and not partial:
             error = IncompleteError([*found.unanswered])
             if partial is False:
@@ -405,14 +405,14 @@ def allocations(  # noqa: PLR0913 - one keyword for each filter
 
 def pools() -> Call[list[Pool]]:
     """All pools, sorted by name."""
-    return call(lambda answer: [*map(pool_of, answer)], "GET", "pools", wait=None)
+    return call(lambda response: [*map(pool_of, response)], "GET", "pools", wait=None)
 
 
 def pool(name: str) -> Call[Pool]:
     """One pool. Raises NoSuchPoolError if there is none of this name."""
 
-    def read(answer: Sequence[answers.Pool]) -> Pool:
-        for document in answer:
+    def read(response: Sequence[responses.Pool]) -> Pool:
+        for document in response:
             if document["name"] == name:
                 return pool_of(document)
         detail = f"there is no pool {name}. To list the pools: weaveipam pools"
@@ -424,8 +424,8 @@ def pool(name: str) -> Call[Pool]:
 def usage(*, wait: float | None = None) -> Call[list[PoolUsage]]:
     """How full each pool is, in each family. The other daemons have `wait` seconds to answer; default: 2."""
 
-    def read(answer: answers.ClusterPools) -> list[PoolUsage]:
-        return [*map(usage_of, answer["pools"])]
+    def read(response: responses.ClusterPools) -> list[PoolUsage]:
+        return [*map(usage_of, response["pools"])]
 
     return call(read, "GET", "cluster", "pools", wait=wait)
 
@@ -488,9 +488,9 @@ def delete_network(name: str, *, wait: float | None = None) -> Call[None]:
     return call(_nothing, "DELETE", "networks", name, wait=wait)
 
 
-def _changed(answer: answers.PoolChanged) -> Pool:
-    assert answer["pool"] is not None, "only a deletion has no pool"
-    return pool_of(answer["pool"])
+def _changed(response: responses.PoolChanged) -> Pool:
+    assert response["pool"] is not None, "only a deletion has no pool"
+    return pool_of(response["pool"])
 
 
 def _nothing(_answer: Document) -> None:

@@ -24,7 +24,7 @@ from ipaddress import (
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias
 
 if TYPE_CHECKING:  # so that the client starts sooner
-    from weaveipam.client import answers
+    from weaveipam.client import responses
 
 IPAddress: TypeAlias = IPv4Address | IPv6Address
 IPNetwork: TypeAlias = IPv4Network | IPv6Network
@@ -259,7 +259,7 @@ class PoolUsage:
     unreachable: int
 
 
-def allocation_of(document: answers.Allocation) -> Allocation:
+def allocation_of(document: responses.Allocation) -> Allocation:
     """Reads an *allocation*."""
     return Allocation(
         key=document["key"],
@@ -276,7 +276,7 @@ def allocation_of(document: answers.Allocation) -> Allocation:
     )
 
 
-def _address_of(document: answers.Address) -> Address:
+def _address_of(document: responses.Address) -> Address:
     block = ip_network(document["range"])
     return Address(
         address=block.network_address,
@@ -293,7 +293,7 @@ def _address_of(document: answers.Address) -> Address:
     )
 
 
-def _dns_of(document: answers.Dns) -> Dns:
+def _dns_of(document: responses.Dns) -> Dns:
     return Dns(
         nameservers=tuple(map(ip_address, document.get("nameservers", ()))),
         domain=document.get("domain"),
@@ -311,7 +311,7 @@ def _time_of(text: str | None) -> datetime | None:
     return datetime.fromisoformat(text) if text else None
 
 
-def silent_member_of(document: answers.SilentMember) -> SilentMember:
+def silent_member_of(document: responses.SilentMember) -> SilentMember:
     """Reads an entry of `unanswered`."""
     return SilentMember(
         name=document["name"],
@@ -323,7 +323,7 @@ def silent_member_of(document: answers.SilentMember) -> SilentMember:
     )
 
 
-def lookup_of(document: answers.ClusterFinding) -> Lookup:
+def lookup_of(document: responses.ClusterFinding) -> Lookup:
     """Reads a *finding* of the whole cluster."""
     return Lookup(
         allocations=tuple(map(allocation_of, document["found"])),
@@ -333,12 +333,12 @@ def lookup_of(document: answers.ClusterFinding) -> Lookup:
     )
 
 
-def local_lookup_of(document: answers.Finding) -> Lookup:
+def local_lookup_of(document: responses.Finding) -> Lookup:
     """Reads a *finding* of one daemon."""
     return lookup_of({**document, "found": [*filter(None, [document["allocation"]])], "unanswered": []})
 
 
-def history_of(document: answers.History) -> History:
+def history_of(document: responses.History) -> History:
     """Reads a *history*."""
     entries = (
         HistoryEntry(
@@ -354,7 +354,7 @@ def history_of(document: answers.History) -> History:
     )
 
 
-def pool_of(document: answers.ChangedPool) -> Pool:
+def pool_of(document: responses.ChangedPool) -> Pool:
     """Reads a *pool*."""
     return Pool(
         name=document["name"],
@@ -368,7 +368,7 @@ def pool_of(document: answers.ChangedPool) -> Pool:
     )
 
 
-def usage_of(document: answers.ClusterPool) -> PoolUsage:
+def usage_of(document: responses.ClusterPool) -> PoolUsage:
     """Reads a *cluster pool*."""
     return PoolUsage(
         name=document["name"],

@@ -9,11 +9,11 @@ from contextlib import closing
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from weaveipam.client import operations
-from weaveipam.client.blocking import TIMEOUT_S, Transport
 from weaveipam.client.errors import DaemonError, NotFoundError
 from weaveipam.client.operations import Call, Listing
 from weaveipam.client.results import Allocation, Change
 from weaveipam.client.runner import RETRY_S, Retries, check_times, described, endpoint_of
+from weaveipam.client.sync_transport import TIMEOUT_S, Transport
 from weaveipam.client.watch import Watch, watch
 
 P = ParamSpec("P")

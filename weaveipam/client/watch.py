@@ -19,7 +19,7 @@ from weaveipam.client.results import Allocation, Change, allocation_of
 from weaveipam.core.protocol.refusals import Reason
 
 if TYPE_CHECKING:  # so that the client starts sooner
-    from weaveipam.client import answers
+    from weaveipam.client import responses
 
 POLL_S = 30.0
 """How long one request waits at the daemon. A host that has lost its power is noticed a timeout later."""
@@ -30,9 +30,9 @@ _Copy: TypeAlias = dict[tuple[str, str], Allocation]
 """By network and key."""
 
 
-def changes(after: str | None = None, wait: float | None = None) -> Call[answers.AllocationChanges]:
+def changes(after: str | None = None, wait: float | None = None) -> Call[responses.AllocationChanges]:
     """The changes after a position, and `last`, the next position."""
-    return operations.call(lambda answer: answer, "GET", "changes", after=after, wait=wait)
+    return operations.call(lambda response: response, "GET", "changes", after=after, wait=wait)
 
 
 class Watch:
@@ -63,8 +63,8 @@ class Watch:
         # The position comes before the list, so that no change is between them.
         return _step(changes(), self._read_position)
 
-    def _read_position(self, answer: answers.AllocationChanges) -> list[Change]:
-        self._position = answer["last"]
+    def _read_position(self, response: responses.AllocationChanges) -> list[Change]:
+        self._position = response["last"]
         self.next = _step(operations.OWN_NAME, self._read_name)
         return []
 
@@ -75,18 +75,18 @@ class Watch:
         self.next = _step(listing.request(), self._read_list)
         return []
 
-    def _read_list(self, answer: answers.ClusterAllocations) -> list[Change]:
-        if answer["unanswered"]:
-            raise NotReadyError(Reason.NOT_READY.value, answer["unanswered"][0]["why"])
-        selected = filter(None, map(self._selected, answer["allocations"]))
+    def _read_list(self, response: responses.ClusterAllocations) -> list[Change]:
+        if response["unanswered"]:
+            raise NotReadyError(Reason.NOT_READY.value, response["unanswered"][0]["why"])
+        selected = filter(None, map(self._selected, response["allocations"]))
         self._listed = {(allocation.network, allocation.key): allocation for allocation in selected}
         self.next = _step(changes(self._position, 0.0), self._catch_up)
         return []
 
-    def _catch_up(self, answer: answers.AllocationChanges) -> list[Change]:
+    def _catch_up(self, response: responses.AllocationChanges) -> list[Change]:
         """Applies the changes during the list. They can be older than the list, so they are not reported."""
-        self._apply(answer, self._listed)
-        if answer["more"]:
+        self._apply(response, self._listed)
+        if response["more"]:
             self.next = _step(changes(self._position, 0.0), self._catch_up)
             return []
         before, self._told = self._told, self._listed
@@ -97,23 +97,23 @@ class Watch:
         keys = [key for key in before if key not in self._told] + [*self._told]
         return [change for key in keys for change in _difference(before.get(key), self._told.get(key))]
 
-    def _follow(self, answer: answers.AllocationChanges) -> list[Change]:
-        found = self._apply(answer, self._listed)
+    def _follow(self, response: responses.AllocationChanges) -> list[Change]:
+        found = self._apply(response, self._listed)
         self.next = _step(changes(self._position, POLL_S), self._follow)
         return found
 
-    def _apply(self, answer: answers.AllocationChanges, copy: _Copy) -> list[Change]:
+    def _apply(self, response: responses.AllocationChanges, copy: _Copy) -> list[Change]:
         found: list[Change] = []
-        for change in answer["changes"]:
+        for change in response["changes"]:
             key = change["network"], change["key"]
             old, new = copy.pop(key, None), self._selected(change["allocation"])
             if new is not None:
                 copy[key] = new
             found += _difference(old, new)
-        self._position = answer["last"]
+        self._position = response["last"]
         return found
 
-    def _selected(self, document: answers.Allocation | None) -> Allocation | None:
+    def _selected(self, document: responses.Allocation | None) -> Allocation | None:
         if document is None or self._network not in {None, document["network"]}:
             return None
         if self._pool is not None and all(given["pool"] != self._pool for given in document["addresses"]):
@@ -137,7 +137,7 @@ def watch(*, pool: str | None = None, network: str | None = None) -> Watch:
 
 
 def _step(call: Call[Any], then: Callable[[Any], list[Change]]) -> Call[list[Change]]:
-    return Call(call.method, call.target, lambda answer: then(call.read(answer)), wait_s=call.wait_s)
+    return Call(call.method, call.target, lambda response: then(call.read(response)), wait_s=call.wait_s)
 
 
 def _difference(old: Allocation | None, new: Allocation | None) -> Iterator[Change]:

@@ -47,11 +47,11 @@ class TakenError(Exception):
     """The address is in use, or its pool does not give it out. Another one may be free."""
 
 
-class AwayError(RefusedError):
+class UnavailableError(RefusedError):
     """The address is held, or its owner is unreachable. `DaemonAllocations.away` has all such addresses."""
 
 
-class Away(NamedTuple):
+class UnavailableAddresses(NamedTuple):
     """Addresses that the daemons cannot allocate now."""
 
     ranges: AddressSet
@@ -104,7 +104,7 @@ class DaemonAllocations:
         """Whether `by_key` has all that earlier leaders have allocated."""
         self._changed: set[str] = set()
         """Keys that were allocated or released since the last `refresh` began."""
-        self._away: dict[str, Away] = {}
+        self._away: dict[str, UnavailableAddresses] = {}
         self._emptied: set[str] = set()
         """Networks that the controller no longer needs, and could not delete yet."""
         self._sources: set[str] = set()
@@ -119,10 +119,10 @@ class DaemonAllocations:
         """Whether a key has this address, and no other one."""
         return [held.is_at(ip, network) for held in self._all(key)] == [True]
 
-    def away(self, network: str = DEFAULT_NETWORK) -> Away:
+    def away(self, network: str = DEFAULT_NETWORK) -> UnavailableAddresses:
         """The addresses of a network whose owners have not answered lately."""
         away = self._away.get(network)
-        return away if away and self._clock.now() < away.until else Away({})
+        return away if away and self._clock.now() < away.until else UnavailableAddresses({})
 
     async def refresh(self) -> bool:
         """Reads all allocations of the controller. Returns whether all members have answered."""
@@ -161,7 +161,7 @@ class DaemonAllocations:
 
         Raises:
             TakenError: somebody else has it, or its pool never gives it.
-            AwayError: its owner cannot be reached, or it is held for a restore.
+            UnavailableError: its owner cannot be reached, or it is held for a restore.
             RefusedError: the daemon cannot allocate any address for this key now.
         """
         if any(held.is_at(ip, network) for held in self._all(key)):
@@ -176,11 +176,11 @@ class DaemonAllocations:
             elif error.cause == Cause.HELD:
                 await self._pools.refresh()
                 self._avoid([str(ip), *texts_of(self._pools.held(network))], network, error.detail)
-                raise AwayError(reason, error.detail) from None
+                raise UnavailableError(reason, error.detail) from None
             elif reason == Reason.NOT_OWNER or (reason == Reason.NOT_READY and self._keys_name_addresses):
                 # In the second case the owner is silent, and gossip has not noticed it yet.
                 self._avoid(await self._ranges_of_owner(ip, network), network, error.detail)
-                raise AwayError(reason, error.detail) from None
+                raise UnavailableError(reason, error.detail) from None
             elif reason in {Reason.IN_USE, Reason.EXHAUSTED} or error.cause == Cause.UNUSABLE_ADDRESS:
                 raise TakenError(error.detail) from None
             raise
@@ -219,7 +219,7 @@ class DaemonAllocations:
         """Adds ranges to `away`."""
         before = self.away(network)
         ranges = address_set([*texts, *texts_of(before.ranges)])
-        self._away[network] = Away(ranges, why, before.until or self._clock.now() + AWAY_S)
+        self._away[network] = UnavailableAddresses(ranges, why, before.until or self._clock.now() + AWAY_S)
 
     async def keep(self, key: str, ip: AddressRange, network: str = DEFAULT_NETWORK) -> None:
         """Makes this the only address of a key. Raises as `allocate` and `release`."""

@@ -40,15 +40,15 @@ from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
 from functools import partial
 
-from weaveipam.client.asynchronous import InternalClient
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.controller import daemon_check, ipam_claims, network_policies, stateful_sets, unserved
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.health import serving
 from weaveipam.controller.leader_election import LeaderElection
 from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims import controller as machine_claims
-from weaveipam.controller.machine_claims.reviews import Reviews
-from weaveipam.controller.machine_claims.spaces import Separation
+from weaveipam.controller.machine_claims.address_spaces import Separation
+from weaveipam.controller.machine_claims.admission import AdmissionReviews
 from weaveipam.controller.manager import Manager, in_background
 from weaveipam.controller.network_instances import controller as network_instances
 from weaveipam.controller.nodes import controller as nodes
@@ -112,7 +112,7 @@ async def run(settings: Settings, report: Callable[[Report], None], clock: Clock
         if settings.http is not None:
             await stack.enter_async_context(serving(election, *settings.http))
         always = new_manager()
-        webhook.register(always, Reviews(client).decide, settings.webhook_port)
+        webhook.register(always, AdmissionReviews(client).decide, settings.webhook_port)
         await stack.enter_async_context(in_background(always.run()))
         await election.run(lambda: _lead(new_manager(), settings))
 

@@ -24,7 +24,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
-from weaveipam.client.asynchronous import InternalClient
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
 from weaveipam.controller.pool_cache import PoolCache

@@ -13,10 +13,10 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from typing import Literal, get_args
 
-from weaveipam.client.answers import PoolChanges
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.documents import ALL_POOLS, Document
 from weaveipam.client.errors import DaemonError, RefusedError
+from weaveipam.client.internal_client import InternalClient
+from weaveipam.client.responses import PoolChanges
 from weaveipam.client.results import Allocation, Pool, plain
 from weaveipam.controller.log import Log
 from weaveipam.controller.pools.spec import AddressSet, Table, address_set, camel, joined, usable_in, without

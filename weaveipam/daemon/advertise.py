@@ -47,7 +47,7 @@ class AdvertisedEndpoint:
         host = ipaddress.ip_address(bound.host)
         self._bound = bound
         self._of_node = _address(environ.get(NODE_ADDRESS, ""), host.version)
-        self._is_said = advertise is not None or not host.is_unspecified
+        self._is_configured = advertise is not None or not host.is_unspecified
         self._can_be_missing = advertise is None
         self._is_routed = False
         """Whether the host's routes led to this address, so that there is no better one."""
@@ -55,7 +55,7 @@ class AdvertisedEndpoint:
         """As the argument. It may change."""
         self.is_of_service: Callable[[str], bool] = lambda _: False
         """Whether an address belongs to a Service. The host may lose it at any time, so it is never used."""
-        self.alone = not self._is_said
+        self.alone = not self._is_configured
         """Whether the host only had loopback addresses so far, which no other host can reach."""
         loopback = "127.0.0.1" if isinstance(host, ipaddress.IPv4Address) else "::1"
         self.endpoint = advertise or (bound._replace(host=loopback) if self.alone else bound)
@@ -69,7 +69,7 @@ class AdvertisedEndpoint:
     def look(self) -> None:
         """Updates `endpoint` and `alone` from the host's present addresses."""
         host = self.endpoint.host
-        if self._is_said or (self._is_routed and is_here(host) and not self.is_of_service(host)):
+        if self._is_configured or (self._is_routed and is_here(host) and not self.is_of_service(host)):
             return
         if (found := self._find()) is not None:
             self.endpoint, self.alone = found, False

@@ -56,7 +56,7 @@ async def _claim(ask: Ask, claims: Claims, body: bytes) -> Refused | None:
         request = claim_request(parse_body(body))
     except RequestError as error:
         return Refused(Reason.INVALID.value, str(error))
-    answer = await ask(replace(request, dry_run=True, wait_s=DRY_RUN_WAIT_S) if claims.dry_run else request)
-    if claims.release and not (claims.dry_run or isinstance(answer, Refusal)):
-        answer = await ask(Release(request.key, network=request.network))
-    return Refused(answer.reason.value, answer.detail) if isinstance(answer, Refusal) else None
+    response = await ask(replace(request, dry_run=True, wait_s=DRY_RUN_WAIT_S) if claims.dry_run else request)
+    if claims.release and not (claims.dry_run or isinstance(response, Refusal)):
+        response = await ask(Release(request.key, network=request.network))
+    return Refused(response.reason.value, response.detail) if isinstance(response, Refusal) else None

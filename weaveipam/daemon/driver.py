@@ -37,7 +37,7 @@ from weaveipam.core.protocol.effects import (
     Stop,
 )
 from weaveipam.core.protocol.notifications import Loss, Notification
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.history import ReadHistory
 from weaveipam.core.protocol.values import Endpoint
@@ -139,7 +139,7 @@ class Outbound(Protocol):
 class _PendingRequest:
     """A client request that has no response yet."""
 
-    future: asyncio.Future[Answer]
+    future: asyncio.Future[Response]
     is_submitted: bool = False
     """Whether the node has received the request. If so, abandoning it requires a cancellation."""
 
@@ -218,7 +218,7 @@ class Driver:
         """The number of requests that await a response, whether queued or submitted to the node."""
         return len(self._pending)
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """
         Sends a request to the node and returns its response. Cancelling the task also cancels the request.
 
@@ -289,9 +289,9 @@ class Driver:
         self._inbox.close()
         self._signal_input()
 
-    def _enqueue(self, request: Request) -> tuple[int, asyncio.Future[Answer]]:
+    def _enqueue(self, request: Request) -> tuple[int, asyncio.Future[Response]]:
         self._last_request_id += 1
-        future: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
         self._pending[self._last_request_id] = _PendingRequest(future)
         self._requests.append((self._last_request_id, request))
         self._signal_input()
@@ -433,7 +433,7 @@ class Driver:
                 case Reply():
                     pending = self._pending.pop(effect.request_id, None)
                     if pending is not None and not pending.future.done():
-                        pending.future.set_result(effect.answer)
+                        pending.future.set_result(effect.response)
                 case Report():
                     self._report(effect)
                 case Notify():

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import NamedTuple, Protocol, TypeAlias
 
 from weaveipam.core.protocol.requests.allocation import GetAllocations
-from weaveipam.core.protocol.requests.remote import MemberAnswers
+from weaveipam.core.protocol.requests.remote import MemberResponses
 
 NO_ANSWER = "no-answer"
 """The kind of a finding about members that do not answer."""
@@ -42,7 +42,7 @@ async def find_nothing(*, cached: bool = False) -> Sequence[Finding]:  # noqa: A
     return ()
 
 
-ReadAllocations: TypeAlias = Callable[[GetAllocations], AsyncIterator[MemberAnswers]]
+ReadAllocations: TypeAlias = Callable[[GetAllocations], AsyncIterator[MemberResponses]]
 """Reads the matching allocations of the whole cluster, page by page."""
 Audit: TypeAlias = Callable[[ReadAllocations], Awaitable[Sequence[Finding]]]
 """Compares the allocations with the addresses that Kubernetes reports."""

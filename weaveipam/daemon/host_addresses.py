@@ -95,8 +95,8 @@ def _v4() -> Iterator[_Address]:
         for _, name in socket.if_nameindex():
             request = name.encode().ljust(_REQUEST_BYTES, b"\0")
             try:
-                answer = fcntl.ioctl(asking, _SIOCGIFFLAGS, request)
-                (flags,) = struct.unpack_from("=H", answer, 16)
+                response = fcntl.ioctl(asking, _SIOCGIFFLAGS, request)
+                (flags,) = struct.unpack_from("=H", response, 16)
                 host = socket.inet_ntoa(fcntl.ioctl(asking, _SIOCGIFADDR, request)[20:24])
                 yield _Address(name, host, flags & (_UP | _LOOPBACK | _NO_ARP) == _UP)
             except OSError:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from weaveipam.core.protocol.keyring import KEY_BYTES, Key, KeyRing, format_keyring, parse_key, parse_keyring
-from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal
+from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Response
 from weaveipam.core.protocol.requests.settings import SetKeyring
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.errors import ConfigError
@@ -99,23 +99,23 @@ class KeyringEditor:
         """
         return () if self._file is None else tuple(key.id for key in self._file.read().keys)
 
-    async def add(self, line: str) -> Answer:
+    async def add(self, line: str) -> Response:
         """Accepts one more key, given as a line of a key ring file."""
         return await self._change(lambda ring: ring.adding(parse_key(line.partition("#")[0].strip())))
 
-    async def use(self, key_id: str) -> Answer:
+    async def use(self, key_id: str) -> Response:
         """Sends with this key, which must be accepted already."""
         return await self._change(lambda ring: ring.using(key_id))
 
-    async def remove(self, key_id: str) -> Answer:
+    async def remove(self, key_id: str) -> Response:
         """No longer accepts a key."""
         return await self._change(lambda ring: ring.removing(key_id))
 
-    async def reload(self) -> Answer:
+    async def reload(self) -> Response:
         """Uses the keys that the file has now."""
         return await self._change(lambda ring: ring)
 
-    async def _change(self, change: Callable[[KeyRing], KeyRing]) -> Answer:
+    async def _change(self, change: Callable[[KeyRing], KeyRing]) -> Response:
         if self._file is None:
             detail = (
                 "this daemon has no key ring. Start it with --keyring FILE. "

@@ -41,7 +41,7 @@ from weaveipam.daemon.advertise import AdvertisedEndpoint, follow
 from weaveipam.daemon.claims import ClaimWorker
 from weaveipam.daemon.damage import Findings
 from weaveipam.daemon.driver import Driver
-from weaveipam.daemon.garbage import short_collections
+from weaveipam.daemon.garbage_collector import short_collections
 from weaveipam.daemon.history import Historian
 from weaveipam.daemon.http.netbox_report import NetBoxReport
 from weaveipam.daemon.identity import (

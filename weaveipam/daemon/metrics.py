@@ -18,7 +18,7 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from weaveipam.core.protocol.name_pools import is_for_names
-from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, Quorum
 from weaveipam.core.protocol.requests.network import Inspection, NodeNetwork
@@ -83,7 +83,7 @@ class Metrics:
         self.controller_report = ControllerReport()
         """Both are also sources of findings."""
         self._ask = ask
-        self.allocate: Callable[[Allocate], Awaitable[Answer]] = ask
+        self.allocate: Callable[[Allocate], Awaitable[Response]] = ask
         """Receives all allocation requests. On Kubernetes, it is `ServicePledge.allocate`."""
         self._registry = CollectorRegistry()
         self._snapshot = _Snapshot(counts)
@@ -103,16 +103,16 @@ class Metrics:
         for result in RESULTS:
             self._allocations.labels(result)
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """Passes a request to the node, and counts allocations by result and duration."""
         if not isinstance(request, Allocate):
             return await self._ask(request)
         started = time.perf_counter()
-        answer = await self.allocate(request)
+        response = await self.allocate(request)
         self._allocate_seconds.observe(time.perf_counter() - started)
-        self._allocations.labels(answer.reason if isinstance(answer, Refusal) else "ok").inc()
-        self.refusals.note_answer(request, answer)
-        return answer
+        self._allocations.labels(response.reason if isinstance(response, Refusal) else "ok").inc()
+        self.refusals.note_answer(request, response)
+        return response
 
     async def exposition(self) -> bytes:
         """

@@ -28,7 +28,7 @@ from weaveipam.core.protocol.requests.network import (
     Probe,
     ReportNetwork,
 )
-from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberAnswers, MemberReport
+from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberReport, MemberResponses
 from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, MemberList, Status
 from weaveipam.core.retry import Retry
 from weaveipam.daemon.probe_targets import choose, targets_of
@@ -68,13 +68,13 @@ async def inspect_here(ask: Ask) -> None:
     request = GetReport(inspection=new_inspection(Depth.HOST))
     with suppress(TimeoutError):
         async with asyncio.timeout(PATIENCE_S):
-            while isinstance(answer := await ask(request), MemberReport) and answer.inspecting:  # noqa: ASYNC110 - the node has no signal
+            while isinstance(response := await ask(request), MemberReport) and response.inspecting:  # noqa: ASYNC110 - the node has no signal
                 await asyncio.sleep(_PAUSES_S[0])
 
 
 async def inspect_members(
     ask: Ask, asked: AskMembers, patience_s: float = PATIENCE_S
-) -> MemberAnswers | Refusal:
+) -> MemberResponses | Refusal:
     """
     Asks members for their reports, and asks those again whose inspection is not done.
 
@@ -84,26 +84,28 @@ async def inspect_members(
     loop = asyncio.get_running_loop()
     until, retry = loop.time() + patience_s, Retry(*_PAUSES_S)
     first = await ask(asked)
-    if not isinstance(first, MemberAnswers):
+    if not isinstance(first, MemberResponses):
         assert isinstance(first, Refusal), first
         return first
-    answers, latest = {answer.peer: answer for answer in first.answers}, first
+    responses, latest = {response.peer: response for response in first.responses}, first
     while (names := _inspecting(latest)) and loop.time() < until:
         retry.slow_down()
         await asyncio.sleep(max(retry.pause_s, len(names) / _MEMBERS_PER_S))
         again = await ask(AskMembers(asked.request, names, asked.wait_s))
-        if not isinstance(again, MemberAnswers):
+        if not isinstance(again, MemberResponses):
             break
         latest = again
-        answers.update((answer.peer, answer) for answer in again.answers if answer.peer in answers)
-    return MemberAnswers(tuple(answers.values()), first.silent)
+        responses.update(
+            (response.peer, response) for response in again.responses if response.peer in responses
+        )
+    return MemberResponses(tuple(responses.values()), first.silent)
 
 
-def _inspecting(answers: MemberAnswers) -> tuple[str, ...]:
+def _inspecting(responses: MemberResponses) -> tuple[str, ...]:
     return tuple(
-        answer.peer.name
-        for answer in answers.answers
-        if isinstance(answer.answer, MemberReport) and answer.answer.inspecting
+        response.peer.name
+        for response in responses.responses
+        if isinstance(response.response, MemberReport) and response.response.inspecting
     )
 
 
@@ -200,9 +202,9 @@ async def _targets(ask: Ask) -> list[dict[str, object]]:
     if len(names) <= 1:
         return []
     request = GetReport(inspection=new_inspection(Depth.ADDRESSES))
-    answers = await inspect_members(ask, AskMembers(request, names), _ADDRESSES_S)
+    responses = await inspect_members(ask, AskMembers(request, names), _ADDRESSES_S)
     me = next(member.peer.name for member in members if member.is_self)
-    return [] if isinstance(answers, Refusal) else list(targets_of(answers, me))
+    return [] if isinstance(responses, Refusal) else list(targets_of(responses, me))
 
 
 def _network(document: Any) -> NodeNetwork:

@@ -17,14 +17,14 @@ from weaveipam.core.protocol.effects import Reply
 from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
 from weaveipam.core.protocol.name_pools import is_automatic
 from weaveipam.core.protocol.records import Record
-from weaveipam.core.protocol.requests import Answer, Refusal, Request
+from weaveipam.core.protocol.requests import Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.pools import PoolList
 from weaveipam.core.protocol.requests.status import GetRing
 from weaveipam.core.protocol.values import RingId
 from weaveipam.daemon.http.application import QUESTIONS
 from weaveipam.daemon.http.config import config_document
-from weaveipam.daemon.http.documents import Document, answer_document
+from weaveipam.daemon.http.documents import Document, response_document
 from weaveipam.daemon.identity import identity_record
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile
 from weaveipam.daemon.store import STORE_NAME, Store
@@ -51,16 +51,18 @@ def stored_answers(config: Config, why: str) -> Mapping[str, Any]:
     settings = config.settings(endpoint._replace(port=endpoint.port or 6783))
     settings = replace(settings, keyring=_keys(config), session=bytes(SESSION_BYTES))
     node = restore(identity.peer, settings, Random(0), records, now=0.0)
-    answers = {path: _ask(node, question) for path, question in QUESTIONS.items()}
-    answers["/v1/allocations"] = _ask(node, GetAllocations())
+    responses = {path: _ask(node, question) for path, question in QUESTIONS.items()}
+    responses["/v1/allocations"] = _ask(node, GetAllocations())
     documents = {
-        path: answer_document(answer) for path, answer in answers.items() if not isinstance(answer, Refusal)
+        path: response_document(response)
+        for path, response in responses.items()
+        if not isinstance(response, Refusal)
     }
-    pools = answers["/v1/pools"]
+    pools = responses["/v1/pools"]
     uses = pools.pools if isinstance(pools, PoolList) else ()
     in_force = [use.pool for use in uses if not is_automatic(use.pool)]
     rings = sorted({RingId(pool.network, part.family) for pool in in_force for part in pool.ranges})
-    runs = [answer_document(_ask(node, GetRing(ring))) for ring in rings]
+    runs = [response_document(_ask(node, GetRing(ring))) for ring in rings]
     documents["/v1/ring"] = [run for ring in runs for run in _list(ring)]
     documents["/v1/config"] = config_document(config, in_force or None)
     status = documents["/v1/status"]
@@ -87,9 +89,9 @@ def _records(path: Path) -> Sequence[Record]:
         return opened.records
 
 
-def _ask(node: StateMachine, request: Request) -> Answer:
+def _ask(node: StateMachine, request: Request) -> Response:
     """The answer of a node to a request that changes nothing."""
-    return next(effect.answer for effect in node.request(0, request, 0.0) if isinstance(effect, Reply))
+    return next(effect.response for effect in node.request(0, request, 0.0) if isinstance(effect, Reply))
 
 
 def _keys(config: Config) -> KeyRing:

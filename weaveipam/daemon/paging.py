@@ -13,15 +13,15 @@ from itertools import chain
 from typing import TypeVar
 
 from ring.ring import Peer
-from weaveipam.core.protocol.requests import Answer, Ask, Request
+from weaveipam.core.protocol.requests import Ask, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList, PoolPage
 from weaveipam.core.protocol.requests.remote import (
     AskMembers,
     GetReport,
-    MemberAnswer,
-    MemberAnswers,
     MemberReport,
+    MemberResponse,
+    MemberResponses,
 )
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 
@@ -48,7 +48,7 @@ async def pieces(items: Sequence[T], size: int) -> AsyncIterator[Sequence[T]]:
         yield items[start : start + size]
 
 
-async def ask_in_pages(ask: Ask, request: Request) -> Answer:
+async def ask_in_pages(ask: Ask, request: Request) -> Response:
     """As `ask`. If the node refuses a page, that is the answer."""
     match request:
         case GetStatus(only_pools=None) | GetPools(only=None):
@@ -63,7 +63,7 @@ async def ask_in_pages(ask: Ask, request: Request) -> Answer:
             return await ask(request)
 
 
-async def _pools(ask: Ask, request: GetStatus | GetPools) -> Answer:
+async def _pools(ask: Ask, request: GetStatus | GetPools) -> Response:
     first = await ask(replace(request, page=PoolPage("", POOLS)))
     if not isinstance(first, Status | PoolList):
         return first
@@ -77,7 +77,7 @@ async def _pools(ask: Ask, request: GetStatus | GetPools) -> Answer:
     return replace(first, pools=tuple(chain(*pages)))
 
 
-async def _allocations(ask: Ask, request: GetAllocations) -> Answer:
+async def _allocations(ask: Ask, request: GetAllocations) -> Response:
     pages: list[Allocations] = []
     while isinstance(page := await ask(replace(request, limit=ALLOCATIONS)), Allocations):
         if not (pages or page.more):
@@ -94,7 +94,7 @@ async def _allocations(ask: Ask, request: GetAllocations) -> Answer:
     return page
 
 
-async def _report(ask: Ask, query: GetReport) -> Answer:
+async def _report(ask: Ask, query: GetReport) -> Response:
     pages: list[MemberReport] = []
     while isinstance(page := await ask(_after(query, pages[-1].last_pool if pages else "")), MemberReport):
         pages.append(page)
@@ -104,32 +104,32 @@ async def _report(ask: Ask, query: GetReport) -> Answer:
     return page
 
 
-async def _reports(ask: Ask, request: AskMembers, query: GetReport) -> Answer:
+async def _reports(ask: Ask, request: AskMembers, query: GetReport) -> Response:
     """A member that omits pages counts as silent. COMPAT(0.2.0, running): it sends one large page."""
     pages: dict[Peer, list[MemberReport]] = {}
-    done: list[MemberAnswer] = []
+    done: list[MemberResponse] = []
     silent = {}
     due = {"": [*request.names]}
     while due:
         names = due.pop(after := min(due))
         found = await ask(replace(request, request=_after(query, after), names=tuple(names)))
-        if not isinstance(found, MemberAnswers):
+        if not isinstance(found, MemberResponses):
             return found
         silent.update({member.peer: member for member in found.silent})
-        for answer in found.answers:
-            peer, page = answer.peer, answer.answer
+        for response in found.responses:
+            peer, page = response.peer, response.response
             if not isinstance(page, MemberReport):
-                done.append(answer)
+                done.append(response)
             elif after and peer not in pages:
                 due.setdefault("", []).append(peer.name)  # it has taken a new identity meanwhile
             elif page.last_pool > after:
                 pages.setdefault(peer, []).append(page)
                 due.setdefault(page.last_pool, []).append(peer.name)
             else:
-                done.append(MemberAnswer(peer, _joined([*pages.pop(peer, ()), page])))
+                done.append(MemberResponse(peer, _joined([*pages.pop(peer, ()), page])))
         await give_way()
-    done.sort(key=lambda answer: answer.peer)
-    return MemberAnswers(tuple(done), tuple(silent[peer] for peer in sorted(silent)))
+    done.sort(key=lambda response: response.peer)
+    return MemberResponses(tuple(done), tuple(silent[peer] for peer in sorted(silent)))
 
 
 def _after(query: GetReport, pool: str) -> GetReport:

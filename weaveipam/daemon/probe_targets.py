@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from weaveipam.core.protocol.requests.remote import MemberAnswers, MemberReport
+from weaveipam.core.protocol.requests.remote import MemberReport, MemberResponses
 from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import MemberState
 
@@ -31,10 +31,10 @@ def choose(members: Sequence[MemberView]) -> list[str]:
     return sorted({names[(at + sign * step) % count] for step in steps for sign in (1, -1)})
 
 
-def targets_of(answers: MemberAnswers, me: str) -> Iterator[dict[str, object]]:
+def targets_of(responses: MemberResponses, me: str) -> Iterator[dict[str, object]]:
     """The targets as the routes process takes them, from the answers to `Depth.ADDRESSES`."""
-    for answer in answers.answers:
-        name, report = answer.peer.name, answer.answer
+    for response in responses.responses:
+        name, report = response.peer.name, response.response
         network = report.network if isinstance(report, MemberReport) else None
         if name == me:
             continue
@@ -44,7 +44,7 @@ def targets_of(answers: MemberAnswers, me: str) -> Iterator[dict[str, object]]:
             yield _target(name, skipped=f"weaveipam routes does not run on {name}")
         else:
             yield _target(name, network.addresses)
-    for member in answers.silent:
+    for member in responses.silent:
         yield _target(member.peer.name, skipped=f"{member.peer.name} does not answer")
 
 

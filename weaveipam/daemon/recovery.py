@@ -35,7 +35,7 @@ from weaveipam.core.protocol.records import (
     RollbackMark,
     StoredName,
 )
-from weaveipam.core.state.leases import Leases
+from weaveipam.core.state.allocation_table import AllocationTable
 from weaveipam.daemon.salvage import OPTIONAL_COLUMNS, Row, Salvage
 from weaveipam.errors import OtherReleaseError, StorageError
 
@@ -171,12 +171,12 @@ def _allocations(records: Sequence[Record]) -> list[Leased]:
     """The stored allocations, and those in unacknowledged grants, which return as in `Donor.end_grants`."""
     stored = [record for record in records if isinstance(record, Leased)]
     grants = [record for record in records if isinstance(record, PendingGrant) and not record.acknowledged]
-    returned = [Leased(lease) for grant in grants for lease in grant.leases if not lease.waits]
-    leases, kept = Leases(), []
+    returned = [Leased(lease) for grant in grants for lease in grant.allocations if not lease.waits]
+    allocations, kept = AllocationTable(), []
     for record in (*stored, *returned):
         allocation = record.allocation
-        is_taken = any(leases.within(ring, addresses) for ring, addresses in allocation.ranges)
-        if not is_taken and leases.get(allocation.network, allocation.key) is None:
-            leases.add(allocation)
+        is_taken = any(allocations.within(ring, addresses) for ring, addresses in allocation.ranges)
+        if not is_taken and allocations.get(allocation.network, allocation.key) is None:
+            allocations.add(allocation)
             kept.append(record)
     return kept

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from ring.address import format_range
 from weaveipam.core.protocol import symptoms
 from weaveipam.core.protocol.keys import CNI, NODE
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal
+from weaveipam.core.protocol.requests import Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
@@ -93,17 +93,17 @@ class RefusalTracker:
         """Whether no client is tracked, so that callers can skip `note_success`."""
         return not self._groups
 
-    def note_answer(self, request: Allocate, answer: Answer) -> None:
+    def note_answer(self, request: Allocate, response: Response) -> None:
         """Records the result of an allocation request."""
-        if self.is_empty and not isinstance(answer, Refusal):
+        if self.is_empty and not isinstance(response, Refusal):
             return
         if request.dry_run or request.restoring or request.key.startswith(_REPORTED_ELSEWHERE):
             return
         client, place = f"key {request.key}", describe_place(request.wants) or "the default pools"
         if request.network != DEFAULT_NETWORK:
             place += f" of network {request.network}"
-        if isinstance(answer, Refusal):
-            self.note_rejection(Rejection(client, place, answer.reason.value, answer.detail))
+        if isinstance(response, Refusal):
+            self.note_rejection(Rejection(client, place, response.reason.value, response.detail))
         else:
             self.note_success(client, place)
 

@@ -27,7 +27,7 @@ from weaveipam.config.reload_plan import (
 )
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.core.protocol.name_pools import is_automatic
-from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal
+from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Response
 from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, GetPools, PoolList
 from weaveipam.core.protocol.requests.settings import GetKeyring, Keyring, SetInit, SetJoin
 from weaveipam.core.protocol.requests.status import GetStatus, Status
@@ -90,10 +90,10 @@ class Reloader:
 
     async def pools_in_force(self) -> tuple[Pool, ...] | None:
         """The pools of the cluster but automatic ones, sorted by name; None while there is no cluster."""
-        status, answer = await self._ask(GetStatus()), await self._ask(GetPools())
-        if not isinstance(status, Status) or not isinstance(answer, PoolList) or not status.cluster_id:
+        status, response = await self._ask(GetStatus()), await self._ask(GetPools())
+        if not isinstance(status, Status) or not isinstance(response, PoolList) or not status.cluster_id:
             return None
-        return tuple(use.pool for use in answer.pools if not is_automatic(use.pool))
+        return tuple(use.pool for use in response.pools if not is_automatic(use.pool))
 
     async def reload(self, wait_s: float = WAIT_S) -> Reloaded | Refusal:
         """
@@ -218,9 +218,9 @@ class Reloader:
             if pool.name not in self._edited or by_name.get(pool.name) != PoolOutcome(pool.name, "unchanged"):
                 continue
             repeat = ChangePool(pool.name, pool, pool, wait_s=max(0.0, deadline - clock()))
-            if isinstance(answer := failure or await self._ask(repeat), Refusal):
-                by_name[pool.name] = _refused(pool.name, answer)
-                failure = answer if answer.reason is Reason.NOT_READY else None
+            if isinstance(response := failure or await self._ask(repeat), Refusal):
+                by_name[pool.name] = _refused(pool.name, response)
+                failure = response if response.reason is Reason.NOT_READY else None
         return list(by_name.values())
 
     async def _change_pool(self, step: PoolStep, wait_s: float) -> PoolOutcome:
@@ -231,20 +231,20 @@ class Reloader:
         """
         name = step.wanted.name
         if step.base is None:
-            answer = await self._create([step], wait_s)
+            response = await self._create([step], wait_s)
         else:
-            answer = await self._ask(ChangePool(name, step.base, step.wanted, wait_s=wait_s))
-        if isinstance(answer, Refusal):
-            return _refused(name, answer)
+            response = await self._ask(ChangePool(name, step.base, step.wanted, wait_s=wait_s))
+        if isinstance(response, Refusal):
+            return _refused(name, response)
         return PoolOutcome(name, "created" if step.base is None else "changed")
 
-    async def _create(self, steps: Sequence[PoolStep], wait_s: float) -> Answer:
+    async def _create(self, steps: Sequence[PoolStep], wait_s: float) -> Response:
         """Creates pools in one decision, all or none, and before that their networks."""
         first, *others = [step.wanted for step in steps]
         for network in sorted({pool.network for pool in (first, *others)} - {DEFAULT_NETWORK}):
-            answer = await self._ask(ChangeNetwork(network, exists=True, wait_s=wait_s))
-            if isinstance(answer, Refusal):
-                return answer
+            response = await self._ask(ChangeNetwork(network, exists=True, wait_s=wait_s))
+            if isinstance(response, Refusal):
+                return response
         return await self._ask(ChangePool(first.name, None, first, wait_s=wait_s, beside=tuple(others)))
 
     def _tell(self, done: Reloaded) -> None:
@@ -285,5 +285,5 @@ def report_warnings(config: Config, report: Callable[[Report], None]) -> None:
         report(Report.warning("config-warning", detail=warning))
 
 
-def _ids(answer: Answer) -> tuple[str, ...]:
-    return tuple(key.id for key in answer.keys) if isinstance(answer, Keyring) else ()
+def _ids(response: Response) -> tuple[str, ...]:
+    return tuple(key.id for key in response.keys) if isinstance(response, Keyring) else ()

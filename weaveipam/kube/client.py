@@ -265,8 +265,8 @@ class Client:
         if seen is not None:
             about = seen["metadata"]
             body = {"preconditions": {key: about[key] for key in ("uid", "resourceVersion")}}
-        answer = await self._ask("DELETE", kind.path(namespace, name), body=body)
-        return answer if answer["metadata"].get("finalizers") else None
+        response = await self._ask("DELETE", kind.path(namespace, name), body=body)
+        return response if response["metadata"].get("finalizers") else None
 
     async def may(self, verb: str, kind: Kind, name: str = "") -> bool:
         """Whether this client has a right in all namespaces, as `kubectl auth can-i` tells."""

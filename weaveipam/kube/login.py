@@ -117,8 +117,8 @@ class Login:
         """No error quotes the output, because it may have secrets."""
         problem = f"the login program {self._program} has printed no"
         try:
-            answer = json.loads(output)
-            version, status = answer["apiVersion"], answer["status"]
+            response = json.loads(output)
+            version, status = response["apiVersion"], response["status"]
             texts = [status.get(key) or None for key in ("token", "clientCertificateData", "clientKeyData")]
             expiry = status.get("expirationTimestamp")
             expires_s = datetime.fromisoformat(expiry).timestamp() if expiry else math.inf

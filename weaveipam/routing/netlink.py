@@ -158,12 +158,12 @@ class Netlink(socket.socket):
                 self._encoded(request, NLM_F_ACK) for request in requests[start : start + _BATCH_MAX]
             )
             self.send(batch)
-            answers: dict[int, OSError | None] = {}
-            while len(answers) <= self._sequence - first:
+            responses: dict[int, OSError | None] = {}
+            while len(responses) <= self._sequence - first:
                 for kind, _, number, _, payload in self._received():
                     if kind == NLMSG_ERROR and number >= first:
-                        answers[number] = _error(payload)
-            results += [answers[number] for number in sorted(answers)]
+                        responses[number] = _error(payload)
+            results += [responses[number] for number in sorted(responses)]
         return results
 
     def demand(self, request: Request, harmless: int = 0) -> None:

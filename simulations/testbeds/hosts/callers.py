@@ -23,7 +23,7 @@ class Callers(Closable):
 
     def __init__(self, namespace: str, places: Sequence[tuple[str, int]]) -> None:
         """Begins to call these addresses and ports from a namespace."""
-        self.answers: dict[str, Counter[str]] = {address: Counter() for address, _ in places}
+        self.responses: dict[str, Counter[str]] = {address: Counter() for address, _ in places}
         """For each address, how many new connections each server has answered."""
         self.failures: list[str] = []
         """One line for each connection that has failed."""
@@ -36,7 +36,7 @@ class Callers(Closable):
 
     def are_answered(self, server: str, count: int = OPEN) -> bool:
         """Whether a server has answered so many new connections at each address."""
-        return all(answers[server] >= count for answers in self.answers.values())
+        return all(responses[server] >= count for responses in self.responses.values())
 
     def close(self) -> None:
         """Ends the calls; may be called repeatedly."""
@@ -53,9 +53,9 @@ class Callers(Closable):
                     with socket.create_connection(place, _PATIENCE_S) as connection:
                         name = connection.recv(64).decode()
                         if self._echoes(connection, place):
-                            if self.answers[place[0]].total() < OPEN:
+                            if self.responses[place[0]].total() < OPEN:
                                 kept.append(stack.enter_context(connection.dup()))
-                            self.answers[place[0]][name] += 1
+                            self.responses[place[0]][name] += 1
                 except OSError as error:
                     self.failures.append(f"a new connection to {place[0]}: {error}")
 

@@ -25,7 +25,7 @@ CNI_NETWORK = "demo"
 
 
 @dataclass(slots=True)
-class AnswerLog:
+class ResponseLog:
     """The addresses of each container by the answers of the CNI program. Any thread may use it."""
 
     duplicates: list[str] = field(default_factory=list)
@@ -64,11 +64,11 @@ class AnswerLog:
 class HostRuntime:
     """What a container runtime's main plugin does on one host: calls the IPAM program, and nothing else."""
 
-    def __init__(self, program: Path, socket: Path, namespace: str | None, answers: AnswerLog) -> None:
+    def __init__(self, program: Path, socket: Path, namespace: str | None, responses: ResponseLog) -> None:
         self._program = program
         self._socket = socket
         self._namespace = namespace
-        self._answers = answers
+        self._answers = responses
         self._results: dict[str, dict[str, Any]] = {}
 
     def add(self, container: str) -> tuple[str, ...]:
@@ -122,12 +122,14 @@ class HostRuntime:
 class Cluster(Closable):
     """Daemons by name; all are ended by `close`, or at the end of a `with`."""
 
-    def __init__(self, plans: Iterable[DaemonPlan], program: Path, answers: AnswerLog | None = None) -> None:
+    def __init__(
+        self, plans: Iterable[DaemonPlan], program: Path, responses: ResponseLog | None = None
+    ) -> None:
         """Prepares the cluster, without starting its daemons."""
-        self.answers = answers if answers is not None else AnswerLog()
+        self.responses = responses if responses is not None else ResponseLog()
         self.daemons = {plan.name: Daemon(plan) for plan in plans}
         self.runtimes = {
-            name: HostRuntime(program, daemon.cni_socket, daemon.plan.place.namespace, self.answers)
+            name: HostRuntime(program, daemon.cni_socket, daemon.plan.place.namespace, self.responses)
             for name, daemon in self.daemons.items()
         }
 

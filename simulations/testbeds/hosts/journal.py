@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from itertools import count
 
-from simulations.checkers.together import AllCheckers, all_checkers
+from simulations.checkers.all_checkers import AllCheckers, all_checkers
 from simulations.simulator.facts import Fact, Given, Observed
 from simulations.simulator.outcome import Mark
 

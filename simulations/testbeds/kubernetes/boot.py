@@ -14,7 +14,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from simulations.testbeds.kubernetes.entering import CLONE_NEWNS, CLONE_NEWUTS, unshare
+from simulations.testbeds.kubernetes.node_namespaces import CLONE_NEWNS, CLONE_NEWUTS, unshare
 from simulations.testbeds.kubernetes.programs import RUNTIME_PROGRAMS, program
 
 OWN_DIRECTORIES = ("/var/lib", "/var/log", "/opt", "/run")

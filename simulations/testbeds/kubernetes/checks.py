@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
-from simulations.testbeds.kubernetes import findings, looking, probing, silent_outages, workload
+from simulations.testbeds.kubernetes import findings, observe, probes, silent_outages, workload
 from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.findings import Pod
 
@@ -60,8 +60,8 @@ def wait_nothing_lost(cluster: Cluster, timeout_s: float = LEAK_S) -> list[str]:
     """Addresses that have no pod, or belong to a lost node, when the time is up; in sentences."""
 
     def wrong() -> list[str]:
-        pods = looking.pods(cluster)
-        return findings.without_pod(pods, looking.views(cluster, ())) + looking.out_of_reach(cluster)
+        pods = observe.pods(cluster)
+        return findings.without_pod(pods, observe.views(cluster, ())) + observe.out_of_reach(cluster)
 
     return _wait(wrong, timeout_s)
 
@@ -89,22 +89,22 @@ def _given_twice(cluster: Cluster) -> list[str]:
     found = {}
     for node in cluster.nodes:
         with suppress(OSError):  # it does not run at the moment
-            found[node.name] = looking.allocated(node)
+            found[node.name] = observe.allocated(node)
     return findings.given_twice(found)
 
 
 def _wrong(cluster: Cluster, pods_count: int) -> list[str]:
     """The first kind of problem that is found; later kinds would follow from it."""
-    nodes = looking.objects(cluster, "nodes")
-    waiting = [node["metadata"]["name"] for node in nodes if not looking.is_true(node, "Ready")]
+    nodes = observe.objects(cluster, "nodes")
+    waiting = [node["metadata"]["name"] for node in nodes if not observe.is_true(node, "Ready")]
     if waiting:
         return [f"{name} is not Ready" for name in waiting]
-    pods = looking.pods(cluster)
+    pods = observe.pods(cluster)
     ready = [pod for pod in pods if pod.is_ready]
     ready_count = sum(workload.has(pod.name) for pod in ready)
     if ready_count < pods_count:
         return [f"{ready_count} of {pods_count} pods are Ready"]
-    views = looking.views(cluster, {pod.address for pod in ready})
+    views = observe.views(cluster, {pod.address for pod in ready})
     wrong = findings.wrong_addresses(ready, views) + findings.wrong_routes(ready, views)
     return wrong or _silent(cluster, ready)
 
@@ -114,18 +114,18 @@ def _silent(cluster: Cluster, pods: Sequence[Pod]) -> list[str]:
     nodes = {node.name: node for node in cluster.nodes}
     service = next(
         item["spec"]["clusterIP"]
-        for item in looking.objects(cluster, "services")
+        for item in observe.objects(cluster, "services")
         if item["metadata"]["name"] == workload.NAME
     )
 
     def ask(pod: Pod) -> list[str]:
-        namespace = looking.network_namespace(nodes[pod.node], pod)
+        namespace = observe.network_namespace(nodes[pod.node], pod)
         others = {other.address: other for other in pods if other != pod}
         wrong = [
             f"{pod.name} on {pod.node} does not reach {others[address].name} on {others[address].node}: {why}"
-            for address, why in probing.unreachable(namespace, others, _ANSWER_S).items()
+            for address, why in probes.unreachable(namespace, others, _ANSWER_S).items()
         ]
-        why = probing.fetch(namespace, service, workload.SERVICE_PORT, _ANSWER_S)
+        why = probes.fetch(namespace, service, workload.SERVICE_PORT, _ANSWER_S)
         if why is not None:
             wrong.append(f"the Service {workload.NAME} does not answer {pod.name} on {pod.node}: {why}")
         return wrong

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from simulations.options import NO_FAULTS, Cannot, examples
+from simulations.options import NO_FAULTS, CommandError, examples
 
 if TYPE_CHECKING:
-    from simulations.testbeds.kubernetes.play import Plan
+    from simulations.testbeds.kubernetes.runner import Plan
 
 F = TypeVar("F", bound=Callable[..., object])
 
@@ -143,9 +143,9 @@ def kubernetes(
 def _plan(*, seed: int | None, faults: tuple[str, ...] | None, manifests: Path | None, **others: Any) -> Plan:
     """The plan of a run, with all defaults."""
     from simulations.testbeds.kubernetes.faults import FAULTS  # noqa: PLC0415 - help must be quick
-    from simulations.testbeds.kubernetes.installing import shipped_manifests  # noqa: PLC0415 - as above
-    from simulations.testbeds.kubernetes.play import Plan  # noqa: PLC0415 - as above
+    from simulations.testbeds.kubernetes.install import shipped_manifests  # noqa: PLC0415 - as above
     from simulations.testbeds.kubernetes.programs import CannotStartError  # noqa: PLC0415 - as above
+    from simulations.testbeds.kubernetes.runner import Plan  # noqa: PLC0415 - as above
 
     try:
         return Plan(
@@ -155,7 +155,7 @@ def _plan(*, seed: int | None, faults: tuple[str, ...] | None, manifests: Path |
             **others,
         )
     except CannotStartError as error:
-        raise Cannot(str(error)) from None
+        raise CommandError(str(error)) from None
 
 
 @examples(
@@ -190,7 +190,7 @@ def up(*, name: str, nodes: int, detach: bool, with_image: bool, images: Path | 
     _remove_leftovers()
     cluster = Cluster(name)
     if cluster.exists:
-        raise Cannot(f"there is a cluster {name} already; `kubernetes down --name {name}` removes it")
+        raise CommandError(f"there is a cluster {name} already; `kubernetes down --name {name}` removes it")
     stays = False
     try:
         cluster.start(nodes, progress(), images, with_image=with_image, variant=Variant(**variant))
@@ -202,7 +202,7 @@ def up(*, name: str, nodes: int, detach: bool, with_image: bool, images: Path | 
         print("Ctrl-C removes it.", flush=True)
         signal.pause()
     except CannotStartError as error:
-        raise Cannot(str(error)) from None
+        raise CommandError(str(error)) from None
     except KeyboardInterrupt:
         print("removing the cluster", file=sys.stderr)
     finally:
@@ -220,7 +220,7 @@ def down(*, name: str, everything: bool) -> None:
 
     for cluster in all_clusters() if everything else [Cluster(name)]:
         if not cluster.exists:
-            raise Cannot(f"there is no cluster {name}")
+            raise CommandError(f"there is no cluster {name}")
         cluster.stop()
 
 
@@ -244,11 +244,11 @@ def load(*, name: str, image: str | None) -> None:
 
     cluster = Cluster(name)
     if not cluster.exists:
-        raise Cannot(f"there is no cluster {name}; `kubernetes up --name {name}` starts it")
+        raise CommandError(f"there is no cluster {name}; `kubernetes up --name {name}` starts it")
     try:
         cluster.load(image or NAME)
     except CannotStartError as error:
-        raise Cannot(str(error)) from None
+        raise CommandError(str(error)) from None
 
 
 def _demand_usable(images: Path | None) -> None:
@@ -257,7 +257,7 @@ def _demand_usable(images: Path | None) -> None:
 
     reason = why_unavailable(images)
     if reason is not None:
-        raise Cannot(reason)
+        raise CommandError(reason)
 
 
 def _remove_leftovers() -> None:

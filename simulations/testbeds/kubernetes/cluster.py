@@ -11,9 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
-from simulations.testbeds.kubernetes import base_image, controlgroups, image, runtime, scripts
+from simulations.testbeds.kubernetes import base_image, cgroups, image, runtime, scripts
 from simulations.testbeds.kubernetes.certificates import Authority
-from simulations.testbeds.kubernetes.control import ControlPlane
+from simulations.testbeds.kubernetes.control_plane import ControlPlane
 from simulations.testbeds.kubernetes.layout import CLUSTERS, Layout, Variant
 from simulations.testbeds.kubernetes.network import Network
 from simulations.testbeds.kubernetes.node import Node
@@ -231,7 +231,7 @@ class Cluster:
         for end in ends:
             end.result()
         self.network.remove()
-        controlgroups.remove(self.layout.network)
+        cgroups.remove(self.layout.network)
         if self.layout.directory.is_mount():
             # This works even while a process has files in it open.
             subprocess.run([program("umount"), "--lazy", self.layout.directory], check=True)

@@ -9,12 +9,12 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from random import Random
 
-from simulations.testbeds.kubernetes import controlgroups
+from simulations.testbeds.kubernetes import cgroups
 from simulations.testbeds.kubernetes.cluster import Cluster
-from simulations.testbeds.kubernetes.looking import objects
 from simulations.testbeds.kubernetes.losses import LOSSES
 from simulations.testbeds.kubernetes.mistakes import MISTAKES
 from simulations.testbeds.kubernetes.node import CONTAINERD, KUBELET, Node
+from simulations.testbeds.kubernetes.observe import objects
 from simulations.testbeds.kubernetes.outages import OUTAGES
 from simulations.testbeds.kubernetes.steps import Say
 
@@ -120,7 +120,7 @@ def container_processes(cluster: Cluster, node: Node, container: str) -> list[in
     for pod in objects(cluster, "pods", *DAEMONS[1:], f"--field-selector=spec.nodeName={node.name}"):
         for status in pod["status"].get("containerStatuses") or ():
             if status["name"] == container and status.get("containerID"):
-                return controlgroups.processes(node.group, status["containerID"].rpartition("/")[2])
+                return cgroups.processes(node.group, status["containerID"].rpartition("/")[2])
     return []
 
 

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Collection
 from pathlib import Path, PurePosixPath
 
-from simulations.testbeds.kubernetes import archives, contents, layers
+from simulations.testbeds.kubernetes import archives, image_contents, layers
 from simulations.testbeds.kubernetes.layers import Layer
 from weaveipam import __version__
 
@@ -29,7 +29,7 @@ _KEPT_S = 86400.0
 _USER = 65532
 _SETTINGS = {
     "Env": [
-        f"PATH={contents.HOME}/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+        f"PATH={image_contents.HOME}/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
         "PYTHONUNBUFFERED=1",
     ],
     "User": f"{_USER}:{_USER}",
@@ -50,12 +50,12 @@ class Image:
         """
         self.name = name
         KEPT.mkdir(parents=True, exist_ok=True)
-        key = contents.machine_key()
+        key = image_contents.machine_key()
         self._machine = _layer(f"machine-{key}") or _write(f"machine-{key}", _fill_machine)
         os.utime(self._machine)
         # The sources of the last image have most of the compiled modules of this one.
         former = _layer(f"sources-{key}")
-        compiled = {} if former is None else contents.compiled_modules(former)
+        compiled = {} if former is None else image_contents.compiled_modules(former)
         self._sources = _write(f"sources-{key}", lambda layer: _fill_sources(layer, compiled))
         for path in KEPT.iterdir():
             if time.time() - path.stat().st_mtime > _KEPT_S:
@@ -101,15 +101,15 @@ def _fill_machine(layer: Layer) -> None:
     for name in ("bin", "sbin", "lib", "lib64"):  # as on the machine: /lib is a link to /usr/lib
         if Path("/", name).is_symlink():
             layer.link(PurePosixPath("/", name), f"usr/{name}")
-    for target, content, executable in contents.machine_files():
+    for target, content, executable in image_contents.machine_files():
         layer.file(target, content, executable=executable)
-    for target, to in contents.links():
+    for target, to in image_contents.links():
         layer.link(target, to)
     layer.directory(PurePosixPath("/tmp"), 0o1777)  # noqa: S108 - a directory of the image
     for path in ("/run/weaveipam", "/var/lib/weaveipam"):
         layer.directory(PurePosixPath(path), 0o700, _USER)
 
 
-def _fill_sources(layer: Layer, compiled: contents.Compiled) -> None:
-    for target, content in contents.own_packages(compiled):
+def _fill_sources(layer: Layer, compiled: image_contents.Compiled) -> None:
+    for target, content in image_contents.own_packages(compiled):
         layer.file(target, content, executable=target.parent.name == "bin")

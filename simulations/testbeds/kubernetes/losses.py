@@ -13,8 +13,8 @@ from random import Random
 
 from simulations.testbeds.kubernetes import workload
 from simulations.testbeds.kubernetes.cluster import Cluster
-from simulations.testbeds.kubernetes.looking import address_of, objects, pods
 from simulations.testbeds.kubernetes.node import Node
+from simulations.testbeds.kubernetes.observe import address_of, objects, pods
 from simulations.testbeds.kubernetes.steps import (
     PATIENCE_S,
     FaultError,

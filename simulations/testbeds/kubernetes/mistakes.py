@@ -9,11 +9,11 @@ from random import Random
 
 from simulations.testbeds.kubernetes import workload
 from simulations.testbeds.kubernetes.cluster import Cluster
+from simulations.testbeds.kubernetes.disruption_check import undisturbed
 from simulations.testbeds.kubernetes.layout import NODES_RANGE
-from simulations.testbeds.kubernetes.looking import address_of, ask, is_true, objects
 from simulations.testbeds.kubernetes.node import Node
+from simulations.testbeds.kubernetes.observe import address_of, ask, is_true, objects
 from simulations.testbeds.kubernetes.steps import FaultError, Say, apply_pool, delete_pool, kubectl, until
-from simulations.testbeds.kubernetes.undisturbed import undisturbed
 
 NO_DAEMON_MINUTES = 12
 """Longer than Kubernetes needs to call a node NotReady after 5 minutes of failures, and evict its pods."""

@@ -14,7 +14,6 @@ import subprocess
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from simulations.testbeds.kubernetes.entering import in_network
 from simulations.testbeds.kubernetes.layout import (
     CONTROL_ADDRESS,
     CONTROL_ADDRESS_6,
@@ -22,6 +21,7 @@ from simulations.testbeds.kubernetes.layout import (
     node_address,
     node_address_6,
 )
+from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.kubernetes.programs import program
 
 NAMESPACES = Path("/run/netns")

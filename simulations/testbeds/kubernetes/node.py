@@ -11,11 +11,11 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from simulations.testbeds.kubernetes import controlgroups, nodefiles
+from simulations.testbeds.kubernetes import cgroups, nodefiles
 from simulations.testbeds.kubernetes.certificates import Authority
-from simulations.testbeds.kubernetes.entering import CLONE_NEWPID, in_network, in_node
 from simulations.testbeds.kubernetes.layout import Layout, node_address, node_address_6, node_name
 from simulations.testbeds.kubernetes.network import Network
+from simulations.testbeds.kubernetes.node_namespaces import CLONE_NEWPID, in_network, in_node
 from simulations.testbeds.kubernetes.processes import Records, spawn
 from simulations.testbeds.kubernetes.programs import CannotStartError, node_plugins, program
 
@@ -58,7 +58,7 @@ class Node:
         if not plugins.exists():
             shutil.copytree(node_plugins(), plugins)
         self._network.add_node(self.number)
-        controlgroups.create(self.group)
+        cgroups.create(self.group)
         command = [
             sys.executable,
             "-m",
@@ -139,7 +139,7 @@ class Node:
         others = [name for name in self._records.names() if name != _INIT]
         self._records.end([*others, _INIT], signal.SIGKILL)
         self._network.remove_node(self.number)
-        controlgroups.remove(self.group)
+        cgroups.remove(self.group)
         shutil.rmtree(self.directory / "disk" / "run", ignore_errors=True)
 
     def run(

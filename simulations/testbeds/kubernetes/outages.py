@@ -16,8 +16,8 @@ from typing import Any
 
 from simulations.testbeds.kubernetes import workload
 from simulations.testbeds.kubernetes.cluster import Cluster
-from simulations.testbeds.kubernetes.looking import address_of, allocated, ask, objects
 from simulations.testbeds.kubernetes.node import Node
+from simulations.testbeds.kubernetes.observe import address_of, allocated, ask, objects
 from simulations.testbeds.kubernetes.steps import (
     PATIENCE_S,
     FaultError,

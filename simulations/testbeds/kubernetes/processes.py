@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from simulations.testbeds.kubernetes.entering import open_process
+from simulations.testbeds.kubernetes.node_namespaces import open_process
 from simulations.testbeds.kubernetes.programs import ASSETS
 
 ENVIRONMENT = {

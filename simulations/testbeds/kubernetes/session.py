@@ -11,9 +11,9 @@ from pathlib import Path
 
 from simulations.simulator.session import EXIT_HELD, EXIT_INTERRUPTED, EXIT_VIOLATED
 from simulations.testbeds.kubernetes.cluster import Cluster
-from simulations.testbeds.kubernetes.measuring import measure
-from simulations.testbeds.kubernetes.play import Plan, keep_logs, play
+from simulations.testbeds.kubernetes.measurements import measure
 from simulations.testbeds.kubernetes.programs import CannotStartError
+from simulations.testbeds.kubernetes.runner import Plan, keep_logs, play
 
 
 def carry_out(plan: Plan, *, measuring: bool, keep: bool) -> int:

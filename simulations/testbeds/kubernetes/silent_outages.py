@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from threading import Event
 
 from simulations.testbeds.hosts.processes import WEAVEIPAM
-from simulations.testbeds.kubernetes import looking
+from simulations.testbeds.kubernetes import observe
 from simulations.testbeds.kubernetes.cluster import Cluster
 
 UNSERVED_S = 60.0
@@ -71,7 +71,7 @@ def problems(cluster: Cluster) -> list[str]:
     """The findings of `check --all` on the first node whose daemon responds. Raises OSError if none does."""
     why = "no node is running"
     for node in (node for node in tuple(cluster.nodes) if node.is_up):
-        socket = node.directory / "disk" / looking.DAEMON_SOCKET
+        socket = node.directory / "disk" / observe.DAEMON_SOCKET
         command = [*WEAVEIPAM, "--socket", str(socket), "check", "--all", "-o", "json"]
         with suppress(subprocess.TimeoutExpired):
             done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=_CHECK_S)
@@ -85,7 +85,7 @@ def _unserved(cluster: Cluster) -> list[str]:
     """The pods on running nodes, and the LoadBalancer Services, that have no address."""
     running = {node.name for node in tuple(cluster.nodes) if node.is_up}
     clients = []
-    for item in looking.objects(cluster, "pods,services", "--request-timeout=5s"):
+    for item in observe.objects(cluster, "pods,services", "--request-timeout=5s"):
         about, spec, status = item["metadata"], item["spec"], item["status"]
         if item["kind"] == "Service":
             is_waiting = spec["type"] == "LoadBalancer" and not status["loadBalancer"].get("ingress")

@@ -8,8 +8,8 @@ from typing import Any, TypeVar
 
 from simulations.testbeds.kubernetes import workload
 from simulations.testbeds.kubernetes.cluster import Cluster
-from simulations.testbeds.kubernetes.looking import ask, is_true, objects
 from simulations.testbeds.kubernetes.node import Node
+from simulations.testbeds.kubernetes.observe import ask, is_true, objects
 from weaveipam.controller.nodes.removal import GRACE_S
 
 T = TypeVar("T")
@@ -25,9 +25,9 @@ class FaultError(Exception):
 
 def kubectl(cluster: Cluster, *arguments: str) -> None:
     """Runs `kubectl`, and raises `FaultError` if it fails."""
-    answer = cluster.control.kubectl(arguments)
-    if answer.returncode != 0:
-        raise FaultError(f"kubectl {' '.join(arguments)}: {answer.stderr.strip()}")
+    response = cluster.control.kubectl(arguments)
+    if response.returncode != 0:
+        raise FaultError(f"kubectl {' '.join(arguments)}: {response.stderr.strip()}")
 
 
 def until(what: str, holds: Callable[[], T], say: Say) -> T:

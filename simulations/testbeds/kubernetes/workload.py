@@ -33,9 +33,9 @@ def has(pod: str) -> bool:
 def apply(cluster: Cluster, documents: list[dict[str, Any]]) -> None:
     """Applies objects; errors as of `start`."""
     text = json.dumps({"apiVersion": "v1", "kind": "List", "items": documents})
-    answer = cluster.control.kubectl(["apply", "--filename=-"], text=text)
-    if answer.returncode != 0:
-        raise CannotStartError(f"kubectl apply: {answer.stderr.strip()}")
+    response = cluster.control.kubectl(["apply", "--filename=-"], text=text)
+    if response.returncode != 0:
+        raise CannotStartError(f"kubectl apply: {response.stderr.strip()}")
 
 
 def sticky_pod(name: str, node: str) -> dict[str, Any]:

@@ -28,7 +28,7 @@ from support.cluster_objects import (
 )
 from weaveipam.cli.imports.addresses import Outcome
 from weaveipam.cli.imports.pod_pools import CREATED, EXISTS
-from weaveipam.client.blocking import Transport
+from weaveipam.client.sync_transport import Transport
 from weaveipam.core.protocol.values import DIGEST_LABEL
 
 pytestmark = pytest.mark.slow

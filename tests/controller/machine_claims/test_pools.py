@@ -6,11 +6,11 @@ from collections.abc import Callable
 from typing import Any
 
 from weaveipam.controller.free_list import AddressRange
+from weaveipam.controller.machine_claims.claim_queue import Age, Claimant
 from weaveipam.controller.machine_claims.cluster_api import GROUP, AddressPool, ClusterApiClaims
 from weaveipam.controller.machine_claims.contract import PoolKey
 from weaveipam.controller.machine_claims.metal3 import Metal3Claims
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools, UsedAddress
-from weaveipam.controller.machine_claims.waiting_line import Age, Claimant
 from weaveipam.kube.workqueue import Topic
 
 FORM = AddressPool("InClusterIPPool")

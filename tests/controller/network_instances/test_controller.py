@@ -19,7 +19,7 @@ from simulations.testbeds.installation import apply, install_controller
 from support.daemon_clients import Counting
 from support.manager import ManagerRun, managing, until
 from support.network_plans import GATEWAY, claim, instance, prefix
-from weaveipam.client import asynchronous
+from weaveipam.client import internal_client
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.network_instances.controller import AT_ONCE, register
 from weaveipam.controller.network_instances.objects import CLAIMS, INSTANCES, PREFIXES, shown_prefix
@@ -244,7 +244,7 @@ async def test_address_that_another_client_releases(plans: Plans) -> None:
     """A new claim does not get it while an older one waits."""
     await plans.add(instance("both", "10.0.0.0/8"), prefix("both", "net", "10.0.1.1/30", labels=NET))
     await plans.until(PREFIXES, "net", shown_prefix)
-    async with aclosing(asynchronous.InternalClient(str(plans.daemon.socket))) as daemon:
+    async with aclosing(internal_client.InternalClient(str(plans.daemon.socket))) as daemon:
         planner = Planner(daemon)
         foreign = await planner.claim(read_claim(claim("both", "foreign", NET)))
         await plans.add(claim("both", "older", NET))
@@ -286,7 +286,7 @@ async def test_restart_and_lost_store(plans: Plans) -> None:
         await plans.has(f"host-{number}", f"10.0.1.{number}/24")
     await plans.stop()
     await plans.client.delete(CLAIMS, "host-2", "default")
-    async with aclosing(asynchronous.InternalClient(str(plans.daemon.socket))) as daemon:
+    async with aclosing(internal_client.InternalClient(str(plans.daemon.socket))) as daemon:
         planner, foreign = Planner(daemon), read_claim(claim("kept", "foreign", NET))
         await planner.claim(foreign)
         await plans.start()
@@ -365,7 +365,7 @@ async def test_only_claims_in_a_cluster(plans: Plans) -> None:
     await plans.stop()
     plans.other.start()
     plans.other.wait_ready()
-    async with aclosing(asynchronous.InternalClient(str(plans.daemon.socket))) as daemon:
+    async with aclosing(internal_client.InternalClient(str(plans.daemon.socket))) as daemon:
         planner = Planner(daemon)
         await planner.create_instance(read_instance(instance("shared", "10.0.0.0/8")))
         await planner.claim(read_claim(claim("shared", "foreign", kind="loopback")))

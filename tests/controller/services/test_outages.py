@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.apiserver import ApiServer
-from simulations.testbeds.hosts.announcing import OTHER_PORT, AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, AnnouncingCluster
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from support.balancing import serving_services
 from support.machine_claims import DEPLOY
-from weaveipam.client.blocking import Transport
 from weaveipam.client.documents import OUTAGE_S
+from weaveipam.client.sync_transport import Transport
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services.assignment import ServicePlan
 from weaveipam.controller.services.controller import ANNOUNCEMENTS_S

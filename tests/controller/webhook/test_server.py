@@ -18,11 +18,11 @@ from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.installation import NAMESPACE, apply, define, install_controller
 from support.manager import ManagerRun, managing
 from support.patience import PATIENCE_S
+from weaveipam.controller.machine_claims.admission import AdmissionReviews
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, GROUP
 from weaveipam.controller.machine_claims.metal3 import ADDRESSES as METAL3_ADDRESSES
 from weaveipam.controller.machine_claims.metal3 import CLAIMS as METAL3_CLAIMS
 from weaveipam.controller.machine_claims.metal3 import POOLS as METAL3_POOLS
-from weaveipam.controller.machine_claims.reviews import Reviews
 from weaveipam.controller.webhook.rotation import CONFIGURATIONS, NAME, SECRETS
 from weaveipam.controller.webhook.server import REFRESH_S, register
 from weaveipam.core.protocol.effects import Report
@@ -48,7 +48,7 @@ class Cluster:
     async def start(self, stack: AsyncExitStack, kubeconfig: Path) -> ManagerRun:
         """Runs one more controller on this host, until the stack is closed."""
         client = await stack.enter_async_context(Client(from_kubeconfig([kubeconfig])))
-        add = partial(register, decide=Reviews(client).decide, port=self.port, host="127.0.0.1")
+        add = partial(register, decide=AdmissionReviews(client).decide, port=self.port, host="127.0.0.1")
         self.runs.append(await stack.enter_async_context(managing(client, add, reports=self.reports)))
         await self.runs[-1].settle()
         return self.runs[-1]

@@ -12,7 +12,7 @@ from weaveipam.core.gossip.members import Members
 from weaveipam.core.protocol.messages.membership import Rumour
 from weaveipam.core.protocol.messages.voting import AdmissionRequest, AdmissionVote
 from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, MemberState
-from weaveipam.core.state.neighbours import no_advice
+from weaveipam.core.state.membership_view import no_advice
 from weaveipam.core.state.settings import AllocationSettings
 
 ME = Peer("me", 1)

@@ -60,8 +60,8 @@ def test_an_impossible_change_is_refused() -> None:
     changes.add(1, NEW_Q, 0.0)
     other = Pool("q", "default", (PoolRange(Family.V4, Range(70, 79), 24),))
     (reply,) = changes.answered(config(P, other), why, 1.0, besides=None)
-    assert isinstance(reply.answer, Refusal)
-    assert Reason.CONFLICT is reply.answer.reason
+    assert isinstance(reply.response, Refusal)
+    assert Reason.CONFLICT is reply.response.reason
 
 
 def test_a_late_change_is_withdrawn() -> None:
@@ -71,8 +71,8 @@ def test_a_late_change_is_withdrawn() -> None:
     assert (5.0, math.inf) == (changes.late_at(None), changes.late_at(queued))
     assert [] == changes.answered(config(P), why, 6.0, besides=queued)
     (reply,) = changes.answered(config(P), why, 6.0, besides=None)
-    assert isinstance(reply.answer, Refusal)
-    assert "waiting for c" in reply.answer.detail
+    assert isinstance(reply.response, Refusal)
+    assert "waiting for c" in reply.response.detail
     assert DecisionRequest() == changes.request(config(P))
 
 

@@ -48,7 +48,7 @@ def adopt(local: LocalState, *kept: Allocation) -> tuple[dict[str, int], list[st
 
 def test_conflicts_affect_only_their_own_allocations(local: LocalState) -> None:
     """A used address loses its allocation, and a used key is renamed. No adopted address stays available."""
-    local.receive_lease(durable("here", 4))
+    local.receive_allocation(durable("here", 4))
     local.start_cooldown(V4, Range(6, 10), 0.0)
     kept = (
         durable("free", 2),

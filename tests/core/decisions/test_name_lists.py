@@ -125,7 +125,7 @@ def test_no_member_interrupts_a_slow_list() -> None:
     change = it.ask("d", ChangePool("q", None, pool("q", "10.1.0.0/24"), wait_s=30), wait_s=30)
 
     assert len({prepare.ballot for prepare in sent(it, Prepare) if prepare.names}) == 1
-    assert isinstance(it.answers[change], PoolChanged)
+    assert isinstance(it.responses[change], PoolChanged)
     assert names(it, "d") == IN_USE
 
 

@@ -376,7 +376,7 @@ def test_a_late_change_is_withdrawn_before_its_timer() -> None:
     steps = desk.it.change(2, ChangePool("p", pool, pool), 6.0)
 
     assert [(1, Refusal), (2, PoolChanged)] == [
-        (step.request_id, type(step.answer)) for step in steps if isinstance(step, Reply)
+        (step.request_id, type(step.response)) for step in steps if isinstance(step, Reply)
     ]
     assert () == prepare_of(steps).vacates
 

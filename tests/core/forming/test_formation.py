@@ -18,7 +18,7 @@ from weaveipam.core.protocol.messages import UNFORMED, Header
 from weaveipam.core.protocol.messages.forming import Inquiry, InquiryReply
 from weaveipam.core.protocol.records import BirthVote, KnownPeer
 from weaveipam.core.protocol.requests.settings import SetInit
-from weaveipam.core.protocol.values import ROUND_MAX, BirthBallot, ClusterGenesis, Endpoint, Pool, PoolRange
+from weaveipam.core.protocol.values import ROUND_MAX, ClusterGenesis, Endpoint, GenesisBallot, Pool, PoolRange
 from weaveipam.core.state.settings import AllocationSettings
 
 A, B = Peer("a", 1), Peer("b", 1)
@@ -58,10 +58,10 @@ def test_only_the_first_seed_decides() -> None:
     first, second = formation(A), formation(B)
     first.receive_reply(header(B), InquiryReply(A, None, SEEDS, None), 0.0)
     second.receive_reply(header(A), InquiryReply(B, None, SEEDS, None), 0.0)
-    birth = first.decide(LATER_S)
+    genesis = first.decide(LATER_S)
 
-    assert birth is not None
-    assert (A, B) == birth.seeds
+    assert genesis is not None
+    assert (A, B) == genesis.seeds
     assert second.decide(LATER_S) is None
     assert "waiting for seed a" in second.why()
 
@@ -159,11 +159,11 @@ def test_an_identity_without_room_is_not_answered() -> None:
     """A daemon in a cluster answers nevertheless."""
     one = formation(B)
     one.restore(KnownPeer(Peer(f"n{index}", 1), endpoint("n")) for index in range(IDENTITIES_MAX))
-    birth = ClusterGenesis(bytes(16), (B,), ())
+    genesis = ClusterGenesis(bytes(16), (B,), ())
 
     full = Report(Level.DEBUG, "lives-full", (("peer", str(A)),))
     assert [full] == one.answer(header(A), ASKING, None, in_use=False)
-    assert [SendMessage] == [type(step) for step in one.answer(header(A), ASKING, birth, in_use=False)]
+    assert [SendMessage] == [type(step) for step in one.answer(header(A), ASKING, genesis, in_use=False)]
 
 
 def test_endpoints_without_a_member_are_contacted() -> None:
@@ -222,7 +222,7 @@ def test_the_number_of_noted_daemons_is_limited() -> None:
 def test_a_vote_survives_other_options() -> None:
     """A daemon that voted keeps its vote when it gets its first options again."""
     one = formation()
-    vote = BirthVote(BirthBallot(ROUND_MAX, B), None, None)
+    vote = BirthVote(GenesisBallot(ROUND_MAX, B), None, None)
     one.restore([vote])
     for command in (SetInit((), 3), SetInit(("x",)), SetInit((), 4)):
         one.reconfigure(command, 0.0)
@@ -242,6 +242,6 @@ def test_a_daemon_that_knows_a_cluster_forms_none() -> None:
     one.check_name(replace(taken, in_use=False), 1.0)
 
     assert one.decide(LATER_S) is None
-    birth = other.decide(0.0)
-    assert birth is not None
-    assert (A,) == birth.seeds
+    genesis = other.decide(0.0)
+    assert genesis is not None
+    assert (A,) == genesis.seeds

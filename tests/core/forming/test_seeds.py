@@ -24,10 +24,10 @@ def answered(peer: Peer, init: Init = SEEDS) -> OtherDaemons:
 
 def test_the_identities_that_answered_form_the_cluster() -> None:
     """The first seed decides, and the second one never does."""
-    birth = Seeds(A, SEEDS, (), answered(B), Random(1)).decide(())
+    genesis = Seeds(A, SEEDS, (), answered(B), Random(1)).decide(())
 
-    assert birth is not None
-    assert (A, B) == birth.seeds
+    assert genesis is not None
+    assert (A, B) == genesis.seeds
     assert Seeds(B, SEEDS, (), answered(A), Random(1)).decide(()) is None
 
 

@@ -91,10 +91,10 @@ def test_only_pods_are_served_during_an_adoption(made: Cluster, machines: Addres
     requests = (Allocate("cni/pod"), exact, Allocate(key), Release(key=key), GetAllocations())
     pod, clash, repeat, release, listing = (made.submit("a", request) for request in requests)
 
-    assert isinstance(made.answers[pod], Allocated)
-    assert not {repeat, release, listing} & made.answers.keys()
+    assert isinstance(made.responses[pod], Allocated)
+    assert not {repeat, release, listing} & made.responses.keys()
     made.run(20)
-    assert isinstance(made.answers[clash], Refusal)
-    assert made.answers[repeat].allocation.given == (address,)
-    assert isinstance(made.answers[release], Released)
-    assert {each.key for each in made.answers[listing].allocations} == {*machines, "cni/pod"} - {key}
+    assert isinstance(made.responses[clash], Refusal)
+    assert made.responses[repeat].allocation.given == (address,)
+    assert isinstance(made.responses[release], Released)
+    assert {each.key for each in made.responses[listing].allocations} == {*machines, "cni/pod"} - {key}

@@ -281,7 +281,7 @@ def live(cluster: Cluster, rng: Random) -> None:
             cluster.cut = set(rng.sample(NAMES, 2))
         case 5:
             cluster.cut, cluster.loss = set(), rng.choice([0.0, 0.3])
-        case 6 if host.node is not None and host.node._joiner.birth is not None:
+        case 6 if host.node is not None and host.node._joiner.genesis is not None:
             accuse(cluster, rng, name)
             cluster.ask(name, Allocate(f"k{cluster.now}", wait_s=0.2))
 

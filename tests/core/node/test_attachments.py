@@ -16,7 +16,7 @@ from weaveipam.config.pool_patch import patched
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.codec import decode_record, encode_record
 from weaveipam.core.protocol.records import ConfigRecord
-from weaveipam.core.protocol.requests import Answer, Refusal, Request
+from weaveipam.core.protocol.requests import Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release
 from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged
 from weaveipam.core.protocol.values import Pool, PoolRange, is_identical
@@ -37,9 +37,9 @@ class Runtime:
         cluster.form(nodes, *made)
         self.plugin = Plugin(self.ask)
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """Passes a request of the plugin to the node."""
-        answer: Answer = self.cluster.answer(self.node, request)
+        answer: Response = self.cluster.answer(self.node, request)
         return answer
 
     async def call(

@@ -93,7 +93,7 @@ def restart(it: Cluster, name: str, wait_s: float = 5.0) -> None:
 
 def is_made(it: Cluster, name: str, change: Change, within_s: float = SOON_S) -> bool:
     """Whether a daemon makes a change in time."""
-    return isinstance(it.answers.get(it.ask(name, change, within_s)), PoolChanged | NetworkChanged)
+    return isinstance(it.responses.get(it.ask(name, change, within_s)), PoolChanged | NetworkChanged)
 
 
 def becomes(it: Cluster, condition: Callable[[], object], within_s: float = MINUTE_S) -> bool:
@@ -245,7 +245,7 @@ def test_two_proposers_make_their_changes_at_once(seed: int) -> None:
     asked = [it.ask(name, ChangePool(new.name, None, new)) for name, new in (("a", Q), ("b", R))]
     it.run(SOON_S)
 
-    assert [PoolChanged(Q), PoolChanged(R)] == [it.answers.get(number) for number in asked]
+    assert [PoolChanged(Q), PoolChanged(R)] == [it.responses.get(number) for number in asked]
     assert agree(it, "ab")
 
 
@@ -315,7 +315,7 @@ def test_a_change_names_the_absent_owner_and_its_addresses(off_s: float) -> None
     assert 0 == withheld(it, "ab")
     it.run(SOON_S)
 
-    refusal = it.answers[number]
+    refusal = it.responses[number]
     assert Reason.NOT_READY is refusal.reason
     assert ("c",) == view.awaited
     for text in (view.detail, refusal.detail):
@@ -334,14 +334,14 @@ def test_a_waiting_change_lets_others_pass(off_s: float, is_back: bool) -> None:
     assert is_made(it, "b", ChangePool("r", None, R))
     it.run(NOTICED_S)
     assert 0 == ballots(it, MINUTE_S)
-    assert number not in it.answers
+    assert number not in it.responses
     if is_back:
         it.start("c")
     else:
         remove(it, "b", "c")
     it.run(SOON_S)
 
-    assert PoolChanged(None) == it.answers[number]
+    assert PoolChanged(None) == it.responses[number]
 
 
 def test_a_waiting_change_is_refused_if_the_owner_uses_the_addresses() -> None:
@@ -352,8 +352,8 @@ def test_a_waiting_change_is_refused_if_the_owner_uses_the_addresses() -> None:
     it.allocate("c", "late")
     it.cut = set()
 
-    assert becomes(it, lambda: number in it.answers)
-    assert "at c by late" in it.answers[number].detail
+    assert becomes(it, lambda: number in it.responses)
+    assert "at c by late" in it.responses[number].detail
 
 
 def test_addresses_of_a_closed_member_stay_in_their_pool() -> None:
@@ -380,7 +380,7 @@ def test_a_change_waits_quietly_for_a_grant_of_an_absent_member() -> None:
     assert ballots(it, 20) <= 10
     assert is_made(it, "a", ChangePool("q", None, Q))
     it.run(5)
-    assert "c is not responding" in it.answers[number].detail
+    assert "c is not responding" in it.responses[number].detail
     assert 0 == withheld(it, "ab")
 
 

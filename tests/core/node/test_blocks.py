@@ -140,7 +140,7 @@ def test_a_late_grant_loses_nothing(three: Any) -> None:
         name in "bc" and send.target.host == "a" and any(says(send, kind) for kind in TELLING)
     )
     number = three.ask("a", block("net", 24, wait_s=3.0), wait_s=4.0)
-    refusal = three.answers[number]
+    refusal = three.responses[number]
     three.drop = lambda _name, _send: False
     three.run(QUIET_S)
 
@@ -176,7 +176,7 @@ def test_of_competing_daemons_one_gets_the_block(
     made.run(2)
     numbers = [made.ask(name, block(f"net-{name}", 24, wait_s=60.0)) for name in "abc"]
     made.run(61)
-    answers = [made.answers[number] for number in numbers]
+    answers = [made.responses[number] for number in numbers]
 
     assert sum(isinstance(answer, Allocated) for answer in answers) == 1
     refusals = [answer for answer in answers if isinstance(answer, Refusal)]
@@ -210,7 +210,7 @@ def test_a_pool_may_grow_during_assembly(three: Any, make_pool: MakePool) -> Non
     three.run(QUIET_S)
 
     assert changed == PoolChanged(more)
-    answer = three.answers[number]
+    answer = three.responses[number]
     assert isinstance(answer, Allocated)
     assert range_of(answer.allocation).size == 256
     assert free_everywhere(three) == 256
@@ -226,7 +226,7 @@ def test_a_pool_may_be_deleted_during_assembly(three: Any, make_pool: MakePool) 
     three.run(QUIET_S)
 
     assert deleted == PoolChanged(None)
-    assert isinstance(three.answers[number], Refusal)
+    assert isinstance(three.responses[number], Refusal)
     assert all(three.status(name).pools == () for name in "abc")
 
 
@@ -237,7 +237,7 @@ def test_a_pool_may_be_replaced_during_assembly(three: Any, make_pool: MakePool)
     three.answer("c", ChangePool("red", None, make_pool("red", "10.0.0.0/24")))
     three.run(QUIET_S)
 
-    assert isinstance(three.answers[number], Refusal)
+    assert isinstance(three.responses[number], Refusal)
     assert free_everywhere(three) == 256
     assert range_of(three.allocate("b", "all", block("all", 24))).size == 256
 
@@ -251,7 +251,7 @@ def test_a_pool_may_shrink_during_assembly(three: Any, make_pool: MakePool) -> N
     three.run(QUIET_S)
 
     assert changed == PoolChanged(less)
-    assert isinstance(three.answers[number], Refusal)
+    assert isinstance(three.responses[number], Refusal)
     assert free_everywhere(three) == 128
     assert Range(NET + 128, NET + 256) == range_of(three.allocate("b", "net", block("net", 25)))
 
@@ -261,7 +261,7 @@ def test_the_addresses_of_a_removed_daemon_are_collected(three: Any) -> None:
     number = half_way(three, wait_s=20.0)
     three.crash("c")
     three.run(20.0)
-    assert isinstance(three.answers[number], Refusal)
+    assert isinstance(three.responses[number], Refusal)
     three.answer("a", RemovePeers(("c",), forced=True))
     three.run(QUIET_S)
 
@@ -274,12 +274,12 @@ def test_a_newcomer_collects_pieces_once_admitted(three: Any) -> None:
     three.drop = lambda name, send: name == "d" and says(send, AdmissionRequest)
     three.add("d", join="a,b,c")
     number = three.ask("d", block("net", 24, wait_s=20.0), wait_s=5.0)
-    assert number not in three.answers
+    assert number not in three.responses
     assert not any(says(send, PieceSurvey) for name, send in three.sent if name == "d")
     three.drop = lambda _name, _send: False
     three.run(20.0)
 
-    assert isinstance(three.answers[number], Allocated)
+    assert isinstance(three.responses[number], Allocated)
 
 
 def test_many_owners_are_asked_in_parallel(cluster: MakeCluster, make_pool: MakePool) -> None:

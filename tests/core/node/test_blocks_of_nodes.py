@@ -310,11 +310,11 @@ def test_a_grant_answers_no_client_before_the_node_serves(cluster: MakeCluster, 
             for _, send in made.sent
             for message in codec.decode_packet(send.packet)[1]
         )
-        assert number not in made.answers
+        assert number not in made.responses
         made.run(0.05)
 
     assert granted
-    assert isinstance(made.answers[number], Allocated)
+    assert isinstance(made.responses[number], Allocated)
 
 
 def test_an_address_in_use_in_a_block_is_refused_with_its_user(cluster: MakeCluster) -> None:

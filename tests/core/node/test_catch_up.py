@@ -137,7 +137,7 @@ def test_an_elector_that_has_only_accepted_the_decision_is_no_proof() -> None:
     it.drop = lambda _name, _send: False
     it.run(3)
 
-    assert isinstance(it.answers[number], Allocated)
+    assert isinstance(it.responses[number], Allocated)
 
 
 @pytest.mark.parametrize(
@@ -151,7 +151,7 @@ def test_a_typo_is_refused_quickly(cut: str, since_s: float, limit_s: float) -> 
     it.run(since_s)
     number = it.ask("c", replace(TYPO, wait_s=60), limit_s)
 
-    assert Reason.NO_SUCH_POOL is it.answers[number].reason
+    assert Reason.NO_SUCH_POOL is it.responses[number].reason
 
 
 def test_other_requests_do_not_wait() -> None:
@@ -159,8 +159,8 @@ def test_other_requests_do_not_wait() -> None:
     it = formed()
     it.cut = {"c"}
 
-    assert isinstance(it.answers[it.ask("c", Allocate("k"))], Allocated)
-    assert Reason.NO_SUCH_POOL is it.answers[it.ask("c", replace(TYPO, key="l", wait_s=0))].reason
+    assert isinstance(it.responses[it.ask("c", Allocate("k"))], Allocated)
+    assert Reason.NO_SUCH_POOL is it.responses[it.ask("c", replace(TYPO, key="l", wait_s=0))].reason
 
 
 @pytest.mark.parametrize("cancels", [False, True])
@@ -175,7 +175,7 @@ def test_a_request_that_has_ended_allocates_nothing_later(*, cancels: bool) -> N
         it.ask("c", Release(key="k"))
     it.run(5)
 
-    assert cancels != (number in it.answers)
+    assert cancels != (number in it.responses)
     assert Reason.NOT_FOUND is it.answer("c", Lookup(key="k")).reason
 
 

@@ -33,7 +33,7 @@ class Client:
         if mine and self.rng.random() < 0.45:
             key = self.rng.choice(mine)
             del self.held[name, key]  # from now on another key may get it
-            answer = self.cluster.answers.get(self.cluster.ask(name, Release(key=key)))
+            answer = self.cluster.responses.get(self.cluster.ask(name, Release(key=key)))
             if answer is not None:  # the request may have crashed it
                 assert isinstance(answer, Released)
                 assert [allocation.key for allocation in answer.allocations] == [key], (
@@ -46,9 +46,9 @@ class Client:
 
     def collect(self) -> None:
         """Note new answers. Two live keys must never have the same address."""
-        for number in [request_id for request_id in self.asked if request_id in self.cluster.answers]:
+        for number in [request_id for request_id in self.asked if request_id in self.cluster.responses]:
             at, key = self.asked.pop(number)
-            answer = self.cluster.answers[number]
+            answer = self.cluster.responses[number]
             if isinstance(answer, Allocated):
                 address = answer.allocation.addresses[0].range.start
                 assert address not in self.held.values(), f"{key} was given an address in use"

@@ -44,7 +44,7 @@ def given(world: Cluster, *names: str) -> list[int]:
     keys = [f"{name}-{n}-{world.now}" for n in range(10) for name in names]
     numbers = [world.ask(key[0], Allocate(key, wait_s=3.0)) for key in keys]
     world.run(6)
-    answers = [world.answers[number] for number in numbers]
+    answers = [world.responses[number] for number in numbers]
     return [answer.allocation.addresses[0].range.start for answer in answers if isinstance(answer, Allocated)]
 
 

@@ -50,7 +50,7 @@ def test_requests_at_the_same_time_get_one_allocation(named: Cluster) -> None:
         request = Allocate(f"claim-{number}", cluster_wide=True)
         numbers = [named.ask(name, request) for name in "abc"]
         named.run(9)
-        answers = [named.answers[number] for number in numbers]
+        answers = [named.responses[number] for number in numbers]
 
         assert len({answer.allocation.given for answer in answers}) == 1, answers
         assert [answer.node for answer in answers].count(None) == 1
@@ -70,7 +70,7 @@ def test_two_daemons_do_not_take_a_key_from_each_other(
         numbers = [made.ask(name, Allocate(f"claim-{number}", cluster_wide=True)) for name in "bc"]
         made.run(1)
 
-        assert len({made.answers[number].allocation.given for number in numbers}) == 1
+        assert len({made.responses[number].allocation.given for number in numbers}) == 1
 
 
 def exactly(key: str, had: Allocation) -> Allocate:
@@ -100,7 +100,7 @@ def test_a_late_answer_does_not_answer_a_later_client(named: Cluster, later_s: f
     named.lose()
     named.run(3)
 
-    assert named.answers[number].allocation.given != first.given
+    assert named.responses[number].allocation.given != first.given
 
 
 def test_a_removed_daemon_does_not_answer_with_an_address_of_another_key(named: Cluster) -> None:

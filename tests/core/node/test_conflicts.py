@@ -201,7 +201,7 @@ def test_loans_of_an_earlier_release_last_for_a_while(three: Cluster) -> None:
 def leased_at(world: Cluster, name: str, address: int) -> bool:
     """Whether a key at a daemon has an address."""
     node = world.hosts[name].node
-    return node is not None and node._local.leases.at(V4, address) is not None
+    return node is not None and node._local.allocations.at(V4, address) is not None
 
 
 @pytest.mark.slow

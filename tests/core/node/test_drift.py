@@ -114,7 +114,7 @@ def test_no_daemon_gives_its_last_free_address(torn: Any) -> None:
     assert all(free(torn, name) for name in "abc")
     for name in "abc":
         number = torn.ask(name, Allocate(f"new at {name}"))
-        assert isinstance(torn.answers[number], Allocated), "it had to ask somebody"
+        assert isinstance(torn.responses[number], Allocated), "it had to ask somebody"
 
 
 def test_a_crash_before_the_grant_is_sent_loses_nothing(torn: Any) -> None:
@@ -235,5 +235,5 @@ def test_a_pod_that_waits_for_a_dead_node_stops_no_defragmenting(
         made.answer("a", Release(key=f"k{at}"))
     made.run(QUIET_S)
 
-    assert waiting.isdisjoint(made.answers)
+    assert waiting.isdisjoint(made.responses)
     assert len(made.ring("a", V4).runs) <= 6

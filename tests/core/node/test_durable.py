@@ -79,12 +79,12 @@ def test_a_removal_keeps_durable_allocations_and_frees_others(three: Cluster) ->
 def test_a_cluster_wide_key_is_replicated_before_the_response(three: Cluster) -> None:
     """Its daemon is lost at once, and every other one still has the same answer."""
     number = three.ask("c", VIP)
-    while number not in three.answers:
+    while number not in three.responses:
         three.run(0.001)
     three.crash("c")
     remove(three, "c", "a")
 
-    had = three.answers[number].allocation
+    had = three.responses[number].allocation
     assert [three.allocate(name, "vip", VIP) for name in "ab"] == [had, had]
 
 
@@ -112,7 +112,7 @@ def test_an_isolated_daemon_allocates_and_reports_the_missing_replica(three: Clu
     three.run(10)
 
     assert three.allocate("c", "vip", VIP) == vip
-    assert isinstance(three.answers[three.ask("c", VM)], Allocated)
+    assert isinstance(three.responses[three.ask("c", VM)], Allocated)
     assert "unreplicated" not in problems(three, "c")
     three.run(OVERDUE_S)
     assert "unreplicated" in problems(three, "c")
@@ -214,9 +214,9 @@ def test_a_cluster_of_two_responds_after_the_second_copy(
     made.delay = lambda _name, _send: 0.05
 
     number = made.ask("a", VIP, 0.04)
-    assert number not in made.answers
+    assert number not in made.responses
     made.run(0.2)
-    assert made.answers[number].allocation.durable
+    assert made.responses[number].allocation.durable
 
 
 def test_the_only_elector_works_without_its_standby(two: Cluster) -> None:

@@ -19,7 +19,7 @@ from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.requests.settings import SetInit, SetJoin, SetWaitReason
 from weaveipam.core.protocol.requests.status import Forming, GetForming, Status
-from weaveipam.core.protocol.values import BirthBallot, ClusterGenesis, Endpoint, Pool
+from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, GenesisBallot, Pool
 
 
 def expecting(made: Any, count: int, pools: tuple[Pool, ...], names: str = "") -> str:
@@ -133,7 +133,7 @@ def test_a_daemon_with_a_vote_of_an_earlier_release_only_joins(
     """That birth may have been decided, so the daemon forms no other cluster."""
     made = cluster()
     pools = (make_pool("blue", "10.0.0.0/24"),)
-    ballot = BirthBallot(2, Peer("c", 1))
+    ballot = GenesisBallot(2, Peer("c", 1))
     vote = BirthVote(ballot, ballot, ClusterGenesis(bytes(16), (ballot.proposer,), pools))
     for name in "ab":
         made.add(name, consensus=3, join="a,b,c", pools=pools)

@@ -81,7 +81,7 @@ def test_addresses_in_use_follow_after_their_release(pods: Any) -> None:
 def test_a_shared_range_stays_shared(pods: Any) -> None:
     """Nodes whose clients all name one range have some of it each, and nothing moves without requests."""
     for name in "abcabc":
-        key = f"{name}{len(pods.answers)}"
+        key = f"{name}{len(pods.responses)}"
         pods.allocate(name, key, pod(key))
         pods.run(2)
     before = [(run.start, run.owner) for run in pods.ring("a", V4).runs]
@@ -132,7 +132,7 @@ def test_after_a_removal_a_home_range_comes_from_the_new_owners(pods: Any) -> No
     pods.crash("c")
     pods.run(5)
     number = pods.ask("a", pod("k", wait_s=0.5), wait_s=1)
-    assert not isinstance(pods.answers[number], Allocated)
+    assert not isinstance(pods.responses[number], Allocated)
     pods.answer("a", RemovePeers(("c",), forced=True))
     pods.run(60)
 

@@ -111,7 +111,7 @@ def test_a_disk_from_before_its_daemon_joined(world: Cluster, name: str) -> None
     roll_back(world, name, {identity.record_key: encode_record(identity)})
     numbers = [world.ask(name, Allocate(f"again{number}", wait_s=2.0)) for number in range(5)]
     world.run(5)
-    answers = [world.answers[number] for number in numbers] + [world.answer(name, Allocate("later"))]
+    answers = [world.responses[number] for number in numbers] + [world.answer(name, Allocate("later"))]
     after = {answer.allocation.addresses[0].range for answer in answers if isinstance(answer, Allocated)}
 
     assert own_identity < world.hosts[name].peer
@@ -129,7 +129,7 @@ def test_waiting_requests_are_refused_as_not_ready(world: Cluster) -> None:
     roll_back(world, "a", before)
     number = world.ask("a", Allocate("waits", wait_s=5.0))
     world.run(5)
-    answer = world.answers[number]
+    answer = world.responses[number]
 
     assert isinstance(answer, Refusal)
     assert answer.reason is Reason.NOT_READY

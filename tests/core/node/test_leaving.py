@@ -170,7 +170,7 @@ def test_a_plan_of_leaving_changes_nothing(three: Cluster) -> None:
 
     assert (told.state, told.why, told.obstacles) == ("staying", "", ())
     assert sum(gift.range.size for gift in told.gifts) == told.addresses > 80
-    assert sum(gift.leases for gift in told.gifts) == 1
+    assert sum(gift.allocations for gift in told.gifts) == 1
     assert three.ring("a", V4) == before
     leave(three, "a")
 
@@ -180,12 +180,12 @@ def test_a_leaving_daemon_allocates_nothing(three: Cluster) -> None:
     three.drop = lambda name, _send: name == "a"
     held = durable(three, "a", "held")
     waiting = three.ask("a", Allocate("w", wants=(Want(Family.V4, within=(Range(0x0A0000F0, 0x0A0000F1),)),)))
-    assert waiting not in three.answers
+    assert waiting not in three.responses
     three.answer("a", Leave())
 
     for number in (waiting, three.ask("a", Allocate("new"))):
-        assert three.answers[number].reason is Reason.NOT_READY
-        assert "leaving" in three.answers[number].detail
+        assert three.responses[number].reason is Reason.NOT_READY
+        assert "leaving" in three.responses[number].detail
     assert three.status("a").state == "leaving"
     assert not three.status("a").ready
     if (answer := three.answer("a", Allocate("held"))) and isinstance(answer, Allocated):

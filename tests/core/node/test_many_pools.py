@@ -91,7 +91,7 @@ def costs(cluster: Cluster) -> dict[str, tuple[int, int]]:
         sent = (send for _, send in cluster.sent if not isinstance(messages(send)[0], ProbeMessage))
         found[name] = calls, sum(len(send.packet) for send in sent)
         cluster.run(2)  # the search for islands looks at all ranges, once for any number of changes
-    assert len(requests) == sum(not isinstance(answer, Refusal) for answer in cluster.answers.values())
+    assert len(requests) == sum(not isinstance(answer, Refusal) for answer in cluster.responses.values())
     return found
 
 

@@ -26,7 +26,7 @@ from weaveipam.core.protocol.requests.pools import (
 from weaveipam.core.protocol.requests.remote import GetReport
 from weaveipam.core.protocol.requests.status import GetMembers, GetRing, GetStatus
 from weaveipam.core.protocol.values import NAMES, RingId
-from weaveipam.daemon.http.documents import answer_document
+from weaveipam.daemon.http.documents import response_document
 
 OWN = parse_pool({"name": "names", "ranges": ["100::/64"]})
 """As the manual of earlier releases told operators to create it."""
@@ -62,8 +62,8 @@ def test_all_daemons_need_it_at_once(cluster: MakeCluster, make_pool: MakePool, 
     keys = [made.ask(name, Allocate("claim", cluster_wide=True)) for name in names[:3]]
     made.run(2)
 
-    assert all(isinstance(made.answers.get(number), Allocated) for number in (*pods, *keys))
-    assert len({made.answers[number].allocation.given for number in keys}) == 1
+    assert all(isinstance(made.responses.get(number), Allocated) for number in (*pods, *keys))
+    assert len({made.responses[number].allocation.given for number in keys}) == 1
 
 
 def test_the_refusal_says_that_a_decision_is_missing(three: Cluster) -> None:
@@ -87,7 +87,7 @@ def test_no_answer_shows_it(three: Cluster) -> None:
     three.run(30)
     queries = (GetStatus(), GetPools(), GetNetworks(), GetMembers(), GetCheck(), GetAllocations())
     more = (GetRing(RingId("default", Family.V6)), GetLeaveProgress())
-    text = json.dumps([answer_document(three.answer("a", query)) for query in (*queries, *more)])
+    text = json.dumps([response_document(three.answer("a", query)) for query in (*queries, *more)])
     text += str([report for _, report in three.reports if report.event != "decided"])
 
     assert "100::" not in text

@@ -127,7 +127,7 @@ def test_a_name_at_an_isolated_node_waits(three: Cluster) -> None:
     three.run(2)
     three.cut = set()
     three.run(10)
-    assert isinstance(three.answers[number], Allocated)
+    assert isinstance(three.responses[number], Allocated)
     assert [("b", first)] == used(three, "pod-2")
 
 
@@ -139,7 +139,7 @@ def test_a_name_waits_for_its_grant(three: Cluster) -> None:
     number = three.ask("b", sticky("pod-2", wait_s=60.0))
     three.run(15)
 
-    assert number not in three.answers
+    assert number not in three.responses
     assert [] == used(three, "name/db-0")  # it is on its way
     three.drop = lambda _name, _send: False
     three.crash("b")
@@ -177,11 +177,11 @@ def test_two_nodes_ask_for_one_name(three: Cluster) -> None:
     three.drop = lambda name, send: name == "a" and says(send, Grant)
     numbers = [three.ask("b", sticky("pod-2", wait_s=20.0)), three.ask("c", sticky("pod-3", wait_s=20.0))]
     three.run(10)
-    assert not any(number in three.answers for number in numbers)
+    assert not any(number in three.responses for number in numbers)
 
     three.drop = lambda _name, _send: False
     three.run(12)
-    refusals = [one for number in numbers if isinstance(one := three.answers[number], Refusal)]
+    refusals = [one for number in numbers if isinstance(one := three.responses[number], Refusal)]
     assert [Reason.IN_USE] == [refusal.reason for refusal in refusals]
 
 
@@ -218,7 +218,7 @@ def test_a_name_does_not_move_out_of_reach_of_a_drain(three: Cluster, make_pool:
 
     assert isinstance(refusal, Refusal)
     assert Reason.IN_USE is refusal.reason
-    assert PoolChanged(None) == three.answers[change]
+    assert PoolChanged(None) == three.responses[change]
 
 
 def test_a_leaver_transfers_names(three: Cluster) -> None:
@@ -494,7 +494,7 @@ def test_others_do_not_get_the_addresses_of_a_moving_name(three: Cluster) -> Non
     three.run(10)
 
     assert first not in others
-    assert [("b", first)] == used(three, "pod-2"), three.answers[moves]
+    assert [("b", first)] == used(three, "pod-2"), three.responses[moves]
 
 
 def test_a_name_may_arrive_after_its_client_has_gone(three: Cluster) -> None:

@@ -50,7 +50,7 @@ def cluster_key(key: str) -> Allocate:
 def ask(it: Cluster, daemon: str, request: Allocate) -> Any:
     """The answer to a request, which may have to wait."""
     number = it.ask(daemon, request, wait_s=5)
-    return it.answers[number]
+    return it.responses[number]
 
 
 def address(answer: Any) -> int:
@@ -86,7 +86,7 @@ def test_new_names_are_served_while_their_owner_is_off(off_s: int) -> None:
     numbers = [it.ask("bcde"[index // 2 % 4], request) for index, request in enumerate(requests)]
     it.run(2)
 
-    assert len({address(it.answers.get(number)) for number in numbers}) == 40
+    assert len({address(it.responses.get(number)) for number in numbers}) == 40
 
 
 @pytest.mark.slow
@@ -159,7 +159,7 @@ def test_a_refused_name_leaves_no_record() -> None:
     it = formed()
     held = [it.ask("b", Allocate(f"k{index}", wait_s=5.0)) for index in range(256)]
     it.run(8)
-    assert all(isinstance(it.answers[number], Allocated) for number in held)
+    assert all(isinstance(it.responses[number], Allocated) for number in held)
 
     assert ask(it, "c", sticky("db")).reason is Reason.EXHAUSTED
     it.run(3)
@@ -198,7 +198,7 @@ def test_a_sticky_name_keeps_its_address_when_its_node_is_removed(*, is_running:
     others = [it.ask("b", Allocate(f"k{index}", wait_s=5.0)) for index in range(256)]
     it.run(10)
 
-    assert sum(isinstance(it.answers[number], Allocated) for number in others) == 255
+    assert sum(isinstance(it.responses[number], Allocated) for number in others) == 255
     assert address(ask(it, "c", sticky("db", "next"))) == had
 
 
@@ -342,4 +342,4 @@ def test_waiting_clients_do_not_interrupt_a_slow_decision(daemons: str) -> None:
     numbers = [it.ask(name, replace(cluster_key(name), wait_s=8.0)) for name in daemons]
     it.run(8.1)
 
-    assert len({address(it.answers[number]) for number in numbers}) == len(daemons)
+    assert len({address(it.responses[number]) for number in numbers}) == len(daemons)

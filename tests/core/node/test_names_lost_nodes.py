@@ -167,7 +167,7 @@ def test_a_release_is_answered_when_the_electors_have_it(through: str) -> None:
         if not through:
             return it.answer("b", request)
         found = it.answer(through, AskMembers(request, names=("b",), wait_s=5.0))
-        return found if isinstance(found, Refusal) else found.answers[0].answer
+        return found if isinstance(found, Refusal) else found.responses[0].response
 
     it.lose(NameRequest)
     assert "release of name db needs a majority of the electors" in answer().detail
@@ -231,12 +231,12 @@ def test_a_name_survives_its_node_from_the_first_answer_on() -> None:
     it = formed()
     it.delay = lambda _name, send: 0.3 * tells(send, NameAction.STORE)
     number = it.ask("b", sticky("db"))
-    it.dies = lambda name: name == "b" and number in it.answers
-    it.drop = lambda name, _send: name == "b" and number in it.answers
+    it.dies = lambda name: name == "b" and number in it.responses
+    it.drop = lambda name, _send: name == "b" and number in it.responses
     it.run(2)
     remove(it, "b", "a")
 
-    assert given(it, "c", sticky("db", "next")) == it.answers[number].allocation.given[0].range.start
+    assert given(it, "c", sticky("db", "next")) == it.responses[number].allocation.given[0].range.start
 
 
 def test_no_client_gets_addresses_that_the_electors_lack() -> None:
@@ -336,7 +336,7 @@ def test_a_name_in_use_survives_a_leave_that_does_not_end(lost: str) -> None:
     it.lose(Grant)
     it.ask("b", Leave(), wait_s=3)
     grants = (message for _, send in it.sent for message in messages(send) if isinstance(message, Grant))
-    receiver = next(grant.runs[0].owner.name for grant in grants if grant.leases)
+    receiver = next(grant.runs[0].owner.name for grant in grants if grant.allocations)
     gone = "b" if lost == "donor" else receiver
     others = [name for name in "acde" if name != gone]
     remove(it, gone, others[0])

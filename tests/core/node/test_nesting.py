@@ -273,8 +273,8 @@ def test_of_two_overlapping_children_one_is_created(nested: Nested) -> None:
     )
     numbers = [it.ask("a", ChangePool("n", None, one)), it.ask("b", ChangePool("m", None, other))]
     it.run(12)
-    assert 1 == sum(isinstance(it.answers[number], PoolChanged) for number in numbers)
-    assert 1 == sum(isinstance(it.answers[number], Refusal) for number in numbers)
+    assert 1 == sum(isinstance(it.responses[number], PoolChanged) for number in numbers)
+    assert 1 == sum(isinstance(it.responses[number], Refusal) for number in numbers)
     nested.check()
 
 
@@ -297,9 +297,9 @@ def test_allocations_while_children_are_created_and_deleted(nested: Nested) -> N
         for where, key in keys:
             it.answer(where, Release(key))
         it.run(6)
-        assert isinstance(it.answers[change], PoolChanged)
+        assert isinstance(it.responses[change], PoolChanged)
         nested.check()
-    given = [answer.allocation for answer in it.answers.values() if isinstance(answer, Allocated)]
+    given = [answer.allocation for answer in it.responses.values() if isinstance(answer, Allocated)]
     inside = parse_range("10.8.0.0/25")[1]
     assert given
     assert all(inside.covers(allocation.addresses[0].range) for allocation in given)

@@ -111,7 +111,7 @@ def test_two_members_can_create_one_network(three: Cluster) -> None:
     it = three
     numbers = [it.ask(name, ChangeNetwork("red", exists=True)) for name in "ab"]
     it.run(12)
-    assert [NetworkChanged("red", exists=True)] * 2 == [it.answers[number] for number in numbers]
+    assert [NetworkChanged("red", exists=True)] * 2 == [it.responses[number] for number in numbers]
     assert all(
         ["default", "red"] == [network_view.name for network_view in networks_at(it, name)] for name in "abc"
     )
@@ -152,7 +152,7 @@ def test_a_pool_is_created_while_its_network_is_deleted(three: Cluster, make_poo
     pool = it.ask("a", ChangePool("r", None, red))
     end = it.ask("b", ChangeNetwork("red", exists=False))
     it.run(12)
-    answers = [it.answers[pool], it.answers[end]]
+    answers = [it.responses[pool], it.responses[end]]
     (lost,) = [answer for answer in answers if isinstance(answer, Refusal)]
     assert lost.reason in {Reason.NOT_FOUND, Reason.IN_USE}
     names = {

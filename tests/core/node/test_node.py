@@ -110,8 +110,8 @@ def test_waits_for_every_seed(cluster: MakeCluster, make_pool: MakePool) -> None
 
     assert not two.status("a").ready
     assert "seed c has not responded" in two.status("a").why_not_ready
-    assert isinstance(two.answers[number], Refusal)
-    assert two.answers[number].reason is Reason.NOT_READY
+    assert isinstance(two.responses[number], Refusal)
+    assert two.responses[number].reason is Reason.NOT_READY
 
 
 def test_seeds_with_different_lists_do_not_form(cluster: MakeCluster, make_pool: MakePool) -> None:
@@ -177,7 +177,7 @@ def test_local_allocation_sends_nothing(three: Cluster) -> None:
     before = len(three.sent)
     number = three.ask("a", Allocate("k"))
 
-    assert isinstance(three.answers[number], Allocated)
+    assert isinstance(three.responses[number], Allocated)
     assert before == len(three.sent)
 
 
@@ -190,7 +190,7 @@ def test_exact_exhaustion(cluster: MakeCluster, make_pool: MakePool, seed: int, 
     small.run(10)
     numbers = [small.ask("abc"[i % 3 if seed % 2 else 0], Allocate(f"k{i}", wait_s=30)) for i in range(64)]
     small.run(30)
-    answers = [small.answers[number] for number in numbers]
+    answers = [small.responses[number] for number in numbers]
 
     assert [answer for answer in answers if not isinstance(answer, Allocated)] == []
     assert len(set(starts(*(answer.allocation for answer in answers)))) == 64
@@ -263,7 +263,7 @@ def test_a_grant_survives_a_crash_of_its_sender(three: Cluster) -> None:
     three.drop = lambda _name, _send: False
     three.run(10)
 
-    assert all(isinstance(three.answers[number], Allocated) for number in numbers)
+    assert all(isinstance(three.responses[number], Allocated) for number in numbers)
     assert [three.status(name).outgoing for name in "abc"] == [0, 0, 0]
 
 
@@ -367,7 +367,7 @@ def test_release_while_waiting_leaves_nothing(cluster: MakeCluster, make_pool: M
     lone.add("b", seeds="a,b", join="a", pools=(make_pool("p", "10.0.0.0/24"),))
     lone.run(5)
 
-    assert isinstance(lone.answers[number], Refusal)
+    assert isinstance(lone.responses[number], Refusal)
     assert lone.answer("a", GetAllocations()).allocations == ()
 
 
@@ -469,7 +469,7 @@ def test_impossible_requests_are_refused_at_once(three: Cluster, request_: Reque
     """The refusal has the reason. If it follows from the pools, it takes one round trip to the electors."""
     number = three.ask("a", request_, 0.01)
 
-    refusal = three.answers[number]
+    refusal = three.responses[number]
     assert isinstance(refusal, Refusal)
     assert refusal.reason is reason
 
@@ -481,7 +481,7 @@ def test_an_invalid_wait_ends_at_once(cluster: MakeCluster) -> None:
     numbers = [lone.ask("a", Allocate("k", wait_s=wait_s)) for wait_s in (math.nan, -math.inf, -1.0)]
     lone.run(0.1)
 
-    assert [Reason.NOT_READY] * 3 == [lone.answers[number].reason for number in numbers]
+    assert [Reason.NOT_READY] * 3 == [lone.responses[number].reason for number in numbers]
 
 
 def test_a_block_is_aligned_and_belongs_to_its_key(three: Cluster) -> None:
@@ -538,11 +538,11 @@ def test_a_waiting_request_gets_a_released_address(cluster: MakeCluster, make_po
         full.allocate("ab"[i % 2], f"k{i}")
     full.lose(SpaceRequest)
     number = full.ask("a", Allocate("k4", wait_s=60), wait_s=0.1)
-    assert number not in full.answers
+    assert number not in full.responses
     full.answer("a", Release(key="k0"))
     full.run(10)
 
-    assert isinstance(full.answers[number], Allocated)
+    assert isinstance(full.responses[number], Allocated)
 
 
 def test_a_clone_of_a_daemon_is_reported(three: Cluster) -> None:
@@ -695,7 +695,7 @@ def test_a_refill_during_a_search_causes_no_busy_loop(cluster: MakeCluster, make
     numbers = [two.ask("a", Allocate(f"late{i}", wait_s=0.5), wait_s=0.27) for i in range(20)]
     two.run(1)
 
-    assert {Refusal} == {type(two.answers[number]) for number in numbers}
+    assert {Refusal} == {type(two.responses[number]) for number in numbers}
 
 
 def test_a_search_waits_for_a_member_that_is_not_ready(cluster: MakeCluster, make_pool: MakePool) -> None:
@@ -710,11 +710,11 @@ def test_a_search_waits_for_a_member_that_is_not_ready(cluster: MakeCluster, mak
     for i in range(own):
         two.allocate("a", f"k{i}")
     number = two.ask("a", Allocate("one more"), wait_s=0.5)
-    assert number not in two.answers
+    assert number not in two.responses
     assert two.status("b").state == "syncing"
     two.run(5)
 
-    assert isinstance(two.answers[number], Allocated)
+    assert isinstance(two.responses[number], Allocated)
 
 
 @pytest.mark.slow
@@ -747,8 +747,8 @@ def test_a_request_from_before_the_birth_finds_an_owner(cluster: MakeCluster, ma
     two.add("b", seeds="a,b", join="a", pools=pools)
     two.run(5)
 
-    assert isinstance(two.answers[number], Allocated)
-    assert [far] == starts(two.answers[number].allocation)
+    assert isinstance(two.responses[number], Allocated)
+    assert [far] == starts(two.responses[number].allocation)
 
 
 def test_messages_to_one_member_share_a_datagram(three: Cluster) -> None:

@@ -174,8 +174,8 @@ def test_a_pre_allocated_address_does_not_wait_for_others(cluster: MakeCluster, 
     others = [made.ask("a", Allocate(f"k{number}", wants=(Want(),))) for number in range(4)]
     vm = made.ask("a", Allocate("vm", wants=(Want(),), name="vm"))
     made.add("b", seeds="a,b", join="a,b", pools=(pool,))
-    while not any(other in made.answers for other in others):
+    while not any(other in made.responses for other in others):
         made.run(0.001)
 
-    assert [1] == numbers(made.answers[vm])
-    assert not all(other in made.answers for other in others)
+    assert [1] == numbers(made.responses[vm])
+    assert not all(other in made.responses for other in others)

@@ -120,10 +120,10 @@ def test_a_drained_pool_is_deleted_once_it_is_empty(three: Cluster, make_pool: M
     number = it.ask("a", ChangePool("p", held, None, drain=True, wait_s=60), wait_s=3)
     refused = it.answer("c", Allocate("late", wait_s=1))
     assert isinstance(refused, Refusal)
-    assert number not in it.answers
+    assert number not in it.responses
     it.answer("b", Release("web"))
     it.run(5)
-    assert PoolChanged(None) == it.answers[number]
+    assert PoolChanged(None) == it.responses[number]
     assert () == pools_at(it, "a") == pools_at(it, "c")
 
 
@@ -140,10 +140,10 @@ def test_other_changes_pass_a_drain_at_the_same_daemon(three: Cluster, make_pool
     assert isinstance(it.answer("c", Allocate("late", wait_s=1)), Refusal)
     it.answer("c", Release("mail"))
     it.run(15)
-    assert (PoolChanged(None), False) == (it.answers[second], first in it.answers)
+    assert (PoolChanged(None), False) == (it.responses[second], first in it.responses)
     it.answer("b", Release("web"))
     it.run(15)
-    assert PoolChanged(None) == it.answers[first]
+    assert PoolChanged(None) == it.responses[first]
 
 
 def test_a_draining_pool_does_not_allocate_released_addresses(three: Cluster, make_pool: MakePool) -> None:
@@ -195,7 +195,7 @@ def test_a_withdrawn_change_keeps_cooldowns(three: Cluster, make_pool: MakePool)
     number = it.ask("a", ChangePool("p", held, None, drain=True, wait_s=2), wait_s=1)
     it.answer("b", Release("while"))
     it.run(2)
-    assert isinstance(it.answers[number], Refusal)
+    assert isinstance(it.responses[number], Refusal)
     fresh = [it.allocate("b", f"k{index}").addresses[0].range for index in range(8)]
     assert gone.isdisjoint(fresh)
 
@@ -210,7 +210,7 @@ def test_of_two_conflicting_changes_one_succeeds(three: Cluster, make_pool: Make
     one, other = make_pool("q", "10.8.0.0/24"), make_pool("q", "10.9.0.0/24")
     numbers = [it.ask("a", ChangePool("q", None, one)), it.ask("b", ChangePool("q", None, other))]
     it.run(12)
-    answers = [it.answers[number] for number in numbers]
+    answers = [it.responses[number] for number in numbers]
     (won,) = [answer for answer in answers if isinstance(answer, PoolChanged)]
     (lost,) = [answer for answer in answers if isinstance(answer, Refusal)]
     assert Reason.CONFLICT is lost.reason
@@ -261,7 +261,7 @@ def test_an_accepted_change_is_not_called_withdrawn(three: Cluster, make_pool: M
     it.drop = lambda _name, _send: False
     it.run(20)
     assert fresh in pools_at(it, "a")
-    assert PoolChanged(fresh) == it.answers[number]
+    assert PoolChanged(fresh) == it.responses[number]
 
 
 @pytest.mark.slow
@@ -271,7 +271,7 @@ def test_withheld_addresses_are_allocated_again(three: Cluster, make_pool: MakeP
     held = make_pool("p", "10.0.0.0/24")
     it.drop = lambda name, send: name == "c" and send.target.host == "a"
     number = it.ask("c", ChangePool("p", held, None, wait_s=60))
-    while number not in it.answers and not it.status("b").pools[0].withheld:
+    while number not in it.responses and not it.status("b").pools[0].withheld:
         it.run(0.001)
     it.crash("c")
     it.drop = lambda _name, _send: False
@@ -340,10 +340,10 @@ def test_a_change_that_may_be_accepted_is_not_withdrawn(three: Cluster, make_poo
     fresh = make_pool("q", "10.9.0.0/26")
     it.lose(Accept)
     number = it.ask("a", ChangePool("q", None, fresh, wait_s=1), wait_s=3)
-    assert number not in it.answers
+    assert number not in it.responses
     it.drop = lambda _name, _send: False
     it.run(5)
-    assert PoolChanged(fresh) == it.answers[number]
+    assert PoolChanged(fresh) == it.responses[number]
 
 
 def test_allocations_in_open_grants_are_in_use(three: Cluster, make_pool: MakePool) -> None:
@@ -381,7 +381,7 @@ def test_allocations_do_not_arrive_while_a_pool_is_deleted(three: Cluster, make_
     ]
     it.run(10)
 
-    refusal = it.answers[number]
+    refusal = it.responses[number]
     assert isinstance(refusal, Refusal)
     assert "at c by disk" in refusal.detail
     assert ["disk"] == [

@@ -321,8 +321,8 @@ def test_a_starting_daemon_confirms_no_release_of_a_key_that_its_disk_lacks(thre
     three.hosts["c"].disk = snapshot
     three.start("c")
 
-    refusal = three.answers[three.submit("c", Release(key="later"))]
+    refusal = three.responses[three.submit("c", Release(key="later"))]
 
     assert isinstance(refusal, Refusal)
     assert refusal.reason is Reason.NOT_READY
-    assert isinstance(three.answers[three.submit("c", Release(key="cni/gone"))], Released)
+    assert isinstance(three.responses[three.submit("c", Release(key="cni/gone"))], Released)

@@ -11,7 +11,7 @@ from ring.address import Family, Range
 from support.cluster import Cluster, MakeCluster
 from weaveipam import __version__
 from weaveipam.core.protocol.keys import cluster_name
-from weaveipam.core.protocol.messages.remote import RemoteAnswer
+from weaveipam.core.protocol.messages.remote import RemoteResponse
 from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release, Released
@@ -19,8 +19,8 @@ from weaveipam.core.protocol.requests.conflicts import Check, ReportVanished
 from weaveipam.core.protocol.requests.remote import (
     AskMembers,
     GetReport,
-    MemberAnswers,
     MemberRequest,
+    MemberResponses,
     SilentMember,
 )
 from weaveipam.core.protocol.values import NAMES, Loan, MemberState, Pool, PoolRange, RingId
@@ -29,19 +29,21 @@ from weaveipam.core.state.sticky_names import name_address
 WEB = (("namespace", "db"), ("pod", "web-0"))
 
 
-def ask(cluster: Cluster, at: str, request: MemberRequest, *names: str, wait_s: float = 2.0) -> MemberAnswers:
+def ask(
+    cluster: Cluster, at: str, request: MemberRequest, *names: str, wait_s: float = 2.0
+) -> MemberResponses:
     """The answers of members, complete or not."""
     answer = cluster.answer(at, AskMembers(request, names, wait_s))
-    assert isinstance(answer, MemberAnswers), answer
+    assert isinstance(answer, MemberResponses), answer
     return answer
 
 
-def found(answers: MemberAnswers) -> list[tuple[str, str]]:
+def found(answers: MemberResponses) -> list[tuple[str, str]]:
     """The member and the key of each allocation in some answers."""
     return [
         (answer.peer.name, allocation.key)
-        for answer in answers.answers
-        for allocation in getattr(answer.answer, "allocations", ())
+        for answer in answers.responses
+        for allocation in getattr(answer.response, "allocations", ())
     ]
 
 
@@ -58,8 +60,8 @@ def test_an_address_is_found_from_any_node(three: Cluster) -> None:
         answers = ask(three, name, query_of(allocation))
 
         assert found(answers) == [("a", "k")]
-        assert len(answers.answers) == (1 if name == "a" else 2)
-        assert answers.answers[0].answer.allocations == (allocation,)  # type: ignore[union-attr]
+        assert len(answers.responses) == (1 if name == "a" else 2)
+        assert answers.responses[0].response.allocations == (allocation,)  # type: ignore[union-attr]
     assert allocation.since == 1_700_000_000
 
 
@@ -108,7 +110,7 @@ def test_an_earlier_identity_is_named(three: Cluster) -> None:
 
     answers = ask(three, "a", GetAllocations(key="k"))
 
-    assert [answer.peer.name for answer in answers.answers] == ["a", "b", "c"]
+    assert [answer.peer.name for answer in answers.responses] == ["a", "b", "c"]
     (silent,) = answers.silent
     assert silent == SilentMember(earlier, MemberState.DEAD, 0.0, earlier=True, advice=silent.advice)
     assert silent.advice.endswith(f"run weaveipam peer remove {earlier}")
@@ -133,14 +135,14 @@ def test_members_of_which_only_addresses_are_known_are_listed(three: Cluster) ->
 def test_a_release_is_done_once(three: Cluster) -> None:
     """If the answer is lost, the repeated request gets it again, although nothing is left to release."""
     three.allocate("b", "k")
-    three.lose(RemoteAnswer)
+    three.lose(RemoteResponse)
     number = three.ask("a", AskMembers(Release(key="k"), ("b",), wait_s=5.0), wait_s=1.0)
     three.drop = lambda _name, _send: False
     three.run(2)
 
-    (answer,) = three.answers[number].answers
-    assert isinstance(answer.answer, Released)
-    assert [allocation.key for allocation in answer.answer.allocations] == ["k"]
+    (answer,) = three.responses[number].responses
+    assert isinstance(answer.response, Released)
+    assert [allocation.key for allocation in answer.response.allocations] == ["k"]
     assert found(ask(three, "a", GetAllocations())) == []
 
 
@@ -156,7 +158,7 @@ def test_a_range_is_listed_by_its_owners(three: Cluster) -> None:
     second = ask(three, "a", replace(query, after=("default", found(first)[-1][1])), "b")
 
     assert found(first) + found(second) == [("b", "k2"), ("b", "k3"), ("b", "last")]
-    assert {answer.peer.name for answer in first.answers} == {"a", "b"}
+    assert {answer.peer.name for answer in first.responses} == {"a", "b"}
 
 
 @pytest.mark.parametrize("is_used", [False, True])
@@ -201,7 +203,7 @@ def test_all_users_of_a_range_are_asked(three: Cluster) -> None:
         three.running(owner)._local.lend([Lent(loan, three.hosts[user].peer, 1)], three.now + 60)
     query = GetAllocations(within=(Family.V4, Range(half[0].start, half[-1].stop)))
 
-    asked = {answer.peer.name for answer in ask(three, others[0], query).answers}
+    asked = {answer.peer.name for answer in ask(three, others[0], query).responses}
 
     assert len(owners) > 3
     assert asked == {*owners, *others[: len(owners)]}
@@ -214,8 +216,8 @@ def test_a_list_has_pages(three: Cluster) -> None:
     keys: list[str] = []
     after = None
     while True:
-        (answer,) = ask(three, "a", GetAllocations(after=after, limit=3), "b").answers
-        page: Any = answer.answer
+        (answer,) = ask(three, "a", GetAllocations(after=after, limit=3), "b").responses
+        page: Any = answer.response
         keys += [allocation.key for allocation in page.allocations]
         if not page.more:
             break
@@ -240,7 +242,7 @@ def test_a_refusal_names_its_member(three: Cluster) -> None:
     """One member cannot answer, and the others do."""
     answers = ask(three, "a", GetAllocations(pool="nope"))
 
-    assert [answer.answer.reason for answer in answers.answers] == ["no-such-pool"] * 3  # type: ignore[union-attr]
+    assert [answer.response.reason for answer in answers.responses] == ["no-such-pool"] * 3  # type: ignore[union-attr]
 
 
 def test_an_address_without_owner(three: Cluster) -> None:
@@ -255,10 +257,10 @@ def test_vanished_pods_are_in_the_report_of_their_member(three: Cluster) -> None
     three.allocate("a", "cni/net/c1/eth0")
     here = three.answer("a", ReportVanished(("cni/net/c1/eth0", "cni/net/c2/eth0")))
     assert isinstance(here, Check)
-    (answer,) = [each for each in ask(three, "c", GetReport(check=True)).answers if each.peer.name == "a"]
+    (answer,) = [each for each in ask(three, "c", GetReport(check=True)).responses if each.peer.name == "a"]
 
     assert ["pod-gone"] == [problem.kind for problem in here.problems]
-    assert here.problems == answer.answer.problems  # type: ignore[union-attr]
+    assert here.problems == answer.response.problems  # type: ignore[union-attr]
     assert Check(()) == three.answer("a", ReportVanished(()))
 
 
@@ -267,7 +269,7 @@ def test_all_members_report(three: Cluster) -> None:
     three.allocate("a", "k")
     three.allocate("b", "l")
     three.answer("b", Release(key="l"))
-    reports = [answer.answer for answer in ask(three, "c", GetReport(check=True)).answers]
+    reports = [answer.response for answer in ask(three, "c", GetReport(check=True)).responses]
 
     counts = [count for report in reports for count in report.counts]  # type: ignore[union-attr]
     assert {(count.pool, count.size) for count in counts} == {("p", 256)}
@@ -289,6 +291,6 @@ def test_reserved_addresses_are_counted(cluster: MakeCluster) -> None:
     made.form("ab", Pool("p", "default", (part,)))
     made.run(5)
 
-    reports = [answer.answer for answer in ask(made, "a", GetReport()).answers]
+    reports = [answer.response for answer in ask(made, "a", GetReport()).responses]
 
     assert [(report.counts[0].size, report.counts[0].reserved) for report in reports] == [(256, 200)] * 2  # type: ignore[union-attr]

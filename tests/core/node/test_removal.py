@@ -327,11 +327,11 @@ def test_a_minority_of_electors_admits_nobody(three: Cluster) -> None:
     it.cut = {"b", "c"}
     number = it.ask("d", Allocate("k", wait_s=100))
     it.run(8)
-    assert number not in it.answers
+    assert number not in it.responses
     assert "b, c" in it.status("d").why_not_ready
     it.cut = set()
     it.run(8)
-    assert number in it.answers
+    assert number in it.responses
 
 
 def test_a_newcomer_says_what_its_electors_wait_for(upgraded: Cluster, make_pool: MakePool) -> None:

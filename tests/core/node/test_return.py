@@ -124,11 +124,11 @@ def test_an_owner_can_answer_until_the_deadline(three: Cluster) -> None:
     it = three
     old = returned_unheard(it)
     number = it.ask("c", Allocate("box"), wait_s=3.0)
-    assert number not in it.answers
+    assert number not in it.responses
     it.drop = lambda _name, _send: False
     it.run(4.5)
 
-    assert address_of(it.answers[number].allocation) == old
+    assert address_of(it.responses[number].allocation) == old
 
 
 def test_without_the_owners_answer_a_key_gets_a_free_address(three: Cluster) -> None:
@@ -149,7 +149,7 @@ def test_a_request_does_not_wait_for_a_dead_owner(three: Cluster) -> None:
     it.run(20)
     number = it.ask("c", Allocate("box"))
 
-    assert address_of(it.answers[number].allocation) != old
+    assert address_of(it.responses[number].allocation) != old
 
 
 def test_a_durable_allocation_does_not_change_without_an_answer(three: Cluster) -> None:

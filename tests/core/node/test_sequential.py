@@ -151,7 +151,7 @@ def test_simultaneous_requests_get_different_addresses(three: Cluster) -> None:
     numbers = [three.ask("abc"[count % 3], Allocate(f"k{count}", wait_s=10)) for count in range(30)]
     three.run(10)
 
-    assert list(range(30)) == sorted(number(three.answers[request_id]) for request_id in numbers)
+    assert list(range(30)) == sorted(number(three.responses[request_id]) for request_id in numbers)
 
 
 @pytest.mark.slow
@@ -162,7 +162,7 @@ def test_sequential_pools_work_on_a_bad_network(cluster: MakeCluster, make_pool:
     numbers = [made.ask("abc"[count % 3], Allocate(f"k{count}", wait_s=60)) for count in range(64)]
     made.run(60)
 
-    assert list(range(64)) == sorted(number(made.answers[request_id]) for request_id in numbers)
+    assert list(range(64)) == sorted(number(made.responses[request_id]) for request_id in numbers)
 
 
 def test_all_addresses_of_a_sequential_pool_can_be_allocated(
@@ -202,7 +202,7 @@ def test_both_families_are_allocated_in_sequence(cluster: MakeCluster, make_pool
 
     numbers = [made.ask("cab"[count % 3], Allocate(f"k{count}", wait_s=10)) for count in range(6)]
     made.run(10)
-    pairs = [made.answers[request_id].allocation.addresses for request_id in numbers]
+    pairs = [made.responses[request_id].allocation.addresses for request_id in numbers]
     assert list(range(6)) == sorted(v4.range.start - BASE for v4, _ in pairs)
     assert list(range(6)) == sorted(v6.range.start - what.start for _, v6 in pairs)
 
@@ -252,7 +252,7 @@ def test_the_messages_with_many_owners(cluster: MakeCluster, make_pool: MakePool
     since = len(made.sent)
     begun = made.now
     number = made.ask("f", Allocate("last", wait_s=10))
-    while number not in made.answers:
+    while number not in made.responses:
         made.run(0.001)
     assert made.now - begun < 0.008
     made.run(0.2)
@@ -271,6 +271,6 @@ def test_the_order_changes_during_a_search(cluster: MakeCluster, make_pool: Make
     three.run(2)
     three.lose()
 
-    answers = [three.answers[first], *(three.answer("c", Allocate(f"k{index}")) for index in range(5))]
+    answers = [three.responses[first], *(three.answer("c", Allocate(f"k{index}")) for index in range(5))]
 
     assert len(set(map(number, answers))) == 6

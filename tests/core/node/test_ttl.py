@@ -166,10 +166,10 @@ def test_allocations_do_not_expire_before_a_daemon_serves(cluster: MakeCluster, 
         made.crash(name)
     made.start("a")  # alone: it waits for a while before it serves
     number = made.ask("a", Allocate("k", wait_s=60.0), wait_s=1.5)
-    assert number not in made.answers
+    assert number not in made.responses
     made.run(60)
 
-    assert made.answers[number].allocation == first.allocation
+    assert made.responses[number].allocation == first.allocation
 
 
 def test_an_old_time_does_not_end_a_new_allocation(three: Cluster) -> None:

@@ -44,10 +44,10 @@ from weaveipam.core.protocol.values import (
     Allocation,
     Assigned,
     Attributes,
-    BirthBallot,
     ClusterGenesis,
     CoolingRange,
     Endpoint,
+    GenesisBallot,
     Loan,
     MemberState,
     Pool,
@@ -138,7 +138,7 @@ def pool_range(family: Family) -> st.SearchStrategy[PoolRange]:
 
 HINT = st.builds(FreeHint, TEXT, FAMILY, st.integers(0, 129))
 POOL = st.builds(Pool, TEXT, TEXT, some(FAMILY.flatmap(pool_range)))
-BIRTH_BALLOT = st.builds(BirthBallot, st.integers(1, ROUND_MAX), PEER)
+BIRTH_BALLOT = st.builds(GenesisBallot, st.integers(1, ROUND_MAX), PEER)
 BIRTH = st.builds(ClusterGenesis, st.binary(min_size=16, max_size=16), some(PEER), some(POOL))
 ACCEPTED = st.tuples(BIRTH_BALLOT, BIRTH) | st.just((None, None))
 RUMOUR = st.builds(membership.Rumour, PEER, ENDPOINT, st.sampled_from(MemberState), U64, TEXT)
@@ -235,8 +235,8 @@ MESSAGES: dict[type, st.SearchStrategy[Message]] = {
         st.none() | st.builds(requests.Release, st.none() | TEXT, st.none() | ADDRESS),
         st.none() | st.builds(GetReport, st.booleans()),
     ),
-    remote.RemoteAnswer: st.builds(
-        remote.RemoteAnswer,
+    remote.RemoteResponse: st.builds(
+        remote.RemoteResponse,
         U64,
         st.none() | st.builds(Refused, TEXT, TEXT),
         st.none() | ALLOCATIONS,
@@ -970,18 +970,18 @@ class TestDigests:
 
     def test_cluster_id_is_stable(self) -> None:
         """It is a hash of the birth's bytes, which are the same on every build."""
-        birth = ClusterGenesis(bytes(range(16)), (ME,), ())
+        genesis = ClusterGenesis(bytes(range(16)), (ME,), ())
         content = msgpack.packb([bytes(range(16)), [["node-1", 1 << 60]], []])
 
-        assert blake2b(content, digest_size=8, person=b"birth").digest() == codec.cluster_id(birth)
+        assert blake2b(content, digest_size=8, person=b"birth").digest() == codec.cluster_id(genesis)
 
     def test_a_birth_with_pools_is_hashed_as_in_every_release(self) -> None:
         """Otherwise a cluster would get another id with an upgrade."""
-        birth = ClusterGenesis(
+        genesis = ClusterGenesis(
             bytes(16), (ME,), (Pool("p", "default", (PoolRange(Family.V4, Range(0, 256), 24),)),)
         )
 
-        assert (codec.cluster_id(birth).hex(), codec.digest_key(birth).hex()[:16]) == (
+        assert (codec.cluster_id(genesis).hex(), codec.digest_key(genesis).hex()[:16]) == (
             "ee1fdae5cfcee6ec",
             "7573f4bc36314f34",
         )
@@ -1016,7 +1016,7 @@ class TestDigests:
     def test_the_key_of_digests_needs_the_nonce(self) -> None:
         """Only members know the nonce, so nobody else can construct equal digests."""
         births = [ClusterGenesis(bytes(15) + bytes((last,)), (ME,), ()) for last in range(2)]
-        digests = {codec.member_digest(ME, HERE.endpoint, 0, codec.digest_key(birth)) for birth in births}
+        digests = {codec.member_digest(ME, HERE.endpoint, 0, codec.digest_key(genesis)) for genesis in births}
 
         assert 2 == len(digests) == len(dict(digests))
 
@@ -1025,7 +1025,7 @@ def test_reports_can_name_all_members() -> None:
     """Sentences in a report are much longer than other texts if a cluster is large."""
     names = ", ".join(f"node-{number}" for number in range(5000))
     report = MemberReport("1", "leaving", names, (), problems=(Problem("not-ready", names),))
-    answers = [remote.RemoteAnswer(1, report=report), remote.RemoteAnswer(2, Refused("not-ready", names))]
+    answers = [remote.RemoteResponse(1, report=report), remote.RemoteResponse(2, Refused("not-ready", names))]
 
     assert codec.decode_packet(codec.encode_packet(HERE, answers)) == (HERE, tuple(answers))
 

@@ -81,7 +81,7 @@ def world() -> World:
 
 def answers(steps: Sequence[Step]) -> list[object]:
     """The answers to clients."""
-    return [step.answer for step in steps if isinstance(step, Reply)]
+    return [step.response for step in steps if isinstance(step, Reply)]
 
 
 def needs(steps: list[Step]) -> list[Need]:
@@ -110,7 +110,7 @@ def test_a_dry_run_allocates_nothing(world: World) -> None:
         (found,) = answers(world.clients.allocate(number, block, 0.0))
         assert isinstance(found, Allocated)
         assert Range(0, 2) == found.allocation.addresses[0].range
-    assert 0 == len(world.local.leases)
+    assert 0 == len(world.local.allocations)
     world.allocate(1)
     assert needs(world.clients.allocate(3, block, 0.0)) == [Need.FREE]
 

@@ -25,10 +25,10 @@ from weaveipam.core.protocol.values import (
     PoolRange,
     RingId,
 )
-from weaveipam.core.requests.confirmation import Confirmation, OwnerAnswer
+from weaveipam.core.requests.confirmation import Confirmation, OwnerResponse
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.core.transfer.give import Donor
+from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.reclaim import Reclaimer
 
 ME, YOU = Peer("me", 1), Peer("you", 1)
@@ -57,7 +57,7 @@ class World:
         """Allocate an address to a key, whoever owns it."""
         given = tuple(Assigned("p", Family.V4, Range(start, start + size), 29, None) for start in starts)
         allocation = Allocation(key, "default", given, durable=False)
-        self.local.receive_lease(allocation)
+        self.local.receive_allocation(allocation)
         return allocation
 
     def say(self, what: Range, key: str) -> None:
@@ -85,17 +85,17 @@ def world() -> World:
 
 def test_own_addresses_need_no_confirmation(world: World) -> None:
     """The key may use them again."""
-    assert world.confirmation.of(world.hold(1, 2)) is OwnerAnswer.CONFIRMED
+    assert world.confirmation.of(world.hold(1, 2)) is OwnerResponse.CONFIRMED
 
 
 def test_containers_of_one_machine_share_an_address(world: World) -> None:
     """The owner confirms the address for their common key."""
     held = world.hold(1, 5, 6, key=shared_key("vm"))
-    assert world.confirmation.of(held) is OwnerAnswer.AWAITED
+    assert world.confirmation.of(held) is OwnerResponse.AWAITED
     world.say(Range(5, 6), shared_key("vm"))
-    assert world.confirmation.of(held) is OwnerAnswer.AWAITED
+    assert world.confirmation.of(held) is OwnerResponse.AWAITED
     world.say(Range(6, 7), shared_key("vm"))
-    assert world.confirmation.of(held) is OwnerAnswer.CONFIRMED
+    assert world.confirmation.of(held) is OwnerResponse.CONFIRMED
 
 
 def test_an_address_of_another_key_is_lost(world: World) -> None:
@@ -103,20 +103,20 @@ def test_an_address_of_another_key_is_lost(world: World) -> None:
     held = world.hold(5)
     world.say(Range(5, 6), "other")
 
-    assert world.confirmation.of(held) is OwnerAnswer.LOST
+    assert world.confirmation.of(held) is OwnerResponse.LOST
 
 
 @pytest.mark.parametrize(
     ("peer", "state", "answer"),
     [
-        (YOU, MemberState.ALIVE, OwnerAnswer.AWAITED),
-        (YOU, MemberState.SUSPECT, OwnerAnswer.AWAITED),
-        (YOU, MemberState.DEAD, OwnerAnswer.UNREACHABLE),
-        (Peer("you", 2), MemberState.ALIVE, OwnerAnswer.UNREACHABLE),
+        (YOU, MemberState.ALIVE, OwnerResponse.AWAITED),
+        (YOU, MemberState.SUSPECT, OwnerResponse.AWAITED),
+        (YOU, MemberState.DEAD, OwnerResponse.UNREACHABLE),
+        (Peer("you", 2), MemberState.ALIVE, OwnerResponse.UNREACHABLE),
     ],
 )
 def test_only_a_running_owner_is_awaited(
-    world: World, peer: Peer, state: MemberState, answer: OwnerAnswer
+    world: World, peer: Peer, state: MemberState, answer: OwnerResponse
 ) -> None:
     """A later identity of the owner does not know what the earlier one has confirmed."""
     held = world.hold(5)
@@ -127,7 +127,7 @@ def test_only_a_running_owner_is_awaited(
 
 def test_an_address_in_no_pool_is_lost(world: World) -> None:
     """No owner can confirm it, and the next pool with it may allocate it to any key."""
-    assert world.confirmation.of(world.hold(100)) is OwnerAnswer.LOST
+    assert world.confirmation.of(world.hold(100)) is OwnerResponse.LOST
 
 
 def test_the_refusal_names_the_owner(world: World) -> None:

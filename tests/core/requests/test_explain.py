@@ -96,9 +96,9 @@ def test_withheld_addresses_are_counted() -> None:
 def test_the_largest_unreachable_owners_are_named() -> None:
     """After a few names, the others are counted."""
     many = tuple(Peer(f"n{i}", 1) for i in range(7))
-    birth = replace(BIRTH, seeds=(ME, *many))
+    genesis = replace(BIRTH, seeds=(ME, *many))
     made = LocalState(ME, AllocationSettings())
-    made.join_cluster(birth)
+    made.join_cluster(genesis)
     made.merge(V4, grant(made.rings[V4], Range(0, 4), ME, many[6]))
     detail = why_none(made, AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME}).detail
 

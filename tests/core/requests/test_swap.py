@@ -29,7 +29,7 @@ def local(*taken: tuple[RingId, int]) -> tuple[LocalState, Allocation]:
         made.pools.mark_used(ring, used)
     addresses = tuple(made.pools.assigned(ring, addresses) for ring, addresses in places)
     kept = Allocation("name/web", "default", addresses, durable=True, name="web")
-    made.leases.add(kept)
+    made.allocations.add(kept)
     return made, kept
 
 
@@ -53,6 +53,6 @@ def test_replaced_addresses_cool_down() -> None:
     given = kept._replace(key="pod", addresses=(fresh, kept.addresses[-1]))
     exchange(made, kept, given, 0.0)
 
-    assert [given] == list(made.leases)
+    assert [given] == list(made.allocations)
     blue = made.pools.spaces[PoolSlice("blue", V4)]
     assert (0, [Range(1, 2)]) == (blue.used, list(blue.space.cooling_within(Range(0, 8))))

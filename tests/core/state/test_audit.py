@@ -7,8 +7,8 @@ from ring.ring import EMPTY, Peer
 from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests.conflicts import ReportVanished, UnallocatedPod
 from weaveipam.core.protocol.values import Allocation, ClusterGenesis, Loan, Pool, PoolRange, RingId
+from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.audit import audit, owned_away
-from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
@@ -30,10 +30,10 @@ def made() -> LocalState:
     """A daemon with half of two neighbouring pools. One address is in use, and another is lent."""
     local = LocalState(ME, AllocationSettings())
     local.join_cluster(BIRTH)
-    taken = LeaseManager(local).take(PoolSlice("blue", V4), 1, (), cooling=False)
+    taken = AllocationManager(local).take(PoolSlice("blue", V4), 1, (), cooling=False)
     assert taken is not None
     assigned = local.pools.assigned(V4, taken.range)
-    LeaseManager(local).lease(Allocation("k", "default", (assigned,), durable=False))
+    AllocationManager(local).add(Allocation("k", "default", (assigned,), durable=False))
     local.lend([Lent(Loan(V4, Range(5, 6), "l"), OTHER)], 100.0)
     return local
 

@@ -78,17 +78,17 @@ def test_timers_of_what_is_over_do_not_pile_up() -> None:
 def test_many_that_were_renewed_are_put_back_a_few_at_a_time() -> None:
     """So one look at `wake_at` is cheap. The result may be too early at first."""
     expirations = Expirations()
-    leases = [allocation(f"k{number:03}", 10) for number in range(10 * LOOKS_MAX)]
-    for lease in leases:
+    allocations = [allocation(f"k{number:03}", 10) for number in range(10 * LOOKS_MAX)]
+    for lease in allocations:
         expirations.add(lease)
     expirations.begin(0.0)
-    for lease in leases:
+    for lease in allocations:
         expirations.renew(lease, 5.0)
 
     looks = [expirations.wake_at for _ in range(11)]
     assert looks == [10.0] * 9 + [15.0] * 2
     assert expirations.take_expired(14.9, 1000) == []
-    assert len(expirations.take_expired(15.0, 1000)) == len(leases)
+    assert len(expirations.take_expired(15.0, 1000)) == len(allocations)
 
 
 class Model(RuleBasedStateMachine):
@@ -125,19 +125,19 @@ class Model(RuleBasedStateMachine):
 
     def begun(self) -> None:
         """The same in the table."""
-        for key, (lease, ends_at) in self.held.items():
+        for key, (allocation, ends_at) in self.held.items():
             if ends_at is None:
-                assert lease.ttl_s is not None
-                self.held[key] = (lease, self.now + lease.ttl_s)
+                assert allocation.ttl_s is not None
+                self.held[key] = (allocation, self.now + allocation.ttl_s)
 
     @rule(key=keys)
     def renew(self, key: str) -> None:
         """Renew a key."""
         if key in self.held:
-            lease, ends_at = self.held[key]
-            self.expirations.renew(lease, self.now)
-            if lease.ttl_s is not None and ends_at is not None:
-                self.held[key] = (lease, self.now + lease.ttl_s)
+            allocation, ends_at = self.held[key]
+            self.expirations.renew(allocation, self.now)
+            if allocation.ttl_s is not None and ends_at is not None:
+                self.held[key] = (allocation, self.now + allocation.ttl_s)
 
     @rule(most=st.integers(1, 3))
     def end(self, most: int) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from ring.address import Family, Range
 from ring.ring import Peer, Ring, Run, Token
 from weaveipam.core.protocol.values import Allocation, Assigned, Loan, RingId
+from weaveipam.core.state.allocation_table import AllocationTable
 from weaveipam.core.state.foreign import ForeignAllocations
-from weaveipam.core.state.leases import Leases
 from weaveipam.core.state.rings import Rings
 
 ME, OTHER, THIRD = Peer("me", 1), Peer("other", 1), Peer("third", 1)
@@ -24,7 +24,7 @@ def rings(*owners: Peer) -> Rings:
 
 def test_foreign_addresses_are_listed_by_owner() -> None:
     """The part of each owner is one entry, however many runs it has."""
-    foreign = ForeignAllocations(ME, Leases())
+    foreign = ForeignAllocations(ME, AllocationTable())
     foreign.add(BLOCK)
     held = rings(ME, ME, ME, OTHER, OTHER, THIRD)
 
@@ -38,7 +38,7 @@ def test_foreign_addresses_are_listed_by_owner() -> None:
 
 def test_allocations_that_are_owned_again_are_dropped() -> None:
     """An allocation stays while another daemon owns a part of it, or until it is released."""
-    foreign = ForeignAllocations(ME, Leases())
+    foreign = ForeignAllocations(ME, AllocationTable())
     foreign.add(BLOCK)
     foreign.drop_owned(rings(*[ME] * 6).owns, V4, (Range(0, 12),))
     assert not foreign

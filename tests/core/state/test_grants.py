@@ -115,7 +115,7 @@ def test_the_last_receiver_of_a_key_counts() -> None:
     ring = RingId("default", Family.V4)
     grants = Grants(SETTINGS)
     for number, receiver in enumerate((RECEIVER, Peer("other", 1))):
-        grants.add(PendingGrant(number, receiver, ring, (RUN,), leases=(key,)), 0, 0.0)
+        grants.add(PendingGrant(number, receiver, ring, (RUN,), allocations=(key,)), 0, 0.0)
         grants.acknowledged(number, receiver)
     grants.apply_decision(lambda record: None if record.receiver == RECEIVER else record)
 

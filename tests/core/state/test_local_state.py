@@ -24,7 +24,7 @@ from weaveipam.core.protocol.records import (
     RecordKey,
 )
 from weaveipam.core.protocol.values import Allocation, Assigned, ClusterGenesis, Loan, Pool, PoolRange, RingId
-from weaveipam.core.state.lease_manager import LeaseManager
+from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
@@ -67,19 +67,19 @@ class World:
         match kind:
             case 0 | 1 | 6:
                 block = 1 << (size.bit_length() - 1) if kind == 6 else 1
-                what = LeaseManager(local).take(BLUE, block, (), cooling=kind != 0)
+                what = AllocationManager(local).take(BLUE, block, (), cooling=kind != 0)
                 if what is not None:
                     one = local.pools.assigned(V4, what.range)
                     self.persist(
                         [
-                            LeaseManager(local).lease(
+                            AllocationManager(local).add(
                                 Allocation(f"k{self.now}", "default", (one,), durable=False)
                             )
                         ]
                     )
             case 2:
-                held = local.leases.at(V4, at)
-                self.persist(LeaseManager(local).release([held] if held else [], self.now))
+                held = local.allocations.at(V4, at)
+                self.persist(AllocationManager(local).release([held] if held else [], self.now))
             case 3:
                 self.persist(local.end_cooldowns(self.now))
                 self.persist(local.coalesce(self.now))
@@ -98,7 +98,7 @@ class World:
 
     def taken(self, addresses: Range) -> Assigned:
         """Take an aligned block that is free or cooling."""
-        taken = LeaseManager(self.local).take(BLUE, addresses.size, [addresses], cooling=True)
+        taken = AllocationManager(self.local).take(BLUE, addresses.size, [addresses], cooling=True)
         assert taken is not None
         assert taken.range == addresses
         return self.local.pools.assigned(V4, addresses)
@@ -136,7 +136,7 @@ def test_a_restart_restores_everything(todo: list[tuple[int, int, int]]) -> None
     assert violations(local.rings[V4], [Range(0, SIZE)]) == []
     assert pool_space.owned == pool_space.used + pool_space.space.free_count + pool_space.space.cooling_count
     assert local.rings[V4] == again.rings[V4]
-    assert list(local.leases) == list(again.leases)
+    assert list(local.allocations) == list(again.allocations)
     assert (pool_space.owned, pool_space.used) == (other.owned, other.used)
     assert pool_space.space.free_ranges() == other.space.free_ranges()
     assert world.cooling_on_disk() == set(pool_space.space.cooling_ranges())
@@ -148,10 +148,10 @@ def test_the_rest_of_a_cooling_block_cools_after_a_restart() -> None:
     world = World()
     for block in (Range(4, 8), Range(8, 12), Range(12, 16)):
         held = Allocation(f"k{block.start}", "default", (world.taken(block),), durable=False)
-        world.persist([LeaseManager(world.local).lease(held)])
-        world.persist(LeaseManager(world.local).release([held], 1.0))
+        world.persist([AllocationManager(world.local).add(held)])
+        world.persist(AllocationManager(world.local).release([held], 1.0))
     part = Allocation("part", "default", (world.taken(Range(4, 6)),), durable=False)
-    world.persist([LeaseManager(world.local).lease(part)])
+    world.persist([AllocationManager(world.local).add(part)])
     given = world.local.pools.spaces[BLUE].space.donate(2, [Range(10, 12)], cooling=True)
     assert given is not None
     world.persist([world.local.give_away(V4, given, OTHER).persist])
@@ -166,7 +166,7 @@ def test_surplus_records_are_deleted() -> None:
     """Records of addresses that cannot cool here are deleted."""
     world = World()
     held = Allocation("k", "default", (world.taken(Range(4, 6)),), durable=False)
-    world.persist([LeaseManager(world.local).lease(held)])
+    world.persist([AllocationManager(world.local).add(held)])
     said = Cooling(V4, Range(4, 12))
     world.disk[said.record_key] = said
     again = world.restored()
@@ -190,10 +190,10 @@ def test_a_new_identity_keeps_only_allocations(todo: list[tuple[int, int, int]])
     pool_space = again.pools.spaces[BLUE]
 
     assert {"Owned", "Leased"}.issuperset(key.kind for key in world.disk)
-    assert list(world.local.leases) == list(again.leases)
-    assert all(map(again.foreign.includes, again.leases))
+    assert list(world.local.allocations) == list(again.allocations)
+    assert all(map(again.foreign.includes, again.allocations))
     assert (0, 0, 0) == (pool_space.owned, pool_space.space.free_count, pool_space.space.cooling_count)
-    assert LeaseManager(again).release(again.leases, world.now) or not world.local.leases
+    assert AllocationManager(again).release(again.allocations, world.now) or not world.local.allocations
     assert (0, 0) == (pool_space.used, pool_space.space.cooling_count)
 
 
@@ -230,12 +230,12 @@ def test_all_choose_the_same_of_two_equal_tokens() -> None:
     """The daemon that loses the address does not allocate it again."""
     world = World()
     world.act(0, 0, 0)
-    (held,) = world.local.leases
+    (held,) = world.local.allocations
     at = held.addresses[0].range.start
     change = world.local.merge(V4, Ring.of([Run(at, at + 1, Token(0, 0), OTHER, OTHER)]))
     world.persist([change.persist, *world.local.announce(change, 1.0)])
     assert world.local.foreign.includes(held)
-    world.persist(LeaseManager(world.local).release([held], 1.0))
+    world.persist(AllocationManager(world.local).release([held], 1.0))
 
     assert at not in cooling(world.local)
 
@@ -244,15 +244,15 @@ def test_lost_addresses_are_reported_and_stay_allocated() -> None:
     """They are not allocated again after their release."""
     world = World()
     world.act(0, 0, 0)
-    (held,) = world.local.leases
+    (held,) = world.local.allocations
     change = world.local.merge(V4, Ring.of([Run(0, SIZE, Token(1, 0), OTHER, OTHER)]))
     events = {getattr(step, "event", "") for step in world.local.announce(change, 1.0)}
     pool_space = world.local.pools.spaces[BLUE]
 
     assert "ownership-lost" in events
-    assert [held] == list(world.local.leases)
+    assert [held] == list(world.local.allocations)
     assert (0, 0) == (pool_space.owned, pool_space.space.free_count)
-    world.persist(LeaseManager(world.local).release([held], 2.0))
+    world.persist(AllocationManager(world.local).release([held], 2.0))
     assert (0, 0) == (pool_space.used, pool_space.space.cooling_count)
 
 
@@ -260,7 +260,7 @@ def test_an_address_that_comes_back_in_use_is_not_free() -> None:
     """If this daemon owns a foreign address again, the key keeps it."""
     world = World()
     world.act(0, 0, 0)
-    (held,) = world.local.leases
+    (held,) = world.local.allocations
     at = held.addresses[0].range.start
     for generation, owner in ((1, OTHER), (2, ME)):
         world.local.merge(V4, Ring.of([Run(0, SIZE, Token(generation, 0), owner, owner)]))
@@ -281,7 +281,7 @@ def test_only_what_another_owns_is_foreign_after_a_restart() -> None:
         for pool in pools
         for start, stop in ((2, 3), (3, 4), (4, 8), (8, 9), (12, 13))
     ]
-    leases = [
+    allocations = [
         Leased(
             Allocation(
                 f"{pool.name}-{addresses.start}",
@@ -294,9 +294,9 @@ def test_only_what_another_owns_is_foreign_after_a_restart() -> None:
     ]
     taken = Owned(RingId("red", Family.V6), Run(5, 6, Token(1, 0), OTHER, OTHER))
     local = LocalState(ME, SETTINGS)
-    local.restore(ClusterGenesis(bytes(16), (ME,), tuple(pools)), pools, [*leases, taken], 0.0)
+    local.restore(ClusterGenesis(bytes(16), (ME,), tuple(pools)), pools, [*allocations, taken], 0.0)
 
-    foreign = [lease.key for lease in local.leases if local.foreign.includes(lease)]
+    foreign = [allocation.key for allocation in local.allocations if local.foreign.includes(allocation)]
     assert [f"red-{Family.V6}-4"] == foreign
     for pool_space in local.pools.spaces.values():
         assert pool_space.used == 8
@@ -308,9 +308,9 @@ def test_a_lease_whose_ranges_are_not_on_disk_yet_stays_leased() -> None:
     held = Allocation("k", "default", (Assigned("blue", Family.V4, Range(3, 4), 27, None),), durable=False)
     local = LocalState(ME, SETTINGS)
     local.restore(BIRTH, BIRTH.pools, [Leased(held)], 0.0)
-    taken = [LeaseManager(local).take(BLUE, 1, (), cooling=True) for _ in range(SIZE)]
+    taken = [AllocationManager(local).take(BLUE, 1, (), cooling=True) for _ in range(SIZE)]
 
-    assert held == local.leases.at(V4, 3)
+    assert held == local.allocations.at(V4, 3)
     assert Range(3, 4) not in {allocated.range for allocated in taken if allocated is not None}
 
 
@@ -332,11 +332,11 @@ def test_foreign_uses_are_listed() -> None:
     world = World()
     for at in (3, 5, 6):
         one = world.local.pools.assigned(V4, Range(at, at + 1))
-        world.local.receive_lease(Allocation(f"k{at}", "default", (one,), durable=True))
+        world.local.receive_allocation(Allocation(f"k{at}", "default", (one,), durable=True))
     world.local.merge(V4, Ring.of([Run(5, 6, Token(1, 0), OTHER, OTHER)]))
-    (leased,) = world.local.leases.within(V4, Range(6, 7))
-    record = PendingGrant(7, OTHER, V4, (Run(6, 7, Token(0, 1), OTHER, ME),), leases=(leased,))
-    world.local.drop_lease(leased)
+    (leased,) = world.local.allocations.within(V4, Range(6, 7))
+    record = PendingGrant(7, OTHER, V4, (Run(6, 7, Token(0, 1), OTHER, ME),), allocations=(leased,))
+    world.local.drop_allocation(leased)
     world.local.grants.add(record, 0, 0.0)
     told = world.local.foreign_uses([RingRanges(V4, (Range(0, 6), Range(6, SIZE)))])
 

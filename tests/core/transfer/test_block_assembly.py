@@ -19,12 +19,12 @@ from weaveipam.core.protocol.messages.transfer import (
     SpaceRefusal,
 )
 from weaveipam.core.protocol.values import ClusterGenesis, Pool, PoolRange, RingId
-from weaveipam.core.state.lease_manager import LeaseManager
+from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.transfer.block_assembly import WAVE_PIECES, Assembly, AssemblyOutcome
-from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, PeerResponse
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
 ME, YOU, THEY = (Peer(name, 1) for name in ("me", "you", "they"))
@@ -46,11 +46,11 @@ class World:
         query: SpaceQuery = QUERY,
         *,
         gone: frozenset[Peer] = frozenset(),
-        birth: ClusterGenesis = BIRTH,
+        genesis: ClusterGenesis = BIRTH,
         ring: Ring = EMPTY,
     ) -> None:
         self.local = LocalState(ME, SETTINGS)
-        self.local.join_cluster(birth)
+        self.local.join_cluster(genesis)
         self.local.merge(V4, ring)
         self.search = Search(query, Need.COOLING, failed=True)
         self.requests = PeerRequests(Members(THEY, YOU), Random(1), self.local)
@@ -59,7 +59,7 @@ class World:
         self.sent: list[SendMessage] = []
         self.hear(self.assembly.advance(0.0))
 
-    def answered(self, request: PeerRequest, answer: PeerAnswer | None, now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, answer: PeerResponse | None, now: float) -> list[Step]:
         """As `Requester.answered`."""
         return self.assembly.answered(request, answer, now)
 
@@ -114,7 +114,7 @@ def test_free_pieces_are_found_and_then_requested() -> None:
     assert world.assembly.is_whole
     world.assembly.end()
     assert world.collecting is None
-    taken = LeaseManager(world.local).take(BLUE, 32, (), cooling=False)
+    taken = AllocationManager(world.local).take(BLUE, 32, (), cooling=False)
     assert taken is not None
     assert taken.range == Range(0, 32)
 
@@ -164,7 +164,7 @@ def test_pieces_are_asked_about_in_waves() -> None:
     runs = [Run(at, at + 1, Token(9, 9), owner, owner) for at, owner in enumerate(owners)]
     wide = Pool("blue", "default", (PoolRange(Family.V4, Range(0, len(runs)), 20),))
     world = World(
-        SpaceQuery(BLUE, (), 2), birth=ClusterGenesis(bytes(16), (ME, YOU), (wide,)), ring=Ring.of(runs)
+        SpaceQuery(BLUE, (), 2), genesis=ClusterGenesis(bytes(16), (ME, YOU), (wide,)), ring=Ring.of(runs)
     )
 
     sizes = []

@@ -43,7 +43,7 @@ def test_a_gateway_is_reserved_when_its_owner_is_back() -> None:
     """The client does not wait for the owner."""
     both = two()
     both.crash("a")
-    assert isinstance(both.answers[both.ask("b", Allocate("c", gateways=NAMED))], Allocated)
+    assert isinstance(both.responses[both.ask("b", Allocate("c", gateways=NAMED))], Allocated)
     both.run(30)
     both.start("a")
     both.run(60)

@@ -29,16 +29,16 @@ class World:
         self.local.join_cluster(ClusterGenesis(bytes(16), (ME, OTHER), (POOL,)))
         ((_, self.mine),) = owned(self.local)
 
-    def lease(self, key: str, address: int, *, durable: bool) -> None:
+    def allocate(self, key: str, address: int, *, durable: bool) -> None:
         """Allocate an address to a key here."""
         assigned = Assigned("blue", Family.V4, Range(address, address + 1), 26, None)
-        self.local.receive_lease(Allocation(key, "default", (assigned,), durable))
+        self.local.receive_allocation(Allocation(key, "default", (assigned,), durable))
 
 
 def test_a_daemon_without_pods_can_leave() -> None:
     """Nothing is in the way of one that owns some addresses, of which only durable allocations are in use."""
     world = World()
-    world.lease("claim", world.mine.start, durable=True)
+    world.allocate("claim", world.mine.start, durable=True)
 
     assert ["", "", ""] == [why(world.local) for why in (why_not_begin, why_not_give, why_not_end)]
     assert [] == obstacles(world.local)
@@ -48,7 +48,7 @@ def test_pods_prevent_a_leave() -> None:
     """The refusal names them with their addresses, up to a limit."""
     world = World()
     for number in range(SHOWN_MAX + 2):
-        world.lease(f"pod{number}", world.mine.start + number, durable=False)
+        world.allocate(f"pod{number}", world.mine.start + number, durable=False)
 
     assert "can release the allocations of pod" in why_not_begin(world.local)
     assert " and 2 more; drain this node first" in why_not_begin(world.local)
@@ -59,7 +59,7 @@ def test_foreign_addresses_prevent_a_leave() -> None:
     """A key that has one must be released first, durable or not."""
     world = World()
     theirs = next(run.start for run in world.local.rings[RING] if run.owner == OTHER)
-    world.lease("claim", theirs, durable=True)
+    world.allocate("claim", theirs, durable=True)
 
     for why in (why_not_begin, why_not_give, why_not_end):
         assert "another daemon owns: claim (" in why(world.local)

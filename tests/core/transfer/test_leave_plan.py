@@ -11,7 +11,7 @@ from ring.address import Family, Range, subtract, union
 from ring.ring import Peer, Ring, Run, Token
 from weaveipam.core.protocol.records import Departing
 from weaveipam.core.protocol.values import Allocation, Assigned, ClusterGenesis, Pool, PoolRange, RingId
-from weaveipam.core.state.lease_manager import LeaseManager
+from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
@@ -37,14 +37,16 @@ def holding(*owners: Peer, size: int = SIZE, families: tuple[Family, ...] = (Fam
     return local
 
 
-def lease(local: LocalState, key: str, *places: tuple[RingId, Range]) -> None:
+def allocate(local: LocalState, key: str, *places: tuple[RingId, Range]) -> None:
     """Allocate addresses to a key."""
     for ring, addresses in places:
-        taken = LeaseManager(local).take(PoolSlice("blue", ring), addresses.size, [addresses], cooling=False)
+        taken = AllocationManager(local).take(
+            PoolSlice("blue", ring), addresses.size, [addresses], cooling=False
+        )
         assert taken is not None
         assert taken.range == addresses
     assigned = tuple(Assigned("blue", ring.family, addresses, 24, None) for ring, addresses in places)
-    LeaseManager(local).lease(Allocation(key, "default", assigned, durable=True))
+    AllocationManager(local).add(Allocation(key, "default", assigned, durable=True))
 
 
 def planned(local: LocalState, receivers: Sequence[Peer] = OTHERS) -> list[RangeBundle]:
@@ -70,7 +72,7 @@ def test_a_large_range_is_divided_among_several() -> None:
 def test_an_allocation_goes_to_one_receiver() -> None:
     """If a key has addresses in two rings, both ranges are in one grant. Other ranges are not."""
     local = holding(OTHERS[0], ME, OTHERS[1], ME, families=(Family.V4, Family.V6))
-    lease(local, "both", (V4, Range(70, 71)), (V6, Range(200, 201)))
+    allocate(local, "both", (V4, Range(70, 71)), (V6, Range(200, 201)))
     tied = [bundle for bundle in planned(local) if len(bundle.parts) > 1]
 
     assert [bundle.parts for bundle in tied] == [((V4, Range(64, 128)), (V6, Range(192, 256)))]
@@ -132,7 +134,7 @@ def test_everything_is_transferred_and_no_allocation_is_split(
             and not any(addresses.meet(what) for addresses in held)
         )
         if free:
-            lease(local, f"k{len(held)}", (V4, what))
+            allocate(local, f"k{len(held)}", (V4, what))
             held.append(what)
     bundles = planned(local, OTHERS[:count])
 

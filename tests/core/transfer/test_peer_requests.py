@@ -23,7 +23,7 @@ from weaveipam.core.protocol.values import ClusterGenesis, Pool, PoolRange, Ring
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.core.transfer.peer_requests import REFILL_PATIENCE, PeerAnswer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.peer_requests import REFILL_PATIENCE, PeerRequest, PeerRequests, PeerResponse
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 ME, YOU, THEY = Peer("me", 1), Peer("you", 1), Peer("they", 1)
@@ -41,9 +41,9 @@ BIRTH = ClusterGenesis(
 class Feature:
     """A requester, and the answers that it got."""
 
-    told: list[tuple[SpaceQuery, PeerAnswer | None]] = field(default_factory=list)
+    told: list[tuple[SpaceQuery, PeerResponse | None]] = field(default_factory=list)
 
-    def answered(self, request: PeerRequest, answer: PeerAnswer | None, _now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, answer: PeerResponse | None, _now: float) -> list[Step]:
         """As `Requester.answered`."""
         self.told.append((request.query, answer))
         return []

@@ -25,7 +25,7 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.transfer.donor_choice import DonorChoice
-from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, PeerResponse
 from weaveipam.core.transfer.sequential_search import DIRECT_MAX, SequentialSearches
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
@@ -49,7 +49,7 @@ class World:
             self, self.requests, DonorChoice(self.members, Random(1), self.local), self.local
         )
 
-    def answered(self, request: PeerRequest, answer: PeerAnswer | None, _now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, answer: PeerResponse | None, _now: float) -> list[Step]:
         """As `Requester.answered`."""
         self.searches.answered(request, answer)
         return []

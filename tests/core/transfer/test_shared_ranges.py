@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cni.adding import for_interface, read_request
+from cni.add_request import for_interface, read_request
 from ring.address import Family
 from support.cluster import Cluster
 from weaveipam.config.pools import parse_pool

@@ -18,7 +18,7 @@ from yarl import URL
 from ring.address import Family, Range, parse_address
 from ring.ring import Peer, Run, Token
 from support.patience import PATIENCE_S
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     Allocated,
@@ -94,7 +94,7 @@ class Daemon:
         self.stopping = False
         self.pools = tuple(PoolUse(pool, 256, 256, 0, 0, 0) for pool in (DUAL, BLUE))
 
-    async def ask(self, request: Request) -> Answer:  # noqa: C901, PLR0912 - a table
+    async def ask(self, request: Request) -> Response:  # noqa: C901, PLR0912 - a table
         """Returns the answer for this class of request."""
         self.asked.append(request)
         if self.stopping:

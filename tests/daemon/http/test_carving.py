@@ -9,7 +9,7 @@ import pytest
 
 from ring.address import format_range, parse_range
 from weaveipam.config.pools import parse_pool
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, PoolList, PoolUse
 from weaveipam.core.protocol.values import Allocation, Assigned
@@ -29,7 +29,7 @@ class Daemon:
     looks: list[Allocate] = field(default_factory=list)
     made: list[str] = field(default_factory=list)
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """Answers as the node would."""
         match request:
             case GetPools():

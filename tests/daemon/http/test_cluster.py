@@ -9,14 +9,14 @@ import pytest
 
 from ring.address import Family, Range
 from ring.ring import Peer
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
 from weaveipam.core.protocol.requests.remote import (
     AskMembers,
     GetReport,
-    MemberAnswer,
-    MemberAnswers,
     MemberReport,
+    MemberResponse,
+    MemberResponses,
     PoolCount,
     SilentMember,
 )
@@ -34,27 +34,33 @@ class Daemon:
         self.fails = ""
         """A member whose answer is a bug."""
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """Returns the answer for this class of request."""
         match request:
             case GetAllocations():
                 return Allocations(())
             case AskMembers(None):
-                return MemberAnswers((), tuple(SilentMember(peer, MemberState.ALIVE, 1.0) for peer in PEERS))
+                return MemberResponses(
+                    (), tuple(SilentMember(peer, MemberState.ALIVE, 1.0) for peer in PEERS)
+                )
             case AskMembers(GetAllocations(), (name,)) if name == self.gone:
                 return Refusal(Reason.NOT_FOUND, f"there is no member {name}")
             case AskMembers(GetAllocations(), (name,)) if name == self.fails:
                 raise RuntimeError("planted")
             case AskMembers(GetAllocations(after=None), ("n3",)):
                 page = Allocations((_allocation("first"),), more=True)
-                return MemberAnswers((MemberAnswer(PEERS[3], page),), ())
+                return MemberResponses((MemberResponse(PEERS[3], page),), ())
             case AskMembers(GetAllocations(after=after), (name,)):
                 assert after in {None, ("default", "first")}
-                return MemberAnswers((MemberAnswer(Peer(name, 1), Allocations((_allocation(name),))),), ())
+                return MemberResponses(
+                    (MemberResponse(Peer(name, 1), Allocations((_allocation(name),))),), ()
+                )
             case GetReport():
                 return _report(owned=0)
             case AskMembers(GetReport()):
-                return MemberAnswers(tuple(MemberAnswer(peer, _report(owned=129)) for peer in PEERS[:2]), ())
+                return MemberResponses(
+                    tuple(MemberResponse(peer, _report(owned=129)) for peer in PEERS[:2]), ()
+                )
             case _:
                 raise AssertionError(request)
 

@@ -15,7 +15,7 @@ from ring.ring import Peer
 from weaveipam.config.config import Config, load
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.toml_writer import toml_text
-from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, PoolList, PoolUse
 from weaveipam.core.protocol.requests.settings import SetJoin
 from weaveipam.core.protocol.requests.status import GetStatus, Status
@@ -37,7 +37,7 @@ class Daemon:
     said: dict[str, Any] = field(default_factory=dict)
     waits: list[float] = field(default_factory=list)
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """Makes every change at once."""
         match request:
             case GetPools():

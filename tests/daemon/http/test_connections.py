@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.status import MemberList
 from weaveipam.daemon.http.application import Serving, application, serve
 from weaveipam.daemon.http.connections import Limits
@@ -38,7 +38,7 @@ class Server:
         api = application(self._ask, _metrics, token="t")  # noqa: S106 - of this test
         self.serving = await serve(api, [listening], self.reports.append, limits)
 
-    async def _ask(self, _: Request) -> Answer:
+    async def _ask(self, _: Request) -> Response:
         self.asked.release()
         await self.gate.wait()
         return MemberList(())

@@ -11,7 +11,7 @@ from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
 from support.openapi import DOCUMENT, closed
 from weaveipam.core.protocol.refusals import Cause
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal
+from weaveipam.core.protocol.requests import Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocated, Allocations, LookupResult, Released
 from weaveipam.core.protocol.requests.conflicts import (
     Check,
@@ -36,7 +36,7 @@ from weaveipam.core.protocol.values import (
     PoolRange,
     RingId,
 )
-from weaveipam.daemon.http.documents import PROBLEMS, answer_document
+from weaveipam.daemon.http.documents import PROBLEMS, response_document
 
 PEER = Peer("n1", 0xAB)
 POOL = Pool(
@@ -143,7 +143,7 @@ NINE = Range(9, 10)
 HOLDER = KeyHolder("k", PEER)
 HOLDER_DOCUMENT = {"key": "k", "holder": "n1", "holder_incarnation": "00000000000000ab"}
 PLACE = {"network": "default", "family": 4, "range": "0.0.0.9", "size": 1}
-ANSWERS: list[tuple[Answer, object]] = [
+ANSWERS: list[tuple[Response, object]] = [
     (
         Refusal(Reason.EXHAUSTED, "none left"),
         {"type": "exhausted", "title": "No free address", "status": 409, "detail": "none left"},
@@ -343,10 +343,10 @@ ANSWERS: list[tuple[Answer, object]] = [
 
 
 @pytest.mark.parametrize(("answer", "document"), ANSWERS, ids=lambda value: type(value).__name__)
-def test_every_answer_has_its_document(answer: Answer, document: object) -> None:
+def test_every_answer_has_its_document(answer: Response, document: object) -> None:
     """Each class of answer becomes exactly the documented JSON."""
-    assert document == answer_document(answer)
-    assert document == json.loads(json.dumps(answer_document(answer)))
+    assert document == response_document(answer)
+    assert document == json.loads(json.dumps(response_document(answer)))
 
 
 def test_every_document_is_described() -> None:
@@ -365,7 +365,7 @@ def test_every_document_is_described() -> None:
     }
     validator = validators.validator_for(closed(schema))
     unknown = [
-        type(answer).__name__ for answer, _ in ANSWERS if not validator.is_valid(answer_document(answer))
+        type(answer).__name__ for answer, _ in ANSWERS if not validator.is_valid(response_document(answer))
     ]
 
     # No route answers with `Forming`, and the handler adds `version` to a `RoutingView`.
@@ -382,10 +382,10 @@ def test_a_time_limit_is_shown() -> None:
         "expires_at": "2026-03-01T12:01:30Z",
     }
     at = datetime(2026, 3, 1, 13, tzinfo=timezone(timedelta(hours=1)))
-    listed = answer_document(Allocations((held, ALLOCATION), (90.25, None)), at)
-    found = answer_document(LookupResult(held, PEER, "p", 90.25), at)
+    listed = response_document(Allocations((held, ALLOCATION), (90.25, None)), at)
+    found = response_document(LookupResult(held, PEER, "p", 90.25), at)
 
-    assert answer_document(Allocated(held, 90.25), at) == told
+    assert response_document(Allocated(held, 90.25), at) == told
     assert listed == [told, ALLOCATION_DOCUMENT]
     assert isinstance(found, dict)
     assert found["allocation"] == told

@@ -12,7 +12,7 @@ import aiohttp
 import pytest
 
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.daemon.events import RecentEvents
 from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.events import EVENTS
@@ -43,7 +43,7 @@ async def client(recent: RecentEvents, tmp_path: Path) -> AsyncIterator[aiohttp.
     await serving.cleanup()
 
 
-async def _refuse(_request: Request) -> Answer:
+async def _refuse(_request: Request) -> Response:
     return Refusal(Reason.NOT_READY, "this daemon has no node")
 
 

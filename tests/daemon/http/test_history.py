@@ -8,7 +8,7 @@ from ring.address import parse_address
 from ring.ring import Peer
 from weaveipam.core.protocol.decisions import Removal
 from weaveipam.core.protocol.requests.history import GetHistory, History
-from weaveipam.core.protocol.requests.remote import MemberAnswer, MemberAnswers, SilentMember
+from weaveipam.core.protocol.requests.remote import MemberResponse, MemberResponses, SilentMember
 from weaveipam.core.protocol.requests.status import MemberList
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.http.history import gaps, logged_address
@@ -32,8 +32,11 @@ def test_an_address_is_found_in_the_forms_of_logs(address: str | None, texts: st
 
 def test_each_gap_has_its_own_reason() -> None:
     """A removed node counts even after gossip has forgotten it, unless it has joined again."""
-    answers = (MemberAnswer(Peer("old", 2), History((), 100)), MemberAnswer(Peer("new", 1), History((), 300)))
-    replies = MemberAnswers(answers, (SilentMember(Peer("down", 1), MemberState.DEAD, 5),))
+    answers = (
+        MemberResponse(Peer("old", 2), History((), 100)),
+        MemberResponse(Peer("new", 1), History((), 300)),
+    )
+    replies = MemberResponses(answers, (SilentMember(Peer("down", 1), MemberState.DEAD, 5),))
     members = MemberList((), (Removal(1, Peer("gone", 1)), Removal(2, Peer("old", 1))))
 
     found = gaps(GetHistory("web", start=200), replies, members)
@@ -41,4 +44,4 @@ def test_each_gap_has_its_own_reason() -> None:
     assert [("unanswered", ["down"]), ("departed", ["gone"]), ("not-recorded", ["new"])] == [
         (gap["reason"], gap["nodes"]) for gap in found
     ]
-    assert [] == gaps(GetHistory("web", start=300), MemberAnswers(answers, ()), MemberList(()))
+    assert [] == gaps(GetHistory("web", start=300), MemberResponses(answers, ()), MemberList(()))

@@ -13,8 +13,8 @@ from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.relay import Relay
 from simulations.testbeds.ports import free_port
 from weaveipam import Allocation, Client, ExhaustedError, ForbiddenError, IncompleteError, RefusedError
-from weaveipam.client.blocking import Transport, target_of
 from weaveipam.client.endpoint import Endpoint
+from weaveipam.client.sync_transport import Transport, target_of
 
 pytestmark = pytest.mark.slow
 

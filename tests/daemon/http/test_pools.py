@@ -10,7 +10,7 @@ import pytest
 
 from ring.ring import Peer
 from weaveipam.config.pools import parse_pool
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, PoolList, PoolUse
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Pool
@@ -28,7 +28,7 @@ class Daemon:
     cluster: str = "00000000000000c1"
     """Empty: it is in none yet."""
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """Accepts all changes, except a second pool with the same name."""
         if isinstance(request, GetPools):
             return PoolList((PoolUse(self.held, 254, 254, 0, 0, 0),) if self.cluster else ())

@@ -15,8 +15,8 @@ from aiohttp import web
 from support.broken_server import BrokenServer, broken_server
 from weaveipam.client.endpoint import Endpoint
 from weaveipam.daemon.http.application import serve
-from weaveipam.daemon.http.page import Login
 from weaveipam.daemon.http.proxy import application
+from weaveipam.daemon.http.web_ui import Login
 
 TOKEN = secrets.token_urlsafe(8)
 LONG = b"0123456789" * 300_000

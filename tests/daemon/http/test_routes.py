@@ -10,7 +10,7 @@ import aiohttp
 import pytest
 
 from ring.address import Family, Range
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.routing import GetRouting, MemberAddresses, RoutingView
 from weaveipam.core.protocol.values import Pool, PoolRange
 from weaveipam.routing.owners import read
@@ -34,15 +34,15 @@ ANSWER = RoutingView(
 class Daemon:
     """Returns the answer that a test has set."""
 
-    answer: Answer = ANSWER
+    response: Response = ANSWER
     asked: asyncio.Queue[Request] = field(default_factory=asyncio.Queue)
     busy: asyncio.Event = field(default_factory=asyncio.Event)
     """Whether its node always has inputs, or none."""
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """Returns the present answer."""
         self.asked.put_nowait(request)
-        return self.answer
+        return self.response
 
     async def turned(self) -> None:
         """Returns when the node had an input, as the driver does."""
@@ -104,11 +104,11 @@ async def test_a_request_with_the_present_version_waits(
     version = (await ask(client))["version"]
     waiting = asyncio.ensure_future(ask(client, LONG, f"after={version}"))
     for answer in (ANSWER, replace(ANSWER)):
-        daemon.answer = answer
+        daemon.response = answer
         for _ in range(2):
             await daemon.asked.get()
     assert not waiting.done()
-    daemon.answer = replace(ANSWER, state="leaving")
+    daemon.response = replace(ANSWER, state="leaving")
     told = await waiting
     assert ("leaving", False) == (told["state"], told["ready"])
     assert version != told["version"]
@@ -123,7 +123,7 @@ async def test_an_idle_node_gets_no_requests(daemon: Daemon, client: aiohttp.Cli
     waiting = asyncio.ensure_future(ask(client, LONG, f"after={version}"))
     for _ in range(4):
         await daemon.asked.get()
-    daemon.answer = replace(ANSWER, state="leaving")
+    daemon.response = replace(ANSWER, state="leaving")
     daemon.busy.set()
     assert "leaving" == (await waiting)["state"]
 
@@ -143,7 +143,7 @@ async def test_waiting_requests_end_with_the_daemon(daemon: Daemon, client: aioh
     waiting = asyncio.ensure_future(client.get(f"/v1/routes?{LONG}&after={version}"))
     for _ in range(2):
         await daemon.asked.get()
-    daemon.answer = Refusal(Reason.NOT_READY, "the daemon is stopping")
+    daemon.response = Refusal(Reason.NOT_READY, "the daemon is stopping")
     async with asyncio.timeout(PROMPT_S), await waiting as response:
         assert 503 == response.status
 

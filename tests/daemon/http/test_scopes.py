@@ -9,8 +9,8 @@ import pytest
 
 from support.openapi import DOCUMENT
 from support.tls_daemon import tls_daemon
-from weaveipam.client.blocking import Transport
 from weaveipam.client.errors import RefusedError
+from weaveipam.client.sync_transport import Transport
 from weaveipam.daemon.http.operations import OPERATIONS
 
 

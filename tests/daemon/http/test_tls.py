@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from support.tls_daemon import Port, certify, sign, tls_daemon
-from weaveipam.client.blocking import Transport
 from weaveipam.client.endpoint import Endpoint
 from weaveipam.client.errors import TlsError
+from weaveipam.client.sync_transport import Transport
 from weaveipam.daemon.http.connections import LIMITS
 from weaveipam.daemon.http.tls import Certificate
 from weaveipam.errors import ConfigError

@@ -10,7 +10,7 @@ import pytest
 from ring.ring import Peer
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.installation import install
-from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.status import Status
 from weaveipam.daemon.kubernetes.node_events import tell_why_waiting
 from weaveipam.kube.access import from_kubeconfig
@@ -31,7 +31,7 @@ async def test_a_node_says_what_it_waits_for(api_server: ApiServer) -> None:
             listing = await client.listing(EVENTS, CLUSTER_NAMESPACE, fields="involvedObject.name=node-20")
             return sorted((event["type"], event["message"].rpartition(": ")[2]) for event in listing.items)
 
-        async def ask(_request: Request) -> Answer:
+        async def ask(_request: Request) -> Response:
             later = (replace(WAITING, why_not_ready="waiting for n2"), replace(WAITING, ready=True))
             return (WAITING, *later)[len(await events())]
 

@@ -14,7 +14,7 @@ import pytest
 from ring.address import parse_cidr
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocations
 from weaveipam.core.protocol.requests.settings import Join, SetCordoned, SetNodeLabels, SetPodCidrs
 from weaveipam.core.protocol.values import Endpoint
@@ -36,7 +36,7 @@ class Daemon:
         self._refuses = refuses
         self._unread = asyncio.Queue[Request]()
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """Records the request, and answers it."""
         self.asked.append(request)
         self._unread.put_nowait(request)

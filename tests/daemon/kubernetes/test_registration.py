@@ -11,7 +11,7 @@ import pytest
 from ring.ring import Peer
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, install
 from support.patience import PATIENCE_S
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.status import Forming
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.kubernetes.registration import keep_registered
@@ -32,7 +32,7 @@ async def test_a_new_node_or_identity_is_recorded(
     peers = [Peer(name, incarnation) for incarnation in incarnations]
     expected = str(peers[-1]) if is_node_new or peers[1:] else None
 
-    async def ask(_request: Request) -> Answer:
+    async def ask(_request: Request) -> Response:
         if peers:
             return Forming(0.0, peers.pop(0), Endpoint("192.0.2.1", 6783), "", 0, ())
         done.set()

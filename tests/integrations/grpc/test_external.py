@@ -24,13 +24,13 @@ class Scripted:
 
     def __init__(self, socket: str) -> None:
         self.socket = socket
-        self.answer: bytes | grpc.StatusCode | None = b""
+        self.response: bytes | grpc.StatusCode | None = b""
         """None: it never answers."""
         self.requests: list[bytes] = []
 
     def gives(self, *addresses: str) -> None:
         """Answers with these texts from now on."""
-        self.answer = METHODS["Allocate"].response(ips=[{"ip": ip} for ip in addresses]).SerializeToString()
+        self.response = METHODS["Allocate"].response(ips=[{"ip": ip} for ip in addresses]).SerializeToString()
 
     async def start(self) -> None:
         """Listens."""
@@ -44,11 +44,11 @@ class Scripted:
 
     async def _handle(self, request: bytes, context: grpc.aio.ServicerContext[Message, Message]) -> Message:
         self.requests.append(request)
-        if self.answer is None:
+        if self.response is None:
             await asyncio.Event().wait()
-        if isinstance(self.answer, grpc.StatusCode):
-            await context.abort(self.answer, "its own words")
-        return self.answer
+        if isinstance(self.response, grpc.StatusCode):
+            await context.abort(self.response, "its own words")
+        return self.response
 
 
 @pytest.fixture
@@ -74,7 +74,7 @@ async def test_requests_have_the_numbers_of_purelb(scripted: Scripted, manager: 
     scripted.gives("10.0.0.1", "fd00::1")
     await manager.allocate(Wanted(service="a/b", sharing_key="k", families=(Family.V4, Family.V6)))
     await manager.allocate(Wanted(service="a/b", addresses=("10.0.0.1",)))
-    scripted.answer = b""
+    scripted.response = b""
     await manager.release("a/b", "10.0.0.1")
     await manager.release("a/b")
 
@@ -88,10 +88,10 @@ async def test_requests_have_the_numbers_of_purelb(scripted: Scripted, manager: 
 
 async def test_usage_is_read(scripted: Scripted, manager: ExternalManager) -> None:
     """Sizes count only if the server says that it knows them."""
-    scripted.answer = b"\x08\x01\x10\x02\x18\x03\x20\x04\x28\x01\x32\x01r"
+    scripted.response = b"\x08\x01\x10\x02\x18\x03\x20\x04\x28\x01\x32\x01r"
     used, sizes = {Family.V4: 1, Family.V6: 2}, {Family.V4: 3, Family.V6: 4}
     assert await manager.usage() == Usage(used=used, sizes=sizes, ranges=("r",))
-    scripted.answer = b"\x18\x03"
+    scripted.response = b"\x18\x03"
     assert (await manager.usage()).sizes is None
 
 
@@ -137,7 +137,7 @@ async def test_codes_become_errors(
     scripted: Scripted, manager: ExternalManager, code: grpc.StatusCode, kind: type[ManagerError]
 ) -> None:
     """The error says whether to wait, and has the server's sentence."""
-    scripted.answer = code
+    scripted.response = code
 
     with pytest.raises(ManagerError, match="its own words") as raised:
         await manager.allocate(DUAL)
@@ -146,7 +146,7 @@ async def test_codes_become_errors(
 
 async def test_undecodable_answer_is_an_error(scripted: Scripted, manager: ExternalManager) -> None:
     """Bytes that are no message count as a failure of the server."""
-    scripted.answer = b"\xff"
+    scripted.response = b"\xff"
 
     with pytest.raises(AbsentError):
         await manager.allocate(DUAL)
@@ -154,7 +154,7 @@ async def test_undecodable_answer_is_an_error(scripted: Scripted, manager: Exter
 
 async def test_calls_have_a_deadline(scripted: Scripted) -> None:
     """A server that hangs does not hold up its client."""
-    scripted.answer = None
+    scripted.response = None
     hasty = ExternalManager(scripted.socket, "p", deadline_s=0.1)
 
     with pytest.raises(AbsentError, match=r"did not answer within 0\.1 s"):

@@ -24,7 +24,7 @@ from simulations.testbeds.hosts.relay import Relay
 from simulations.testbeds.ports import free_port
 from support.grpc_calls import Caller, refusal, serving
 from support.patience import PATIENCE_S
-from weaveipam.client import asynchronous as requests
+from weaveipam.client import internal_client as requests
 from weaveipam.client.errors import RefusedError
 from weaveipam.daemon.http.schema import ALLOCATION
 from weaveipam.integrations.grpc import schemas

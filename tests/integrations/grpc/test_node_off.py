@@ -23,7 +23,7 @@ from support.grpc_calls import serving
 from support.network_plans import API, claim, instance, prefix
 from support.patience import PATIENCE_S
 from weaveipam.cli.program import program
-from weaveipam.client import asynchronous
+from weaveipam.client import internal_client
 from weaveipam.integrations.address_manager import AbsentError, Wanted
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.external import ExternalManager
@@ -41,7 +41,7 @@ SELECTED = read_claim(claim("old", "selected", prefix="10.200.0.9/24", labels={"
 @asynccontextmanager
 async def planner_at(daemon: Daemon) -> AsyncIterator[Planner]:
     """A planner beside a daemon."""
-    async with aclosing(asynchronous.InternalClient(str(daemon.socket))) as client:
+    async with aclosing(internal_client.InternalClient(str(daemon.socket))) as client:
         yield Planner(client)
 
 

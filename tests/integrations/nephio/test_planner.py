@@ -17,7 +17,7 @@ from simulations.testbeds.hosts.relay import Relay
 from support.daemon_clients import Counting
 from support.network_plans import GATEWAY, claim, instance, prefix
 from support.patience import PATIENCE_S
-from weaveipam.client.asynchronous import InternalClient
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.integrations.nephio.documents import read_claim, read_instance
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.planner import Planner

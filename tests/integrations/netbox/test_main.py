@@ -24,7 +24,7 @@ from simulations.testbeds.netbox.database import ADDRESSES, PREFIXES, RANGES, TA
 from simulations.testbeds.netbox.server import TOKEN, Fault, NetBoxServer
 from support.patience import PATIENCE_S
 from weaveipam.cli.program import program
-from weaveipam.client import asynchronous
+from weaveipam.client import internal_client
 from weaveipam.config.netbox import load_netbox
 from weaveipam.core.protocol.reports import Level
 from weaveipam.core.protocol.requests.conflicts import Problem
@@ -69,7 +69,7 @@ async def build(daemons: list[Daemon], server: NetBoxServer, netbox: NetBox) -> 
             {"url": server.url, "cluster": "c", "socket": str(daemons[0].socket), **flags}, {}, None
         )
         log = PlainLog("json", Level.DEBUG, io.StringIO())
-        daemon = asynchronous.InternalClient(config.socket)
+        daemon = internal_client.InternalClient(config.socket)
         stack.push_async_callback(daemon.aclose)
         return Synchroniser(config, netbox, daemon, log)
 
@@ -771,7 +771,7 @@ async def test_check_follows_the_running_process(
 
 async def test_any_text_reaches_check(daemons: list[Daemon]) -> None:
     """A long text with control characters, as NetBox may send one, is shortened to one line."""
-    async with aclosing(asynchronous.InternalClient(str(daemons[0].socket))) as daemon:
+    async with aclosing(internal_client.InternalClient(str(daemons[0].socket))) as daemon:
         await publish(daemon, [Problem("refused", "a\nb" * 1000)], 60)
 
     assert checked(daemons[0])["netbox-refused"].startswith("a?ba?b")

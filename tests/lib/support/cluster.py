@@ -109,7 +109,7 @@ class Cluster:
         """The probability that a packet is late."""
         self.hosts: dict[str, Host] = {}
         self.cut: set[str] = set()
-        self.answers: dict[int, Any] = {}
+        self.responses: dict[int, Any] = {}
         self.reports: list[tuple[str, Report]] = []
         self.notifications: list[tuple[str, Notification]] = []
         self.sent: list[tuple[str, Send]] = []
@@ -185,8 +185,8 @@ class Cluster:
                 match record:
                     case StoredName():
                         del host.disk[key]
-                    case Born(birth):
-                        host.disk[key] = codec.encode_record(Born(replace(birth, by_majority=False)))
+                    case Born(genesis):
+                        host.disk[key] = codec.encode_record(Born(replace(genesis, by_majority=False)))
                     case ConfigRecord(config):
                         old = replace(config, by_majority=False, statements=(), kept=())
                         host.disk[key] = codec.encode_record(ConfigRecord(old))
@@ -240,9 +240,9 @@ class Cluster:
         """The answer to a request. Virtual time passes until it is there."""
         number = self.ask(name, request)
         until = self.now + wait_s
-        while number not in self.answers and self.now < until:
+        while number not in self.responses and self.now < until:
             self.run(0.05)
-        return self.answers[number]
+        return self.responses[number]
 
     def allocate(self, name: str, key: str, request: Allocate | None = None) -> Allocation:
         """The allocation of a key. Any other answer fails the test."""
@@ -310,8 +310,8 @@ class Cluster:
                 case Persist():
                     self._commit(name, effect)
                 case Reply():
-                    assert effect.request_id not in self.answers, "a request is answered once"
-                    self.answers[effect.request_id] = effect.answer
+                    assert effect.request_id not in self.responses, "a request is answered once"
+                    self.responses[effect.request_id] = effect.response
                 case Report():
                     self.reports.append((name, effect))
                 case Notify():

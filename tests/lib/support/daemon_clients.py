@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from weaveipam.client.asynchronous import InternalClient
+from weaveipam.client.internal_client import InternalClient
 
 
 class Counting(InternalClient):

@@ -21,8 +21,8 @@ from ring.merge import _wins
 from ring.space import Space
 from simulations.simulator import cluster_keys, policies
 from simulations.simulator.faults import FAULTS
-from simulations.simulator.many import cores, run_all
 from simulations.simulator.outcome import Outcome
+from simulations.simulator.parallel import cores, run_all
 from simulations.simulator.plan import SWARM, Plan
 from simulations.simulator.run import run
 from support.mutation import Mutation
@@ -44,15 +44,15 @@ from weaveipam.core.requests.nameless_records import NamelessRecords
 from weaveipam.core.requests.pool_choice import _meant_by_ranges, _without_restricted
 from weaveipam.core.requests.replication import Replication
 from weaveipam.core.requests.stale_records import StaleRecords
+from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.expiry import Expirations
 from weaveipam.core.state.grants import Grants
-from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import NameStore
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.rings import Rings
-from weaveipam.core.transfer.give import Donor
+from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.grant_contents import take_contents
 from weaveipam.core.transfer.peer_requests import PeerRequests
 from weaveipam.core.transfer.search import Searches
@@ -192,7 +192,7 @@ DEFECTS = (
         "last-block-kept-back",
         "A daemon with exactly as many free addresses as are requested asks others first.",
         Mutation(
-            LeaseManager.take,
+            AllocationManager.take,
             "pool_space.space.allocate_block(..., ...)",
             "pool_space.space.allocate_block(..., ...)"
             " if cooling or pool_space.space.free_count > size else None",
@@ -220,7 +220,7 @@ DEFECTS = (
     defect(
         "key-not-confirmed",
         "A daemon answers for a cluster-wide key with an address that it has lost.",
-        Mutation(ClusterKeys.answer, "self._confirmation.of(...)", "OwnerAnswer.CONFIRMED"),
+        Mutation(ClusterKeys.answer, "self._confirmation.of(...)", "OwnerResponse.CONFIRMED"),
         caught_by="keys",
         seed=1,
         nodes=3,
@@ -353,7 +353,7 @@ DEFECTS = (
         "name-kept-for-durable-only",
         "A sticky name keeps its address only if the allocation was durable.",
         Mutation(
-            LeaseManager.release,
+            AllocationManager.release,
             "allocation.name and not (...)",
             "allocation.durable and not allocation.waits",
         ),
@@ -398,7 +398,7 @@ DEFECTS = (
     defect(
         "released-lease-kept-on-disk",
         "A released allocation stays on disk, and is back after the next restart.",
-        Mutation(LeaseManager.release, "tuple(ended)", "()"),
+        Mutation(AllocationManager.release, "tuple(ended)", "()"),
         caught_by="durability liveness node",
         seed=3,
     ),
@@ -425,8 +425,8 @@ DEFECTS = (
         "A client gets its address, and the allocation is not stored.",
         Mutation(
             Allocator._attempt,
-            "self._lease_manager.lease(..., ...)",
-            "replace(self._lease_manager.lease(..., ...), put=())",
+            "self._allocation_manager.add(..., ...)",
+            "replace(self._allocation_manager.add(..., ...), put=())",
         ),
         caught_by="durability uniqueness local node",
         seed=1,
@@ -478,8 +478,8 @@ DEFECTS = (
     defect(
         "taken-back-is-lost",
         "Addresses taken for a request that then could not be served in full are never free again.",
-        Mutation(LeaseManager.put_back, "pool_space.space.add(...)", "None"),
-        Mutation(LeaseManager.put_back, "pool_space.space.resume_cooldown(..., ...)", "None"),
+        Mutation(AllocationManager.put_back, "pool_space.space.add(...)", "None"),
+        Mutation(AllocationManager.put_back, "pool_space.space.resume_cooldown(..., ...)", "None"),
         caught_by="fenced work liveness bounded",
         seed=10,
     ),

@@ -18,7 +18,7 @@ from typing import Any
 
 from support.cluster import Cluster
 from weaveipam.config.pools import parse_pool
-from weaveipam.core.protocol.abilities import Abilities, Address, Link
+from weaveipam.core.protocol.node_profile import Address, Link, NodeProfile
 from weaveipam.core.protocol.reports import Level
 from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import GetMembers, GetServicePools
@@ -47,11 +47,11 @@ class _Processes:
     claims: Claims = field(default_factory=Claims)
     inputs: Inputs = field(default_factory=lambda: Inputs(None, None))
     seen: object = None
-    answer: Any = None
+    response: Any = None
     version: str = ""
     """Of the answer that `weaveipam routes` has followed."""
     targets: list[Target] = field(default_factory=list)
-    answers: dict[Address, str] = field(default_factory=dict)
+    responses: dict[Address, str] = field(default_factory=dict)
     elect_at: float = 0.0
     turn_at: float = 0.0
     probe_at: float = 0.0
@@ -130,7 +130,7 @@ class Segment:
 
     def entry(self, name: str, service: str) -> Any:
         """What a daemon says about the address of a Service."""
-        return self._running[name].answer["addresses"][self.names.index(service)]
+        return self._running[name].response["addresses"][self.names.index(service)]
 
     def drain(self, name: str, target: str) -> None:
         """Cordons a node, and moves its endpoints to another one."""
@@ -179,10 +179,13 @@ class Segment:
             self._elect(name, processes, now)
         if name in self.stalled:
             return
-        hearing = processes.nodes.hearing
+        probe_results = processes.nodes.probe_results
         if now >= processes.probe_at:
             processes.probe_at = processes.nodes.keep(processes.targets, now)
-        is_news = hearing != processes.nodes.hearing or processes.version != processes.answer["version"]
+        is_news = (
+            probe_results != processes.nodes.probe_results
+            or processes.version != processes.response["version"]
+        )
         if is_news or now >= processes.turn_at:
             self._turn(name, processes, now)
 
@@ -203,27 +206,29 @@ class Segment:
             pools=self.cluster.answer(name, GetServicePools()),
         )
         outcome = processes.election.step(processes.inputs, now)
-        processes.answer, processes.elect_at = json.loads(outcome.answer.body), outcome.wake_at
+        processes.response, processes.elect_at = json.loads(outcome.response.body), outcome.wake_at
         self.elections += 1
         if outcome.profile is not None:
             self.cluster.ask(name, SetProfile(outcome.profile))
 
-    def _report(self, name: str, processes: _Processes) -> Abilities:
+    def _report(self, name: str, processes: _Processes) -> NodeProfile:
         link = Link("eth0", (ip_interface(f"10.0.0.{1 + self.names.index(name)}/24"),), name, is_default=True)
         held = frozenset(self._held[name])
-        report = Abilities((link,), self._gateways, dict(processes.claims.conflicts))
-        return report._replace(is_holding=bool(held), held=held, hearing=processes.nodes.hearing)
+        report = NodeProfile((link,), self._gateways, dict(processes.claims.conflicts))
+        return report._replace(is_holding=bool(held), held=held, probe_results=processes.nodes.probe_results)
 
     def _turn(self, name: str, processes: _Processes, now: float) -> None:
         report, held = self._report(name, processes), self._held[name]
         processes.inputs = processes.inputs._replace(report=report, reported_at=now)
         self._elect(name, processes, now)
-        processes.version = processes.answer["version"]
-        if (targets := targets_in(processes.answer)) != processes.targets:
+        processes.version = processes.response["version"]
+        if (targets := targets_in(processes.response)) != processes.targets:
             processes.targets, processes.probe_at = targets, -math.inf
-        steps = processes.claims.step(choices_in(processes.answer), held, (), processes.answers, now)
+        steps = processes.claims.step(choices_in(processes.response), held, (), processes.responses, now)
         others = [other for other in self.names if other != name and self.reaches(name, other)]
-        processes.answers = {key: other for key in steps.ask for other in others if key in self._held[other]}
+        processes.responses = {
+            key: other for key in steps.ask for other in others if key in self._held[other]
+        }
         self._set_held(
             name, {key: held[key] for key in steps.leaving} | dict.fromkeys(steps.hold, now + LOCAL_S)
         )

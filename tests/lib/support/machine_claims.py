@@ -15,7 +15,7 @@ from simulations.testbeds.installation import apply, define, install_controller
 from support.manager import ManagerRun, managing
 from support.patience import PATIENCE_S
 from weaveipam.controller.machine_claims import controller
-from weaveipam.controller.machine_claims.spaces import Separation
+from weaveipam.controller.machine_claims.address_spaces import Separation
 from weaveipam.controller.manager import Manager
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.kube.access import from_kubeconfig

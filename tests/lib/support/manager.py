@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from support.clock import AdvancingClock
 from support.patience import PATIENCE_S
-from weaveipam.client.asynchronous import InternalClient
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
 from weaveipam.controller.manager import Manager, in_background

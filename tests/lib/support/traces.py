@@ -10,7 +10,7 @@ from typing import Any
 from cni.framing import Call
 from cni.plugin import Plugin
 from cni.podobjects import PodObjects
-from cni.vanished import Vanished
+from cni.vanished_pods import Vanished
 from weaveipam.core.protocol.effects import Report
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
 

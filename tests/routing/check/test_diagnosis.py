@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from weaveipam.routing.check.diagnosis import Facts, RouteLookup, Way, diagnose, packets
-from weaveipam.routing.check.openings import Drop
+from weaveipam.routing.check.allow_rules import Drop
+from weaveipam.routing.check.diagnosis import Facts, PathToAddress, RouteLookup, diagnose, packets
 from weaveipam.routing.check.verdicts import Device
 
 POOL = ip_network("10.32.0.0/16")
 UPLINK = RouteLookup(Device("eth0.7", 2), 1500, ip_address("192.0.2.1"))
 OURS = RouteLookup(Device("weaveipam0", 3), 1450, route=ip_network("10.32.1.0/24"), protocol=87)
-FAR = Way("b", POOL, ip_address("10.32.1.128"), OURS, ip_address("198.51.100.2"), UPLINK)
+FAR = PathToAddress("b", POOL, ip_address("10.32.1.128"), OURS, ip_address("198.51.100.2"), UPLINK)
 NEAR = FAR._replace(member="c", to_address=OURS._replace(device=UPLINK.device), node=ip_address("192.0.2.3"))
 HEALTHY = Facts(own=UPLINK.source, port=6785, mtu=1450, protocol=87, prefixes=[POOL], ways=[FAR, NEAR])
 

@@ -18,7 +18,7 @@ from simulations.testbeds.hosts.namespaces import ping
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
 from weaveipam.config.routes import RoutesConfig, load_routes
-from weaveipam.core.protocol.abilities import Abilities
+from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.core.protocol.reports import Level
 from weaveipam.errors import ConfigError
 from weaveipam.routing.netlink import Netlink
@@ -74,7 +74,7 @@ class Node:
         ]
         self.take(*answer, now=now)
 
-    def look(self, now: float = 0.0) -> Abilities:
+    def look(self, now: float = 0.0) -> NodeProfile:
         """The report for the daemon."""
         return within(self.namespace, lambda: self._holder.look(now))
 

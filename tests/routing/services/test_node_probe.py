@@ -67,20 +67,20 @@ def watcher(segments: Segments, host: str, request: pytest.FixtureRequest) -> It
 def test_a_node_is_silent_while_it_is_off(segments: Segments, watcher: Watcher) -> None:
     """Its kernel answers before and afterwards."""
     segments.cut("other")
-    watcher.until(lambda: watcher.probes.hearing.silent == (watcher.address,))
+    watcher.until(lambda: watcher.probes.probe_results.silent == (watcher.address,))
 
     segments.heal("other")
 
-    watcher.until(lambda: not watcher.probes.hearing.silent)
-    assert watcher.probes.hearing.silences
+    watcher.until(lambda: not watcher.probes.probe_results.silent)
+    assert watcher.probes.probe_results.silences
 
 
 def test_a_watcher_that_is_cut_off(segments: Segments, watcher: Watcher) -> None:
     """The gateway does not answer either, so the node is not silent."""
     with segments.gap("one"):
-        watcher.until(lambda: watcher.probes.hearing.is_deaf)
+        watcher.until(lambda: watcher.probes.probe_results.is_deaf)
 
-    assert ((), ("eth0",)) == (watcher.probes.hearing.silent, watcher.probes.hearing.isolated)
+    assert ((), ("eth0",)) == (watcher.probes.probe_results.silent, watcher.probes.probe_results.isolated)
 
 
 def test_a_node_that_stops_answering_pings(watcher: Watcher) -> None:
@@ -88,14 +88,14 @@ def test_a_node_that_stops_answering_pings(watcher: Watcher) -> None:
     set_sysctl(watcher.other, "net.ipv4.icmp_echo_ignore_all", "1")
     set_sysctl(watcher.other, "net.ipv6.icmp.echo_ignore_all", "1")
 
-    watcher.until(lambda: watcher.probes.hearing.deaf == (watcher.address,))
+    watcher.until(lambda: watcher.probes.probe_results.deaf == (watcher.address,))
 
-    assert not watcher.probes.hearing.silent
+    assert not watcher.probes.probe_results.silent
 
 
 def test_a_silence_ends_without_an_answer(segments: Segments, watcher: Watcher) -> None:
     """It ends when the daemon names the node no more, and so do the probes."""
     segments.cut("other")
-    watcher.until(lambda: watcher.probes.hearing.silent)
+    watcher.until(lambda: watcher.probes.probe_results.silent)
 
-    assert (float("inf"), ()) == (watcher.probes.keep([], watcher.now), watcher.probes.hearing.silent)
+    assert (float("inf"), ()) == (watcher.probes.keep([], watcher.now), watcher.probes.probe_results.silent)

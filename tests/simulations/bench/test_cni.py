@@ -8,7 +8,7 @@ import pytest
 
 from simulations.bench import cni
 from simulations.bench.bench import Bench
-from simulations.bench.peers import HOST_LOCAL, PLUGIN_DIRECTORIES
+from simulations.bench.plugins import HOST_LOCAL, PLUGIN_DIRECTORIES
 
 pytest.importorskip("ziglang", reason="the C compiler of PyPI's ziglang is not installed")
 

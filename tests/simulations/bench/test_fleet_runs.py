@@ -8,9 +8,9 @@ import pytest
 
 from simulations.bench.bench import FailedError
 from simulations.bench.fleet_runs import fleet_runs
+from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import Fleet
 from simulations.scale.measures import Measurement
-from simulations.scale.spreading import Readings
 
 
 def moved(fleet: Fleet, rng: Random) -> Readings:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from simulations.bench.parts import PARTS
-from simulations.bench.taking import take
+from simulations.bench.run_benchmark import take
 
 QUICK = ("allocating", "backup", "flood", "pausing", "ring", "sealing")
 

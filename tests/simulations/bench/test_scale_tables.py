@@ -9,8 +9,8 @@ import pytest
 from simulations.bench.page import missed
 from simulations.bench.results import FleetRun
 from simulations.bench.scale_tables import TABLES, Summary, percentile_95, scale_tables
+from simulations.scale.dissemination import STATEMENTS
 from simulations.scale.measures import ALL
-from simulations.scale.spreading import STATEMENTS
 
 
 def test_every_row_is_of_a_measurement() -> None:

@@ -8,9 +8,9 @@ import pytest
 
 from ring.address import Range
 from ring.ring import Peer
-from simulations.explorer import left_out
-from simulations.explorer.atlas import WORLDS
+from simulations.explorer import weakened_rules
 from simulations.explorer.cases import CASES
+from simulations.explorer.catalog import WORLDS
 from simulations.explorer.graph import Graph
 from simulations.explorer.invariants import Checker, Invariant
 from simulations.explorer.search import breadth_first
@@ -18,17 +18,22 @@ from simulations.explorer.worlds import Claim, World, pool
 from weaveipam.core.rules import RULES, Rules
 
 BROKEN = (
-    (Invariant.ONE_OWNER, CASES["R7"].world, left_out.HeardOrNot(), "1 has two owners: a and x"),
-    (Invariant.NOTHING_LOST, CASES["R4-alone"].world, left_out.Alone(), "is lost: its owner a was removed"),
+    (Invariant.ONE_OWNER, CASES["R7"].world, weakened_rules.HeardOrNot(), "1 has two owners: a and x"),
+    (
+        Invariant.NOTHING_LOST,
+        CASES["R4-alone"].world,
+        weakened_rules.Alone(),
+        "is lost: its owner a was removed",
+    ),
     (
         Invariant.INSIDE,
         CASES["uses"].world,
-        left_out.GivesUpUsed(),
+        weakened_rules.GivesUpUsed(),
         "0 is in use at b, and in no pool",
     ),
-    (Invariant.ONE_TOKEN, WORLDS["two-ask"], left_out.AtOnce(), "know one token of 1 with two owners"),
-    (Invariant.AGREEMENT, CASES["R7"].world, left_out.HeardOrNot(), "disagree about what was decided"),
-    (Invariant.CALLED_GONE, WORLDS["four"], left_out.Alone(), "has stopped, and no member removes it"),
+    (Invariant.ONE_TOKEN, WORLDS["two-ask"], weakened_rules.AtOnce(), "know one token of 1 with two owners"),
+    (Invariant.AGREEMENT, CASES["R7"].world, weakened_rules.HeardOrNot(), "disagree about what was decided"),
+    (Invariant.CALLED_GONE, WORLDS["four"], weakened_rules.Alone(), "has stopped, and no member removes it"),
 )
 
 
@@ -46,7 +51,9 @@ def test_it_can_be_broken(invariant: Invariant, world: World, rules: Rules, wron
 
 def test_who_is_removed_though_it_lives_owns_until_it_hears_of_that() -> None:
     """After a forced removal, two owners are a violation only when the removed member has been notified."""
-    graph = Graph(World(seeds="ax", owners="ax", claim=Claim.FORCED, crashes_max=0), left_out.GoesOn())
+    graph = Graph(
+        World(seeds="ax", owners="ax", claim=Claim.FORCED, crashes_max=0), weakened_rules.IgnoresOwnRemoval()
+    )
     checker = Checker(graph)
     state = graph.taken(graph.first, "a proposes the removal of x")
     a, x = graph.those(state)

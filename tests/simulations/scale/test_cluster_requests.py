@@ -22,7 +22,7 @@ def ask(fleet: Fleet, host: Host, number: int, request: Any) -> tuple[Any, float
     began = fleet.now
     host.ask(number, request, answers.append)
     assert fleet.run_until(lambda: bool(answers), 10.0, 0.0001)
-    return answers[0].answer, fleet.now - began
+    return answers[0].response, fleet.now - began
 
 
 @pytest.mark.slow
@@ -37,11 +37,11 @@ def test_a_look_up_takes_few_round_trips(nodes: int) -> None:
     queries = (GetAllocations(address=(address.family, address.range.start)), GetAllocations(key="pod"))
     for number, query in enumerate(queries, 2):
         found, seconds = ask(fleet, last, number, AskMembers(query))
-        holders = [answer.peer for answer in found.answers if answer.answer.allocations]
+        holders = [answer.peer for answer in found.responses if answer.response.allocations]
         assert (holders, found.silent) == ([first.life], ())
         assert seconds < 2 * 2 * DELAY_S, "one round trip"
     reports, _ = ask(fleet, last, 9, AskMembers(GetReport()))
 
-    counts = [count for answer in reports.answers for count in answer.answer.counts]
-    assert len(reports.answers) == nodes
+    counts = [count for answer in reports.responses for count in answer.response.counts]
+    assert len(reports.responses) == nodes
     assert sum(count.used for count in counts) == 1

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from simulations.scale.fleet import Fleet
-from weaveipam.core.protocol.requests import Answer
+from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.values import MemberState
 
@@ -34,10 +34,10 @@ def test_nothing_is_under_way(fleet: Fleet) -> None:
 
 def test_nodes_serve_clients(fleet: Fleet) -> None:
     """The simulated nodes are real nodes: a client gets an address."""
-    heard: list[Answer | None] = []
+    heard: list[Response | None] = []
     host = fleet.hosts["node-0003"]
     host.ask(
-        1, Allocate("key", wants=()), lambda reply: heard.append(None if reply is None else reply.answer)
+        1, Allocate("key", wants=()), lambda reply: heard.append(None if reply is None else reply.response)
     )
     fleet.run(1.0)
 

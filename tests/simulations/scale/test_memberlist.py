@@ -10,9 +10,9 @@ import pytest
 
 from ring.address import Family
 from ring.ring import Peer, Run, Token
+from simulations.scale.dissemination import Wave
 from simulations.scale.fleet import Fleet
 from simulations.scale.memberlist import GOSSIP_S, MemberlistPush, push_pull_s, transmissions
-from simulations.scale.spreading import Wave
 from weaveipam.core.gossip.members import Member
 from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.protocol.codec import encoded_size

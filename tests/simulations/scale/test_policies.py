@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from random import Random
 
+from simulations.scale.dissemination import Wave
 from simulations.scale.fleet import Fleet
 from simulations.scale.policies import POLICIES, SelectiveGossip
-from simulations.scale.spreading import Wave
 
 
 def test_no_push_reaches_the_one(selective: Fleet) -> None:

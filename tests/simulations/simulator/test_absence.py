@@ -11,7 +11,7 @@ from simulations.simulator import faults
 from simulations.simulator.absence import PATIENCE_S, has_majority, help_without_majority
 from simulations.simulator.plan import Plan
 from simulations.simulator.run import run
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 
 StageOf = Callable[..., SimulatedStage]
 
@@ -26,14 +26,14 @@ def test_an_operator_helps_only_without_a_majority(
     stage = stage_of()
     stage.run(2.0)
     stage.lose(*off)
-    stage.trouble.off.update(off)
+    stage.fault_state.off.update(off)
     calls: list[None] = []
 
-    help_without_majority(stage.trouble, lambda: calls.append(None))
+    help_without_majority(stage.fault_state, lambda: calls.append(None))
     stage.run(2 * PATIENCE_S)
 
     assert has_majority(stage.world) != is_helped
-    assert (len(calls), not stage.trouble.off) == (is_helped, is_helped)
+    assert (len(calls), not stage.fault_state.off) == (is_helped, is_helped)
 
 
 def test_a_removal_rests_while_it_waits_for_a_machine_that_is_off(stage_of: StageOf) -> None:
@@ -41,10 +41,10 @@ def test_a_removal_rests_while_it_waits_for_a_machine_that_is_off(stage_of: Stag
     stage = stage_of()
     first, second = stage.join(2)
     stage.run(10.0)
-    stage.trouble.off.add(first)
+    stage.fault_state.off.add(first)
     stage.lose(first, second)
 
-    removal = stage.trouble.remove([second], "n1", Random(1))
+    removal = stage.fault_state.remove([second], "n1", Random(1))
     stage.run(15.0)
 
     assert (removal.is_resting, removal.done) == (True, False)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from simulations.simulator.addresses import readdress
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 from weaveipam.core.protocol.requests.status import GetMembers, MemberList
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from simulations.simulator.clients import RETRY_S, Habits
 from simulations.simulator.facts import Asked, Fact, Vanished
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.views import view_of
 
 StageOf = Callable[..., SimulatedStage]
@@ -70,9 +70,9 @@ def test_nothing_is_left_behind_by_a_crash(stage_of: StageOf, how: str) -> None:
         if how == "kill":
             machine.kill()
         else:
-            stage.trouble.cut_power([machine])
+            stage.fault_state.cut_power([machine])
         stage.run(0.5)
-        stage.trouble.settle_down(machine)
+        stage.fault_state.settle_down(machine)
 
     end(stage)
 
@@ -131,8 +131,8 @@ def test_durable_clients_say_so(stage_of: StageOf) -> None:
     pod = stage.clients.add(machine, Habits())
     claim = stage.clients.add(machine, Habits(durable=1.0))
     stage.run(1.0)
-    stage.trouble.cut_power([machine])
-    stage.trouble.settle_down(machine)
+    stage.fault_state.cut_power([machine])
+    stage.fault_state.settle_down(machine)
     stage.run(10.0)
 
     assert set(stage.clients.here) == {claim.key}

@@ -18,7 +18,7 @@ import distributed
 import pytest
 
 from simulations.simulator.cluster_dask import REQUIREMENT, ClusterError, run_on
-from simulations.simulator.many import attempt
+from simulations.simulator.parallel import attempt
 from simulations.simulator.plan import Plan
 from simulations.sources import HOME, PACKAGES, identity
 

@@ -9,7 +9,7 @@ import pytest
 
 from simulations.simulator.cluster_keys import NameClients
 from simulations.simulator.run import pools_of
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 
 
 @pytest.mark.slow

@@ -12,7 +12,7 @@ from simulations.simulator.network import Quality
 from simulations.simulator.outcome import Mark, Outcome
 from simulations.simulator.plan import Plan
 from simulations.simulator.run import run
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 
 StageOf = Callable[..., SimulatedStage]
 
@@ -75,8 +75,8 @@ def drawn_by(name: str) -> list[int]:
 
 def strengths(stage: SimulatedStage, names: Sequence[str], seed: str) -> dict[str, str]:
     """The strengths that a seed gives to these faults."""
-    stage.trouble.seeds = ("n1", "n2", "n3")
-    return faults.begin(names, stage.trouble, seed)
+    stage.fault_state.seeds = ("n1", "n2", "n3")
+    return faults.begin(names, stage.fault_state, seed)
 
 
 # Drawing
@@ -206,7 +206,7 @@ def test_in_the_end_all_is_whole(stage_of: StageOf) -> None:
     world.timeline.run(world.now + 15.0)
     stage.pause(*(machine.name for machine in world.running()))
     world.network.cut(["n1"], ["n2"])
-    faults.end(stage.trouble)
+    faults.end(stage.fault_state)
     machines = list(world.machines.values())
     before = [machine.clock.read() for machine in machines]
 
@@ -223,11 +223,11 @@ def test_in_the_end_all_is_whole(stage_of: StageOf) -> None:
 def test_nothing_new_goes_wrong_when_it_is_over(stage_of: StageOf) -> None:
     """After the end of the trouble, there are no new marks except restarts."""
     stage = stage_of()
-    stage.trouble.until = stage.world.now + 10.0
+    stage.fault_state.until = stage.world.now + 10.0
     strengths(stage, [name for name in FAULTS if name not in UNFIT], "5")
-    stage.world.timeline.run(stage.trouble.until + 0.001)
+    stage.world.timeline.run(stage.fault_state.until + 0.001)
     for name in stage.world.machines:
-        stage.trouble.gone.add(name)
+        stage.fault_state.gone.add(name)
     count = len(stage.observer.marks)
     assert count > 5
 
@@ -239,10 +239,10 @@ def test_nothing_new_goes_wrong_when_it_is_over(stage_of: StageOf) -> None:
 def test_who_is_gone_stays_down(stage_of: StageOf) -> None:
     """Daemons that must stay down are not started. All others are started once."""
     stage = stage_of()
-    stage.trouble.gone.add("n1")
+    stage.fault_state.gone.add("n1")
     for name in ("n1", "n2"):
         stage.world.machines[name].kill()
-        stage.trouble.settle_down(stage.world.machines[name])
-        stage.trouble.settle_down(stage.world.machines[name])
+        stage.fault_state.settle_down(stage.world.machines[name])
+        stage.fault_state.settle_down(stage.world.machines[name])
 
     assert [machine.name for machine in stage.world.running()] == ["n2", "n3"]

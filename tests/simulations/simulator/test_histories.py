@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from simulations.simulator.histories import Investigators
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 
 
 @pytest.mark.slow
@@ -17,7 +17,7 @@ def test_they_find_a_missing_end(stage_of: Callable[..., SimulatedStage], forget
     """They complain exactly if a node does not note its ends, while another node is off."""
     stage, complaints = stage_of(), list[str]()
     if forgets:
-        vars(stage.world.machines["n1"].node)["_local"].leases.transitions = None
+        vars(stage.world.machines["n1"].node)["_local"].allocations.transitions = None
     stage.power_cut("n3")
     stage.load(10, 0.5)
     Investigators(stage.clients, Random(1), stage.world.now + 20, complaints.append).start()

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from simulations.simulator.inspections import Inspectors
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 
 
 @pytest.mark.slow

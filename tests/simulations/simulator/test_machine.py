@@ -15,7 +15,7 @@ import pytest
 
 from ring.address import Family
 from ring.ring import Peer, Run, Token
-from simulations.simulator import work
+from simulations.simulator import cpu_cost
 from simulations.simulator.machine import Answered, Machine, NodeError
 from simulations.simulator.network import Network, Quality
 from simulations.simulator.timeline import Timeline
@@ -109,7 +109,7 @@ class Lab:
         )
         self.ends: list[str] = []
         self.machine.on_end = lambda _machine, how: self.ends.append(how)
-        self.answers: list[Answered | None] = []
+        self.responses: list[Answered | None] = []
 
     def restore(
         self, life: Peer, settings: NodeSettings, rng: Random, records: Iterable[Record], now: float
@@ -138,7 +138,7 @@ class Lab:
 
     def ask(self, number: int) -> None:
         """Sends a client's request."""
-        self.machine.ask(number, REQUEST, self.answers.append)
+        self.machine.ask(number, REQUEST, self.responses.append)
 
     def run(self, seconds: float) -> None:
         """Lets time pass."""
@@ -237,7 +237,7 @@ def test_everybody_who_waits_is_told_of_the_end(lab: Lab, how: str) -> None:
     getattr(lab.machine, how)()
     lab.run(10.0)
 
-    assert lab.answers == [None, None]
+    assert lab.responses == [None, None]
 
 
 def test_every_start_has_a_session_of_its_own(lab: Lab) -> None:
@@ -403,14 +403,14 @@ def test_a_paused_process_does_nothing(lab: Lab) -> None:
     lab.run(60.0)
     assert toy.heard == ["a"]
     assert lab.sent == []
-    assert lab.answers == []
+    assert lab.responses == []
 
     lab.machine.resume()
     lab.run(60.0)
 
     assert toy.heard == ["a", "request 1", "b", "wake"]
     assert lab.sent == ["a", "b"]
-    assert len(lab.answers) == 1
+    assert len(lab.responses) == 1
 
 
 def test_ownership_is_looked_at_when_it_is_on_disk(lab: Lab) -> None:
@@ -455,8 +455,8 @@ def test_a_slow_machine_needs_its_time(lab: Lab) -> None:
     lab.deliver("d")
     lab.run(5.0)
 
-    second_at = DELAY_S + 1000 * (work.BATCH_S + work.PACKET_S + work.RECEIVED_BYTE_S)
-    third_at = second_at + 1000 * (work.BATCH_S + 2 * work.PACKET_S + 1001 * work.RECEIVED_BYTE_S)
+    second_at = DELAY_S + 1000 * (cpu_cost.BATCH_S + cpu_cost.PACKET_S + cpu_cost.RECEIVED_BYTE_S)
+    third_at = second_at + 1000 * (cpu_cost.BATCH_S + 2 * cpu_cost.PACKET_S + 1001 * cpu_cost.RECEIVED_BYTE_S)
     assert times == pytest.approx([DELAY_S, second_at, second_at, third_at])
     assert third_at - second_at > 1.5 * (second_at - DELAY_S)
 
@@ -570,7 +570,9 @@ def test_answers_tell_how_they_came_about(lab: Lab) -> None:
     lab.run(1.0)
 
     told = [
-        (answer.answer, answer.immediate, answer.free_before) for answer in lab.answers if answer is not None
+        (answer.response, answer.immediate, answer.free_before)
+        for answer in lab.responses
+        if answer is not None
     ]
     assert told == [(ANSWER, True, 7), (ANSWER, False, 7)]
 

@@ -816,16 +816,16 @@ def life(seed: int) -> list[tuple[float, str, bytes, Endpoint]]:
         source, target = chance.sample("abc", 2)
         net.send(source, target, packet, chance.choice(list(Channel)))
         net.run(chance.choice((0.0, 0.0003, 0.1)))
-        trouble = chance.random()
+        state = chance.random()
         name = chance.choice("abc")
-        if trouble < 0.05:
-            net.ports[name].abort(silent=trouble < 0.02)
+        if state < 0.05:
+            net.ports[name].abort(silent=state < 0.02)
             net.attach(name)
-        elif trouble < 0.1:
+        elif state < 0.1:
             net.network.cut([source], [target])
-        elif trouble < 0.2:
+        elif state < 0.2:
             net.network.heal()
-        elif trouble < 0.25:
+        elif state < 0.25:
             net.network.impair([name], chance.choice([None, replace(WILD, delay_s=0.2, loss=0.3)]))
     net.network.heal()
     net.run(60)

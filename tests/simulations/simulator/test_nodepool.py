@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from simulations.simulator.nodepool import NodePool
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 
@@ -16,7 +16,7 @@ from weaveipam.core.protocol.requests.status import GetStatus, Status
 def test_a_node_is_drained_and_deleted(stage_of: Callable[..., SimulatedStage]) -> None:
     """The cluster elects another elector and gets the node's addresses. It removes the daemon afterwards."""
     stage = stage_of(4)
-    pool = NodePool(stage.trouble)
+    pool = NodePool(stage.fault_state)
     pool.drain(["n1"])
     stage.run(10)
     view = stage.world.machines["n2"].show(GetDecisionProgress())

@@ -12,7 +12,7 @@ from simulations.simulator.clients import Habits
 from simulations.simulator.facts import Fact, Observed
 from simulations.simulator.outcome import BAND_CELLS
 from simulations.simulator.run import pools_of
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.views import free_for, is_ready, owned_by, runs_of, view_of
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.values import Order

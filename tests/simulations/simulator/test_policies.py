@@ -8,7 +8,7 @@ from random import Random
 from ring.address import Family, Range
 from simulations.simulator.policies import (
     NAMES,
-    Wish,
+    RequestOptions,
     drawn_node_labels,
     drawn_policies,
     drawn_wish,
@@ -108,7 +108,7 @@ def test_what_is_kept_is_asked_for_one_by_one() -> None:
     )
     base = pool.ranges[0].range.start
 
-    def told(wish: Wish) -> tuple[int, str]:
+    def told(wish: RequestOptions) -> tuple[int, str]:
         (want,) = wish.wants
         (what,) = want.within
         assert want.pools == ("p",)

@@ -15,7 +15,7 @@ from simulations.simulator.pools import (
     shown_pools,
     size_of,
 )
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import RingId
 

@@ -10,7 +10,7 @@ import pytest
 from ring.ring import Peer
 from simulations.simulator.facts import Fact, Removed
 from simulations.simulator.removal import Attendant
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.views import runs_of
 
 StageOf = Callable[..., SimulatedStage]
@@ -46,7 +46,7 @@ def test_what_is_lost_is_removed(stage_of: StageOf) -> None:
 
     assert [(life,)] == [fact.lives for fact in facts if isinstance(fact, Removed)]
     assert "n3" not in owners(stage, "n1")
-    assert {"n3"} == stage.trouble.removed
+    assert {"n3"} == stage.fault_state.removed
     stage.judge()
     assert stage.checkers.violations == []
 
@@ -55,7 +55,7 @@ def test_another_daemon_is_asked_when_the_first_is_lost_too(stage_of: StageOf) -
     """The operator continues at another daemon, and adds the first one when the removal waits for it."""
     stage = stage_of(5)
     stage.lose("n5")
-    removal = stage.trouble.remove(["n5"], "n4", Random(1))
+    removal = stage.fault_state.remove(["n5"], "n4", Random(1))
     stage.lose("n4")
     stage.run(20.0)
 
@@ -95,7 +95,7 @@ def test_an_earlier_life_is_removed_when_nobody_needs_what_it_gave(stage_of: Sta
 
     assert machine.life != first
     assert first not in {run.owner for run in runs_of(machine, stage.world.rings[0])}
-    assert stage.trouble.counts["removed-earlier"] == 1
+    assert stage.fault_state.counts["removed-earlier"] == 1
     assert not any(client.machine is machine for client in stage.clients.here.values())
 
 
@@ -125,7 +125,7 @@ def test_who_never_joined_is_forgotten_with_the_last_who_might_have_known(stage_
     stage.run(5.0)
     stage.stop("n2")
     stage.lose("n3")
-    removal = stage.trouble.remove(["n3", str(first)], "n1", Random(1))
+    removal = stage.fault_state.remove(["n3", str(first)], "n1", Random(1))
     stage.run(5.0)
     stage.lose("n2")
     stage.run(20.0)
@@ -141,14 +141,14 @@ def test_who_was_not_known_at_first_is_named_when_it_is_waited_for(stage_of: Sta
     stage.run(5.0)
     stage.lose("n4", "n5")
     stage.stop("n2", "n3")
-    removal = stage.trouble.remove(["n4", "n5"], "n1", Random(1))
+    removal = stage.fault_state.remove(["n4", "n5"], "n1", Random(1))
     stage.run(1.0)
     stage.heal()
     stage.start("n2", "n3")
     stage.run(20.0)
 
     assert removal.done, removal.told
-    assert {"n4", "n5"} == stage.trouble.removed
+    assert {"n4", "n5"} == stage.fault_state.removed
 
 
 def test_electors_that_are_gone_are_removed_for_newcomers(stage_of: StageOf) -> None:
@@ -158,7 +158,7 @@ def test_electors_that_are_gone_are_removed_for_newcomers(stage_of: StageOf) -> 
     (fresh,) = stage.join(1)
     stage.run(5.0)
     assert not stage.burst(1, [fresh])
-    Attendant(stage.trouble, Random(1)).look()
+    Attendant(stage.fault_state, Random(1)).look()
     stage.run(20.0)
 
     assert stage.burst(1, [fresh])

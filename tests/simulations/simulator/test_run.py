@@ -16,7 +16,7 @@ from simulations.simulator.machine import NodeError
 from simulations.simulator.outcome import Violation
 from simulations.simulator.plan import Plan
 from simulations.simulator.run import CORE, guarded, pools_of, run
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 
 StageOf = Callable[..., SimulatedStage]
 

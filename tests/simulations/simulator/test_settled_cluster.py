@@ -14,7 +14,7 @@ from simulations.simulator.settled_cluster import season
 from simulations.simulator.views import runs_of, view_of
 from simulations.simulator.world import Layout, World
 from weaveipam.core.protocol.keyring import UNSEALED, Key, KeyRing
-from weaveipam.core.protocol.requests import Answer
+from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 
 NAMES = [f"n{number}" for number in range(1, 13)]
@@ -53,7 +53,7 @@ def test_all_addresses_have_an_owner(world: World) -> None:
 @pytest.mark.slow
 def test_clients_are_served(world: World) -> None:
     """Clients get addresses of their own daemon."""
-    heard: list[Answer | None] = []
+    heard: list[Response | None] = []
     for number, machine in enumerate(world.machines.values()):
         world.ask(machine, Allocate(f"k{number}", wants=()), heard.append)
     world.timeline.run(5.0)

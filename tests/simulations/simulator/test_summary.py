@@ -7,8 +7,8 @@ from types import ModuleType
 
 import pytest
 
-from simulations.simulator.many import attempt, failed
 from simulations.simulator.outcome import Outcome, Violation
+from simulations.simulator.parallel import attempt, failed
 from simulations.simulator.plan import Plan
 from simulations.simulator.summary import VIOLATIONS_MAX, of_many, of_one
 

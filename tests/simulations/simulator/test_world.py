@@ -21,10 +21,10 @@ from simulations.simulator.facts import (
     Vanished,
 )
 from simulations.simulator.run import pools_of
-from simulations.simulator.simulated import SimulatedStage
+from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.views import runs_of
 from simulations.simulator.world import WATCH_CLOSELY_MAX, Layout, World
-from weaveipam.core.protocol.requests import Answer
+from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Released, Want
 
 StageOf = Callable[..., SimulatedStage]
@@ -37,7 +37,7 @@ class Heard:
     def __init__(self, world: World) -> None:
         self.world = world
         self.facts: list[Fact] = []
-        self.answers: list[Answer | None] = []
+        self.responses: list[Response | None] = []
         judge = world.hear
 
         def hear(fact: Fact) -> None:
@@ -48,7 +48,7 @@ class Heard:
 
     def ask(self, machine: str, request: Allocate | Release) -> int:
         """Sends a request."""
-        return self.world.ask(self.world.machines[machine], request, self.answers.append)
+        return self.world.ask(self.world.machines[machine], request, self.responses.append)
 
     def run(self, seconds: float = 1.0) -> None:
         """Lets time pass."""
@@ -82,7 +82,7 @@ def test_requests_are_facts(heard: Heard) -> None:
     assert (back.give, back.key) == (False, "a")
     assert given.addresses == taken.addresses
     assert given.immediate
-    assert [type(answer) for answer in heard.answers] == [Allocated, Released]
+    assert [type(answer) for answer in heard.responses] == [Allocated, Released]
     assert [fact.when for fact in heard.facts] == sorted(fact.when for fact in heard.facts)
 
 
@@ -127,7 +127,7 @@ def test_who_dies_answers_nobody(heard: Heard) -> None:
 
     assert [fact.machine for fact in heard.facts if isinstance(fact, Down)] == ["n2"]
     assert [fact.request for fact in heard.facts if isinstance(fact, Vanished)] == [number]
-    assert heard.answers == [None]
+    assert heard.responses == [None]
     assert heard.world.failures == {"no-answer": 1}
 
 
@@ -141,7 +141,7 @@ def test_a_client_may_go_away(heard: Heard) -> None:
     heard.run()
 
     assert [type(fact) for fact in heard.of(Given, Vanished)] == [Vanished]
-    assert heard.answers == []
+    assert heard.responses == []
 
 
 def test_waiting_and_rest_are_counted(stage_of: StageOf) -> None:

@@ -11,7 +11,7 @@ from weaveipam.cli.backup.node_blocks import Blocks
 from weaveipam.cli.common import Failure, ask
 from weaveipam.cli.records.claimer import RecordClaimer, block_fields
 from weaveipam.cli.records.results import Result
-from weaveipam.client.blocking import target_of
+from weaveipam.client.sync_transport import target_of
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import Pool, PoolRange, RingId
 from weaveipam.core.state.node_blocks import block_size
@@ -158,7 +158,7 @@ class BackupClaimer(RecordClaimer):
     def _send(
         self, records: Sequence[AllocationRecord], existing: Sequence[AllocationRecord]
     ) -> list[Result]:
-        from weaveipam.cli.records.sending import restore_claims  # noqa: PLC0415 - slow to import
+        from weaveipam.cli.records.concurrent_claims import restore_claims  # noqa: PLC0415 - slow to import
 
         for held in self._moving:
             target = target_of("cluster", "allocations", held.key, network=held.network, node=held.node)

@@ -10,8 +10,8 @@ from weaveipam.cli.backup.file import Backup
 from weaveipam.cli.cluster_requests import names_of
 from weaveipam.cli.common import Failure, ask
 from weaveipam.cli.records.listing import LIST_WAIT_S, Holders, list_records
-from weaveipam.client.blocking import target_of
-from weaveipam.client.unanswered import advice_for
+from weaveipam.client.silent_members import advice_for
+from weaveipam.client.sync_transport import target_of
 from weaveipam.core.protocol.keys import is_of_node
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, read_records
 

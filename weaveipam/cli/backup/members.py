@@ -8,7 +8,7 @@ from ring.ring import Peer
 from weaveipam.cli.cluster_requests import state_of
 from weaveipam.cli.common import Failure, Refused, ask
 from weaveipam.cli.records.listing import LIST_WAIT_S
-from weaveipam.client.blocking import target_of
+from weaveipam.client.sync_transport import target_of
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.rules import RULES
 

@@ -13,7 +13,7 @@ from weaveipam.cli.backup.node_blocks import recorded_blocks
 from weaveipam.cli.common import Refused, ask, ask_entries, ask_members, note
 from weaveipam.cli.output import StepCounter
 from weaveipam.cli.records.results import Result
-from weaveipam.client.blocking import path_of, target_of
+from weaveipam.client.sync_transport import path_of, target_of
 from weaveipam.config.pool_holds import hold_of, with_held_blocks, with_hold
 from weaveipam.config.pool_patch import replaced
 from weaveipam.config.pool_printer import pool_table

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from ring.address import parse_range
 from weaveipam.cli.cluster_requests import names_of, short_names
-from weaveipam.client.unanswered import advice_for
+from weaveipam.client.silent_members import advice_for
 
 Problem: TypeAlias = dict[str, Any]
 

@@ -35,7 +35,7 @@ from weaveipam.cli.common import (
 )
 from weaveipam.cli.output import Lines, Table, emit
 from weaveipam.cli.watch_and_wait import repeat_until, wait_options, watchable
-from weaveipam.client.blocking import query_of
+from weaveipam.client.sync_transport import query_of
 from weaveipam.core.protocol.symptoms import OBJECT_UNSERVED, REQUESTS_REFUSED
 
 PROBLEM_COLUMNS = "kind node? detail"
@@ -87,20 +87,20 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
     """
     document: list[dict[str, Any]] = []
     probed: dict[str, Any] = {}
-    answer: Mapping[str, Any] = {}
+    response: Mapping[str, Any] = {}
 
     def attempt() -> str:
-        nonlocal answer
+        nonlocal response
         if network:
-            answer = ask("POST", "/v1/cluster/probe", waits_s=PROBE_S)
-            probed.update(network_document(answer))
+            response = ask("POST", "/v1/cluster/probe", waits_s=PROBE_S)
+            probed.update(network_document(response))
             document[:] = [
-                *(_check_all(answer) if everywhere else member_problems(answer, _own_name())),
-                *probe_problems(answer),
+                *(_check_all(response) if everywhere else member_problems(response, _own_name())),
+                *probe_problems(response),
             ]
         elif everywhere:
-            answer = ask("GET", "/v1/cluster/check")
-            document[:] = _check_all(answer)
+            response = ask("GET", "/v1/cluster/check")
+            document[:] = _check_all(response)
         else:
             document[:] = ask("GET", "/v1/check")
         return "there are problems" if document else ""
@@ -113,13 +113,13 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
             "small / large packets" if probed["probes"] else "none: fewer than two nodes run weaveipam routes"
         )
         emit(
-            {**probed, "problems": with_absent_owners(document, answer)},
+            {**probed, "problems": with_absent_owners(document, response)},
             *probe_tables(probed),
             *tables,
             facts=facts,
         )
     else:
-        emit(with_absent_owners(document, answer), *tables, facts=facts)
+        emit(with_absent_owners(document, response), *tables, facts=facts)
     for notice in notices():
         print(f"notice: {notice}", file=sys.stderr)
     if document:
@@ -213,10 +213,10 @@ def _is_present(uses: Iterable[RangeUse]) -> bool:
     """Whether all of these exist at the same time. An address can change its user while others are listed."""
     for use in uses:
         query = query_of(node=use.node, network=use.network, range=use.range)
-        answer = ask("GET", f"/v1/cluster/allocations{query}")
+        response = ask("GET", f"/v1/cluster/allocations{query}")
         held = {
-            (row["key"], address["range"]) for row in answer["allocations"] for address in row["addresses"]
+            (row["key"], address["range"]) for row in response["allocations"] for address in row["addresses"]
         }
-        if (use.key, use.range) not in held and not answer["unanswered"]:
+        if (use.key, use.range) not in held and not response["unanswered"]:
             return False
     return True

@@ -18,12 +18,12 @@ _STATES = {
 }
 
 
-def network_document(answer: Mapping[str, Any]) -> dict[str, Any]:
+def network_document(response: Mapping[str, Any]) -> dict[str, Any]:
     """All probes, and the nodes that have sent none, each with the reason."""
-    members = answer["members"]
+    members = response["members"]
     probes = [{"from": member["name"], **probe} for member in members for probe in member["probes"]]
     untested = {member["name"]: _STATES.get(member["probing"]) for member in members}
-    for member in answer["unanswered"]:
+    for member in response["unanswered"]:
         untested.setdefault(member["name"], f"no response ({state_of(member)})")
     return {
         "probes": probes,
@@ -31,11 +31,11 @@ def network_document(answer: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def probe_problems(answer: Mapping[str, Any]) -> Iterator[Problem]:
+def probe_problems(response: Mapping[str, Any]) -> Iterator[Problem]:
     """The nodes that should have sent packets, and could not. Losses are findings of the nodes."""
-    able = {member["name"] for member in answer["members"] if member["probing"] == "done"}
+    able = {member["name"] for member in response["members"] if member["probing"] == "done"}
     nodes: dict[str, dict[str, None]] = {}
-    for member in answer["members"]:
+    for member in response["members"]:
         whys = [probe["skipped"] for probe in member["probes"] if probe["skipped"] and probe["to"] in able]
         if member["probing"] == "unfinished":
             whys = ["The probes did not finish in time. Check the log of weaveipam routes, and try again."]

@@ -13,7 +13,7 @@ from ring.address import Family, Range, format_address, parse_address, parse_ran
 from weaveipam.cli.common import Failure, Refused, ask
 from weaveipam.cli.output import StepCounter, Table, emit
 from weaveipam.cli.records.listing import ready_status
-from weaveipam.client.blocking import path_of, query_of
+from weaveipam.client.sync_transport import path_of, query_of
 from weaveipam.core.protocol.keys import CNI
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.entries import Address, Attachment, Findings, ImportClaim, claims_of

@@ -10,7 +10,7 @@ from ring.address import format_address, parse_address
 from weaveipam.cli.common import ask, ask_entries, ask_members, note
 from weaveipam.cli.imports.addresses import ImportOptions, Outcome, claim_all, show
 from weaveipam.cli.imports.pod_pools import AGREED_S, PoolAdopter
-from weaveipam.client.blocking import path_of, query_of
+from weaveipam.client.sync_transport import path_of, query_of
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.core.protocol.keys import CNI
 from weaveipam.core.protocol.requests import Reason

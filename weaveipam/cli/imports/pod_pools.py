@@ -22,7 +22,7 @@ from typing import Any
 from ring.address import Family, Range, format_address, format_range, meeting, parse_range, subtract, union
 from weaveipam.cli.common import Failure, Refused, ask, ask_members
 from weaveipam.cli.imports.addresses import ImportOptions, Outcome
-from weaveipam.client.blocking import path_of
+from weaveipam.client.sync_transport import path_of
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import (
     DEFAULT_NETWORK,

@@ -94,7 +94,7 @@ class RecordClaimer:
     def _send(
         self, records: Sequence[AllocationRecord], existing: Sequence[AllocationRecord]
     ) -> list[Result]:
-        from weaveipam.cli.records.sending import send_claims  # noqa: PLC0415 - slow to import
+        from weaveipam.cli.records.concurrent_claims import send_claims  # noqa: PLC0415 - slow to import
 
         prefetches = [body for _, body in self._prefetches(records, existing)]
         return send_claims([self._claim(record) for record in records], prefetches)

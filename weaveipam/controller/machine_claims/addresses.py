@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.allocations import DaemonAllocations, TakenError
 from weaveipam.controller.free_list import AddressRange
+from weaveipam.controller.machine_claims.claim_queue import Claimant
 from weaveipam.controller.machine_claims.contract import ClaimFormat, PoolFormat, key_for
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools, UsedAddress
-from weaveipam.controller.machine_claims.waiting_line import Claimant
 from weaveipam.controller.manager import Controller
 from weaveipam.kube.client import ExistsError, NotFoundError, Object
 from weaveipam.kube.events import Event

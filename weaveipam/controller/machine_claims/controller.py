@@ -11,13 +11,13 @@ from functools import partial
 
 from weaveipam.client.errors import DaemonError
 from weaveipam.controller.allocations import RESYNC_S, DaemonAllocations
-from weaveipam.controller.machine_claims import cluster_api, metal3, spaces
+from weaveipam.controller.machine_claims import address_spaces, cluster_api, metal3
 from weaveipam.controller.machine_claims.addresses import AddressReconciler
+from weaveipam.controller.machine_claims.claim_queue import Claimant
 from weaveipam.controller.machine_claims.contract import ClaimFormat, claim_for
 from weaveipam.controller.machine_claims.pool_objects import PoolReconciler
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
 from weaveipam.controller.machine_claims.reconciler import ClaimReconciler, cluster_topic
-from weaveipam.controller.machine_claims.waiting_line import Claimant
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.shared_kinds import ALL_NAMESPACES
 from weaveipam.kube.client import Client, Kind, Object
@@ -33,7 +33,7 @@ CLUSTER_VERSIONS = ("v1beta2", "v1beta1")
 POOLS = (*cluster_api.POOLS, metal3.Metal3Pool())
 
 
-def register(manager: Manager, separation: spaces.Separation = "shared") -> None:
+def register(manager: Manager, separation: address_spaces.Separation = "shared") -> None:
     """Adds the controller. `separation` chooses the address spaces of pools without an annotation."""
 
     async def setup(controller: Controller, kinds: Mapping[Kind, Kind]) -> None:
@@ -54,7 +54,7 @@ class MachineClaims:
     """Connects the reconcilers of the installed claims, addresses and pools."""
 
     def __init__(
-        self, controller: Controller, kinds: Mapping[Kind, Kind], separation: spaces.Separation
+        self, controller: Controller, kinds: Mapping[Kind, Kind], separation: address_spaces.Separation
     ) -> None:
         claim_forms: list[ClaimFormat] = []
         if kind := kinds.get(cluster_api.CLAIMS):
@@ -144,7 +144,7 @@ class MachineClaims:
     def _locate(self, pool: ClaimPool, item: Object | None) -> None:
         """Puts a pool into its address space. The daemons then allocate its addresses there."""
         namespace = self._namespaces.objects.get(("", pool.key.namespace))
-        network = spaces.network_of(pool.key, item, namespace, self._separation)
+        network = address_spaces.network_of(pool.key, item, namespace, self._separation)
         if network != pool.network:
             self._pools.move(pool, network)
             for contract, key in pool.addresses:

@@ -13,8 +13,8 @@ from typing import NamedTuple, TypeAlias
 
 from ring.address import Family, Range, union
 from weaveipam.controller.free_list import AddressRange, FreeList
+from weaveipam.controller.machine_claims.claim_queue import Age, Claimant, ClaimQueue
 from weaveipam.controller.machine_claims.contract import Counts, Offer, PoolFormat, PoolKey, is_paused
-from weaveipam.controller.machine_claims.waiting_line import Age, Claimant, WaitingLine
 from weaveipam.controller.pools.spec import AddressSet
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.kube.client import Object
@@ -60,7 +60,7 @@ class ClaimPool:
         """The other pools of its address space that have some of its addresses."""
         self.shared: Counter[ClaimPool] = Counter()
         """How many addresses of this pool each of them uses. The free list holds these, too."""
-        self.line = WaitingLine()
+        self.line = ClaimQueue()
         self.topic = Topic("pool", key)
         """The pool has other settings, or another state."""
 

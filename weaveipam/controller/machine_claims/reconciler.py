@@ -12,10 +12,11 @@ from contextlib import suppress
 from datetime import datetime
 
 from weaveipam.client.errors import RefusedError
-from weaveipam.controller.allocations import AwayError, DaemonAllocations, TakenError
+from weaveipam.controller.allocations import DaemonAllocations, TakenError, UnavailableError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims import refusals
 from weaveipam.controller.machine_claims.addresses import AddressReconciler
+from weaveipam.controller.machine_claims.claim_queue import Age, Claimant
 from weaveipam.controller.machine_claims.contract import (
     CLUSTER_LABEL,
     ClaimFailure,
@@ -27,7 +28,6 @@ from weaveipam.controller.machine_claims.contract import (
 )
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
 from weaveipam.controller.machine_claims.restores import ASSIGNED, Restores, preferred_by
-from weaveipam.controller.machine_claims.waiting_line import Age, Claimant
 from weaveipam.controller.manager import Controller
 from weaveipam.kube.client import ForbiddenError, InvalidError, NotFoundError, Object
 from weaveipam.kube.events import Event
@@ -297,7 +297,7 @@ class ClaimReconciler:
             pools.block(pool, ip)
             return None
         except RefusedError as error:
-            if is_choice and isinstance(error, AwayError):
+            if is_choice and isinstance(error, UnavailableError):
                 return None
             return ClaimFailure(ClaimProblem.FAILED, f"the daemon cannot allocate {ip}: {error}")
         except (InvalidError, ForbiddenError) as error:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from weaveipam.controller.free_list import AddressRange, FreeList
+from weaveipam.controller.machine_claims.address_spaces import ANNOTATION
 from weaveipam.controller.machine_claims.contract import (
     ClaimFailure,
     ClaimFormat,
@@ -17,7 +18,6 @@ from weaveipam.controller.machine_claims.contract import (
     PoolFormat,
 )
 from weaveipam.controller.machine_claims.pools import ClaimPool
-from weaveipam.controller.machine_claims.spaces import ANNOTATION
 from weaveipam.kube.client import Object
 
 

@@ -15,8 +15,8 @@ from datetime import datetime
 from functools import partial
 from itertools import islice
 
-from weaveipam.client.answers import Member, RollCall
 from weaveipam.client.errors import RefusedError
+from weaveipam.client.responses import Member, RollCall
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.nodes import bindings
 from weaveipam.controller.nodes.advice import NAMED_MAX, Advice, identities

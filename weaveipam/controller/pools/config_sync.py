@@ -13,6 +13,7 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.config_plan import Drain, Plan, plan
 from weaveipam.controller.pools.config_state import ConfigState
+from weaveipam.controller.pools.reserved_removal import vacate
 from weaveipam.controller.pools.spec import (
     Table,
     addresses_in,
@@ -21,7 +22,6 @@ from weaveipam.controller.pools.spec import (
     without,
 )
 from weaveipam.controller.pools.sync import DRAINING, NOT_APPLIED, draining
-from weaveipam.controller.pools.vacating import vacate
 from weaveipam.core.decisions.pool_change import clashes
 from weaveipam.core.protocol.wording import listed
 from weaveipam.errors import ConfigError

@@ -21,6 +21,7 @@ from weaveipam.controller.pools.deletion import POOLS, advice
 from weaveipam.controller.pools.derived import KEEP_LABEL, clipped, is_derived, may_shrink
 from weaveipam.controller.pools.edit_plan import after_drain, plan_edit
 from weaveipam.controller.pools.reservations import Reservations
+from weaveipam.controller.pools.reserved_removal import vacate
 from weaveipam.controller.pools.spec import (
     Table,
     address_set,
@@ -37,7 +38,6 @@ from weaveipam.controller.pools.spec import (
 )
 from weaveipam.controller.pools.status import counts_of, short_ranges
 from weaveipam.controller.pools.usage import PoolCounts, users_of
-from weaveipam.controller.pools.vacating import vacate
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, DIGEST_LABEL
 from weaveipam.core.protocol.wording import listed
 from weaveipam.kube.client import Object

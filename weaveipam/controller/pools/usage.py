@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.documents import Document
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.controller.pool_cache import user_of
 from weaveipam.controller.pools.spec import AddressSet, texts_of
 

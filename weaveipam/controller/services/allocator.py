@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from weakref import WeakValueDictionary
 
-from weaveipam.client.answers import Member
 from weaveipam.client.errors import DaemonError, RefusedError
-from weaveipam.controller.allocations import RESYNC_S, Away, DaemonAllocations, TakenError
+from weaveipam.client.responses import Member
+from weaveipam.controller.allocations import RESYNC_S, DaemonAllocations, TakenError, UnavailableAddresses
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.spec import AddressSet, joined, without
@@ -52,7 +52,7 @@ class ServiceAllocator:
         self._locks: WeakValueDictionary[AddressRange, asyncio.Lock] = WeakValueDictionary()
         self._silent: set[str] = set()
         """Daemons at which a release has failed. They get no other one until the next retry."""
-        self._unpooled = Away({})
+        self._unpooled = UnavailableAddresses({})
         self._blocked_at = 0.0
         self._members: set[object] = set()
         """The identities and their states, at the last `note_members`."""
@@ -69,7 +69,7 @@ class ServiceAllocator:
         controller.watch_pools(self._pools_changed)
 
     @property
-    def away(self) -> Away:
+    def away(self) -> UnavailableAddresses:
         """The addresses that wait for an unreachable owner, and those that are in no pool yet."""
         away = self._allocations.away()
         if away.ranges and (waiting := without(away.ranges, self._ledger.exclusive())):
@@ -232,7 +232,7 @@ class ServiceAllocator:
         return DONE
 
     def _note_unpooled(self, why: str) -> None:
-        before, self._unpooled = self._unpooled, Away(self._allocations.unpooled(), why)
+        before, self._unpooled = self._unpooled, UnavailableAddresses(self._allocations.unpooled(), why)
         if before != self._unpooled:
             self._services.wake(topics.CATALOG)
             self._enqueue_unallocated()

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from itertools import chain
 
 from ring.address import Family, meeting, parse_cidr
-from weaveipam.controller.allocations import Away
+from weaveipam.controller.allocations import UnavailableAddresses
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services import shared_addresses, topics
 from weaveipam.controller.services.address_table import AddressTable
@@ -41,7 +41,7 @@ class ClusterState:
     """The labels of each."""
     nodes: dict[str, Collection[AddressRange]] = field(default_factory=dict)
     """The addresses of each node that is ready."""
-    away: Away = field(default=Away({}))
+    away: UnavailableAddresses = field(default=UnavailableAddresses({}))
 
     def is_away(self, ip: AddressRange) -> bool:
         """Whether the daemons cannot allocate an address now."""

@@ -42,11 +42,11 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
         return await reconciler.reconcile(key)
 
     async def read_announcements() -> None:
-        answer = await manager.daemon.announcements()
+        response = await manager.daemon.announcements()
         # In IPVS mode, kube-proxy would put the address of a gateway on all nodes, and cut them off.
-        roles = answer["in_use"]
+        roles = response["in_use"]
         allocator.table.note_in_use({AddressRange.of(text): role for text, role in roles.items()})
-        outages.note(answer["addresses"] if answer["known"] else None, manager.clock.now())
+        outages.note(response["addresses"] if response["known"] else None, manager.clock.now())
         members = await manager.daemon.members()
         inventory.note_members(members)
         allocator.note_members(members)

@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 
 from weaveipam.client.errors import RefusedError
-from weaveipam.controller.allocations import AwayError, TakenError
+from weaveipam.controller.allocations import TakenError, UnavailableError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.services import other_controllers, patches, shared_addresses, topics
@@ -304,7 +304,7 @@ class ServiceReconciler:
                 await self._allocator.allocate(service, ip, plan.addresses[ip])
             except TakenError:
                 return False
-            except AwayError:
+            except UnavailableError:
                 self.observe(service.key, offers=())
                 return False
             except RefusedError as error:

@@ -89,14 +89,14 @@ class AcceptorState:
     """Whether it has promised to store and use no new names until the next decision."""
 
     @classmethod
-    def new(cls, me: Peer, birth: ClusterGenesis) -> Self:
+    def new(cls, me: Peer, genesis: ClusterGenesis) -> Self:
         """The state before the first decision.  The daemons that formed the cluster are admitted."""
-        return cls(me, first_config(birth), frozenset(birth.seeds), me in birth.seeds)
+        return cls(me, first_config(genesis), frozenset(genesis.seeds), me in genesis.seeds)
 
     @classmethod
-    def restore(cls, me: Peer, birth: ClusterGenesis, records: Iterable[Record]) -> Self:
+    def restore(cls, me: Peer, genesis: ClusterGenesis, records: Iterable[Record]) -> Self:
         """The state that is on disk."""
-        state = cls.new(me, birth)
+        state = cls.new(me, genesis)
         roster = set[Peer]()
         for record in records:
             match record:
@@ -430,10 +430,10 @@ class Acceptor:
         self.proposed: ClusterConfig | None = None
         """The result of the last decision that a ballot of this member has made."""
 
-    def restore(self, birth: ClusterGenesis, records: Sequence[Record]) -> None:
+    def restore(self, genesis: ClusterGenesis, records: Sequence[Record]) -> None:
         """Load the state from the records of the store."""
-        self._key = digest_key(birth)
-        self._set_state(AcceptorState.restore(self.me, birth, records))
+        self._key = digest_key(genesis)
+        self._set_state(AcceptorState.restore(self.me, genesis, records))
         self._withheld = self.state.withheld
 
     @property

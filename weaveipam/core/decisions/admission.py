@@ -8,16 +8,16 @@ from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import AcceptorState
 from weaveipam.core.protocol.effects import SendMessage
 from weaveipam.core.protocol.messages.voting import AdmissionRequest, AdmissionVote
-from weaveipam.core.state.neighbours import Advise, MembershipView, as_identity, display_name
+from weaveipam.core.state.membership_view import Advise, MembershipView, as_identity, display_name
 from weaveipam.core.state.settings import AllocationSettings
 
 
 class Admission:
     """The admission of this daemon.  It does nothing once the daemon is admitted."""
 
-    def __init__(self, settings: AllocationSettings, neighbours: MembershipView) -> None:
+    def __init__(self, settings: AllocationSettings, membership: MembershipView) -> None:
         self._settings = settings
-        self._neighbours = neighbours
+        self._membership = membership
         self._number = -1
         """The number of decisions when `admitted_by` answered. The next decision may change the electors."""
         self.admitted_by: frozenset[Peer] = frozenset()
@@ -42,7 +42,7 @@ class Admission:
         request = AdmissionRequest(state.config.number, self.replaces, state.config.absent is not None)
         requests = []
         for elector in sorted(state.electors - self.admitted_by):
-            member = as_identity(elector, self._neighbours)
+            member = as_identity(elector, self._membership)
             if member is not None:
                 requests.append(SendMessage(member.endpoint, request))
         return requests
@@ -56,7 +56,7 @@ class Admission:
     def why(self, state: AcceptorState, advise: Advise) -> str:
         """A sentence that names the electors which have not answered, with advice."""
         silent = state.electors - self.admitted_by
-        names = ", ".join(display_name(elector, self._neighbours) for elector in sorted(silent))
+        names = ", ".join(display_name(elector, self._membership) for elector in sorted(silent))
         waits = f"waiting for a majority of the electors to admit this daemon; not heard yet: {names}"
         return f"{waits}; {advise(silent) or 'if this lasts, run weaveipam check on one of them'}"
 

@@ -19,7 +19,7 @@ from weaveipam.core.protocol.decisions import ClusterConfig, RingRanges
 from weaveipam.core.protocol.effects import Durability, Persist, Step
 from weaveipam.core.protocol.records import Adopting, KeptSlice, Record
 from weaveipam.core.protocol.values import NAMES, Allocation, RingId
-from weaveipam.core.state.leases import ranges_by_ring
+from weaveipam.core.state.allocation_table import ranges_by_ring
 from weaveipam.core.state.local_state import LocalState
 
 
@@ -109,7 +109,9 @@ class Adoption:
             rest = Adopting(record.heir, record.number, tuple(slices), record.closed)
             yield [*inherit(local, batch, self._now), Persist((rest,), (), Durability.HOST)]
         for ring, whole in closed.items():
-            unused = subtract(whole, [part for each in whole for part in local.leases.taken_in(ring, each)])
+            unused = subtract(
+                whole, [part for each in whole for part in local.allocations.taken_in(ring, each)]
+            )
             for first in range(0, len(unused), self._size):
                 self._reopen(ring, unused[first : first + self._size])
                 yield []

@@ -19,7 +19,7 @@ from weaveipam.core.protocol.requests.membership import Quorum
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.extent import merge_spans, subtract_spans
-from weaveipam.core.state.neighbours import MembershipView, is_present, reachable
+from weaveipam.core.state.membership_view import MembershipView, is_present, reachable
 from weaveipam.core.state.settings import AllocationSettings
 
 UNCONFIRMED_PAUSE_MAX = 256
@@ -29,10 +29,10 @@ UNCONFIRMED_PAUSE_MAX = 256
 class Attendance:
     """The members that are present and absent, as this one sees them."""
 
-    def __init__(self, acceptor: Acceptor, settings: AllocationSettings, neighbours: MembershipView) -> None:
+    def __init__(self, acceptor: Acceptor, settings: AllocationSettings, membership: MembershipView) -> None:
         self._settings = settings
         self._acceptor = acceptor
-        self._neighbours = neighbours
+        self._membership = membership
         self._asked: frozenset[Peer] = frozenset()
         """The members of the last ballot.  Only electors know all members before they have asked."""
         self._silent_since: dict[Peer, float] = {}
@@ -67,11 +67,11 @@ class Attendance:
 
     def is_present(self, identity: Peer) -> bool:
         """Whether an identity seems to run."""
-        return identity == self._acceptor.me or is_present(identity, self._neighbours)
+        return identity == self._acceptor.me or is_present(identity, self._membership)
 
     def present(self) -> frozenset[Peer]:
         """This member, and all that seem to run."""
-        return reachable(self._acceptor.me, self._neighbours)
+        return reachable(self._acceptor.me, self._membership)
 
     def absent(self) -> frozenset[Peer]:
         """The members that cannot answer, among those on the roster, all owners, and the last ballot's."""

@@ -16,7 +16,7 @@ from weaveipam.core.protocol.effects import SendMessage
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.voting import Candidacy, CandidacyQuery
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView, as_identity
+from weaveipam.core.state.membership_view import MembershipView, as_identity
 
 ZONE_LABEL = "topology.kubernetes.io/zone"
 CONTROL_PLANE_LABEL = "node-role.kubernetes.io/control-plane"
@@ -27,10 +27,10 @@ NAMED_CHECKS = 3
 class Candidacies:
     """The candidacy of this member, and those of others as far as it has heard them."""
 
-    def __init__(self, acceptor: Acceptor, local: LocalState, neighbours: MembershipView) -> None:
+    def __init__(self, acceptor: Acceptor, local: LocalState, membership: MembershipView) -> None:
         self._acceptor = acceptor
         self._local = local
-        self._neighbours = neighbours
+        self._membership = membership
         self._named_s = NAMED_CHECKS * local.settings.member_check_s
         self.leaves_cluster = False
         """Whether this daemon is leaving the cluster. The node sets it."""
@@ -69,7 +69,7 @@ class Candidacies:
     def name(self, names: Collection[str], now: float) -> list[SendMessage]:
         """Note that the hosts of these daemons will be gone soon, and tell them."""
         me = self._acceptor.me
-        others = [member for member in map(self._neighbours.get, sorted(names)) if member is not None]
+        others = [member for member in map(self._membership.get, sorted(names)) if member is not None]
         self._named = frozenset(member.peer for member in others)
         self._named_until = now + self._named_s
         if me.name in names:
@@ -120,7 +120,7 @@ class Candidacies:
         """Forget the identities that gossip has forgotten, unless they are electors."""
         electors = self._acceptor.state.electors
         for member in self._heard.keys() - electors:
-            if as_identity(member, self._neighbours) is not None:
+            if as_identity(member, self._membership) is not None:
                 continue
             candidacy = self._heard.pop(member)
             if not candidacy.obeys_absences:
@@ -128,5 +128,5 @@ class Candidacies:
         self.forgotten_outdated.intersection_update(self._local.rings.owners)
 
     def _to(self, members: Iterable[Peer], message: Candidacy | CandidacyQuery) -> list[SendMessage]:
-        found = (as_identity(member, self._neighbours) for member in members if member != self._acceptor.me)
+        found = (as_identity(member, self._membership) for member in members if member != self._acceptor.me)
         return [SendMessage(member.endpoint, message) for member in found if member is not None]

@@ -14,7 +14,7 @@ from weaveipam.core.decisions.ballot import DecisionRequest
 from weaveipam.core.decisions.pool_change import request_for
 from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.effects import Reply
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal
+from weaveipam.core.protocol.requests import Reason, Refusal, Response
 from weaveipam.core.protocol.requests.pools import (
     Change,
     ChangeNetwork,
@@ -47,9 +47,9 @@ class QueuedChange:
             self._last = config, request_for(self.change, config, self.index)
         return self._last[1]
 
-    def reply(self, answer: Answer) -> list[Reply]:
+    def reply(self, response: Response) -> list[Reply]:
         """The reply to its client, if it has one."""
-        return [] if self.request_id is None else [Reply(self.request_id, answer)]
+        return [] if self.request_id is None else [Reply(self.request_id, response)]
 
 
 class ChangeQueue:

@@ -35,7 +35,7 @@ from weaveipam.core.protocol.effects import SendMessage
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
-from weaveipam.core.state.neighbours import MembershipView
+from weaveipam.core.state.membership_view import MembershipView
 from weaveipam.core.state.settings import AllocationSettings
 
 LOOKS_OF_PROPOSER = 1
@@ -55,7 +55,7 @@ class Housekeeping:
         self,
         acceptor: Acceptor,
         settings: AllocationSettings,
-        neighbours: MembershipView,
+        membership: MembershipView,
         attendance: Attendance,
         candidacies: Candidacies,
         rng: Random,
@@ -64,7 +64,7 @@ class Housekeeping:
         self._settings = settings
         self._attendance = attendance
         self._candidacies = candidacies
-        self._neighbours = neighbours
+        self._membership = membership
         self._rng = rng
         self._next_look = Retry(settings.member_check_s, settings.member_check_s)
         self.own_earlier: Peer | None = None
@@ -244,7 +244,7 @@ class Housekeeping:
         return frozenset(peer for peer in left if peer not in owners)
 
     def _has_left(self, member: Peer) -> bool:
-        state = self._neighbours.state_of(member)
+        state = self._membership.state_of(member)
         return state is MemberState.LEFT or self.replaced.get(member.name) == member
 
     def unremoved(self, state: AcceptorState) -> frozenset[Peer]:

@@ -15,7 +15,7 @@ from weaveipam.core.state.newest_record import drop_outdated, is_same, rivals_of
 from weaveipam.core.state.replicas import as_inherited, is_durable_record, record_place
 from weaveipam.core.state.rings import RingChange
 from weaveipam.core.state.sticky_names import can_keep, has_name, lose_name
-from weaveipam.core.transfer.grant_contents import keep_lease
+from weaveipam.core.transfer.grant_contents import keep_allocation
 
 
 def gained_ranges(
@@ -40,7 +40,7 @@ def inherited(
     """
     if not gained:
         return {}
-    sent = {record_place(lease) for lease in local.grants.leases() if not lease.waits}
+    sent = {record_place(lease) for lease in local.grants.allocations() if not lease.waits}
     # This runs for every kept allocation in one step, so it avoids creating rings and ranges.
     bounds: dict[tuple[str, Family], list[int]] = {
         ring: [bound for part in ranges for bound in (part.start, part.stop)]
@@ -81,17 +81,17 @@ def keep_newest(
         return kept, []
     by_place = {record_place(record): record for record in kept.values()}
 
-    def is_comparable(lease: Allocation) -> bool:
+    def is_comparable(allocation: Allocation) -> bool:
         """If it has a record too, the other one may be an equal key that was inherited from another node."""
-        return lease in from_disk and not is_same(lease, by_place.get(record_place(lease)))
+        return allocation in from_disk and not is_same(allocation, by_place.get(record_place(allocation)))
 
     adopted: dict[int, Allocation] = {}
     steps: list[Step] = []
     for index, record in kept.items():
         if local.is_earlier(_former_holder(record, owners, removed)) and not _is_here(local, record):
             older, others = rivals_of(local, record, is_comparable)
-            if any(is_comparable(lease) and is_durable_record(lease) for lease in others):
-                local.leases.mark_changed(record_place(record))  # its end was lost
+            if any(is_comparable(allocation) and is_durable_record(allocation) for allocation in others):
+                local.allocations.mark_changed(record_place(record))  # its end was lost
                 continue
             # A container from the disk may still run, so it gives way to a machine, but not to an idle name.
             if not others and (is_durable_record(record) or all(map(is_durable_record, older))):
@@ -125,10 +125,10 @@ def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: floa
             if not _is_here(local, allocation):
                 reports.append(lose_name(local, allocation))
         elif allocation.waits:
-            local.receive_lease(idle := local.dated(allocation, now))  # its pod may have run until now
+            local.receive_allocation(idle := local.dated(allocation, now))  # its pod may have run until now
             stored.append(Leased(idle))
         else:
-            adopted, conflicts = keep_lease(local, as_inherited(allocation, holder), holder)
+            adopted, conflicts = keep_allocation(local, as_inherited(allocation, holder), holder)
             stored += [] if adopted is None else [Leased(adopted)]
             reports += conflicts
     return [Persist(tuple(stored), (), Durability.HOST), *reports] if stored else [*reports]
@@ -139,7 +139,7 @@ def _is_here(local: LocalState, allocation: Allocation) -> bool:
     if allocation.name:
         return has_name(local, allocation)
     ring, address = record_place(allocation)
-    return is_same(local.leases.at(ring, address.start), allocation)
+    return is_same(local.allocations.at(ring, address.start), allocation)
 
 
 def _former_holder(

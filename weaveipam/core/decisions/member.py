@@ -45,8 +45,8 @@ from weaveipam.core.protocol.requests.membership import DecisionProgress
 from weaveipam.core.protocol.values import ClusterGenesis
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.membership_view import MembershipView, is_present
 from weaveipam.core.state.name_store import Place
-from weaveipam.core.state.neighbours import MembershipView, is_present
 from weaveipam.core.state.readiness import Readiness
 from weaveipam.core.state.settings import AllocationSettings
 
@@ -65,23 +65,23 @@ class DecisionMember:
         self,
         me: Peer,
         settings: AllocationSettings,
-        neighbours: MembershipView,
+        membership: MembershipView,
         local: LocalState,
         rng: Random,
         readiness: Readiness,
     ) -> None:
         self._me = me
         self._settings = settings
-        self._neighbours = neighbours
+        self._membership = membership
         self._local = local
         self._readiness = readiness
         """Until the node is `voting`, its disk may be older than its promises, so it takes no part."""
         self.acceptor = Acceptor(me, settings, local)
-        self.admission = Admission(settings, neighbours)
-        self.candidacies = Candidacies(self.acceptor, local, neighbours)
-        self._lists = NameLists(self.acceptor, local, neighbours, rng)
+        self.admission = Admission(settings, membership)
+        self.candidacies = Candidacies(self.acceptor, local, membership)
+        self._lists = NameLists(self.acceptor, local, membership, rng)
         self.proposer = Proposer(
-            self.acceptor, settings, neighbours, self.candidacies, self._lists, rng, local.advise
+            self.acceptor, settings, membership, self.candidacies, self._lists, rng, local.advise
         )
         self._told_at = -math.inf
         """When the last `RemovalNotice` was sent."""
@@ -92,10 +92,10 @@ class DecisionMember:
         self._behind: dict[str, int] = {}
         """By name: the number of decisions with which a member was last behind this one."""
 
-    def restore(self, birth: ClusterGenesis, records: Sequence[Record], now: float) -> list[Persist]:
-        """Take part in the decisions of a cluster, with the state on disk. Store the result with `birth`."""
-        self.acceptor.restore(birth, records)
-        is_founded = birth.by_majority and not self.number
+    def restore(self, genesis: ClusterGenesis, records: Sequence[Record], now: float) -> list[Persist]:
+        """Take part in the cluster's decisions, with the state on disk. Store the result with `genesis`."""
+        self.acceptor.restore(genesis, records)
+        is_founded = genesis.by_majority and not self.number
         steps = self.acceptor.save(self.acceptor.state.found(), now) if is_founded else []
         earlier = next((record.peer for record in records if isinstance(record, Left)), None)
         self.admission.replaces = self.proposer.housekeeping.own_earlier = earlier
@@ -124,7 +124,7 @@ class DecisionMember:
     def _is_needed_as_elector(self) -> bool:
         """Whether this member is an elector, and too few others would be left to decide."""
         electors = self.acceptor.state.electors
-        present = {member.peer for member in self._neighbours.alive()}
+        present = {member.peer for member in self._membership.alive()}
         gone = {self._me, *self._local.departing, *(electors - present)}
         return self._me in electors and not RULES.electors_suffice(gone, electors)
 
@@ -214,7 +214,7 @@ class DecisionMember:
             return []
         if state.promised is not None:
             other = state.promised.proposer
-            lists = state.freezes_names and other != self._me and is_present(other, self._neighbours)
+            lists = state.freezes_names and other != self._me and is_present(other, self._membership)
             patience_s = settings.member_check_s if lists else settings.donor_timeout_s + settings.repeat_s
             if now < self._promised_at + patience_s:
                 return []

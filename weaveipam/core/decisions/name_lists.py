@@ -22,8 +22,8 @@ from weaveipam.core.protocol.effects import Persist, Step
 from weaveipam.core.protocol.fields import encode_ahead
 from weaveipam.core.protocol.messages.voting import Accept, NamePage, Prepare, Promise
 from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.membership_view import MembershipView
 from weaveipam.core.state.name_store import ListIntake, NameList, NameStore, in_pages
-from weaveipam.core.state.neighbours import MembershipView
 from weaveipam.core.state.sticky_names import own_names
 
 MERGED_PAGES = 8
@@ -65,12 +65,12 @@ class NameLists:
     """One member's side of these lists: as an acceptor, and as the proposer."""
 
     def __init__(
-        self, acceptor: Acceptor, local: LocalState, neighbours: MembershipView, rng: Random
+        self, acceptor: Acceptor, local: LocalState, membership: MembershipView, rng: Random
     ) -> None:
         self._acceptor = acceptor
         self._local = local
         self._size = local.settings.names_per_page
-        self._new_pages = partial(NamePages, acceptor.me, local.settings.repeat_s, neighbours, rng)
+        self._new_pages = partial(NamePages, acceptor.me, local.settings.repeat_s, membership, rng)
         self._latest = _Lists(acceptor.state.config, None, self._new_pages())
 
     @property

@@ -17,8 +17,8 @@ from ring.ring import Peer
 from weaveipam.core.protocol.effects import SendMessage, Step
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.voting import NamePage, NamePageQuery
+from weaveipam.core.state.membership_view import MembershipView, as_identity
 from weaveipam.core.state.name_store import NameList
-from weaveipam.core.state.neighbours import MembershipView, as_identity
 
 FETCHES_MAX = 4
 """Lists that a member fetches at the same time."""
@@ -48,10 +48,10 @@ class _Fetch:
 class NamePages:
     """The lists that one member sends and receives in one ballot, and its work on them."""
 
-    def __init__(self, me: Peer, repeat_s: float, neighbours: MembershipView, rng: Random) -> None:
+    def __init__(self, me: Peer, repeat_s: float, membership: MembershipView, rng: Random) -> None:
         self._me = me
         self._repeat_s = repeat_s
-        self._neighbours = neighbours
+        self._membership = membership
         self._rng = rng
         self._offers: dict[int, _Offer] = {}
         self._fetches: dict[Peer, _Fetch] = {}
@@ -140,7 +140,7 @@ class NamePages:
         return list(islice(self._fetches.items(), FETCHES_MAX))
 
     def _query(self, member: Peer, fetch: _Fetch) -> list[Step]:
-        found = as_identity(member, self._neighbours)
+        found = as_identity(member, self._membership)
         return [] if found is None else [SendMessage(found.endpoint, NamePageQuery(fetch.offer, fetch.index))]
 
     def _page(self, member: Peer, query: NamePageQuery, now: float) -> NamePage | None:

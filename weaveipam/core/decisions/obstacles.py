@@ -23,7 +23,7 @@ from weaveipam.core.protocol.requests.membership import Quorum
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.protocol.wording import REMOVAL_RISK, cut_off_by, listed, short_count
 from weaveipam.core.rules import RULES
-from weaveipam.core.state.neighbours import MembershipView, display_name, is_present
+from weaveipam.core.state.membership_view import MembershipView, display_name, is_present
 
 SPELLED_OUT_MAX = 20
 """Identities in a suggested command.  If more are silent, the network is probably cut."""
@@ -55,23 +55,23 @@ def still_running(daemons: Collection[Peer]) -> str:
     return f"{named} are still running, or have only just stopped. Stop them before you remove them"
 
 
-def owners_away(owners: Mapping[Peer, Iterable[RingRanges]], neighbours: MembershipView) -> str:
+def owners_away(owners: Mapping[Peer, Iterable[RingRanges]], membership: MembershipView) -> str:
     """A sentence for each absent owner, with the addresses that a change waits for; empty if none."""
     sentences = []
     for owner in sorted(owners):
         ranges = [range_in_words(span.ring.family, part) for span in owners[owner] for part in span.ranges]
         sentences.append(
-            f"{display_name(owner, neighbours)} is not responding, and may be using {listed(ranges)}"
+            f"{display_name(owner, membership)} is not responding, and may be using {listed(ranges)}"
         )
     return "; ".join(sentences)
 
 
-def quorum_problems(quorum: Quorum, neighbours: MembershipView) -> list[Problem]:
+def quorum_problems(quorum: Quorum, membership: MembershipView) -> list[Problem]:
     """The problem `no-quorum`, if it applies. The problem of the silent members explains their removal."""
     if not quorum.is_lost:
         return []
     total = len(quorum.reachable) + len(quorum.unreachable)
-    names = listed([display_name(peer, neighbours) for peer in quorum.unreachable])
+    names = listed([display_name(peer, membership) for peer in quorum.unreachable])
     detail = (
         f"The quorum is lost ({len(quorum.reachable)} of {total} electors reachable), so pools cannot be "
         f"changed and new nodes cannot join. Bring the unreachable electors back online: {names}. "
@@ -92,53 +92,53 @@ def wrong_survivors(names: Collection[str]) -> str:
     return f"--survivors must name all remaining daemons, and no others; check {check}" if names else ""
 
 
-def removal_command(gone: Collection[Peer], state: AcceptorState, neighbours: MembershipView) -> str:
+def removal_command(gone: Collection[Peer], state: AcceptorState, membership: MembershipView) -> str:
     """
     The command for a shell that removes some identities, with `--survivors` if it needs that.
 
     Args:
         gone: At least one identity.  The command waits for each silent one that is not among them.
         state: The state of this daemon.
-        neighbours: The members that this daemon knows.
+        membership: The members that this daemon knows.
     """
-    command = f"weaveipam peer remove {' '.join(_word(peer, neighbours) for peer in sorted(gone))}"
+    command = f"weaveipam peer remove {' '.join(_word(peer, membership) for peer in sorted(gone))}"
     # The members add those that have left to a removal that waits for them.
-    left = (elector for elector in state.electors if neighbours.state_of(elector) is MemberState.LEFT)
+    left = (elector for elector in state.electors if membership.state_of(elector) is MemberState.LEFT)
     fenced = state.fenced.union(gone, left)
     if RULES.electors_suffice(fenced, state.electors):
         return command
-    survivors = answering_names(state, neighbours, besides=fenced)
+    survivors = answering_names(state, membership, besides=fenced)
     return f"{command} --survivors {shlex.quote(','.join(sorted(survivors)))}"
 
 
 def answering_names(
-    state: AcceptorState, neighbours: MembershipView, *, besides: Collection[Peer]
+    state: AcceptorState, membership: MembershipView, *, besides: Collection[Peer]
 ) -> set[str]:
     """The names to suggest as survivors: of this daemon, and of the members that are not even suspected."""
-    alive = (member.peer for member in neighbours.alive())
-    peers = {state.me, *(peer for peer in alive if neighbours.state_of(peer) is MemberState.ALIVE)}
+    alive = (member.peer for member in membership.alive())
+    peers = {state.me, *(peer for peer in alive if membership.state_of(peer) is MemberState.ALIVE)}
     return {peer.name for peer in peers.difference(besides, state.config.former_peers)}
 
 
-def _word(identity: Peer, neighbours: MembershipView) -> str:
+def _word(identity: Peer, membership: MembershipView) -> str:
     """The name of an identity as a word for a shell, which reads `#` as a comment only at its beginning."""
-    return shlex.quote(identity.name) + display_name(identity, neighbours).removeprefix(identity.name)
+    return shlex.quote(identity.name) + display_name(identity, membership).removeprefix(identity.name)
 
 
-def is_earlier(identity: Peer, neighbours: MembershipView) -> bool:
+def is_earlier(identity: Peer, membership: MembershipView) -> bool:
     """Whether its daemon has a later identity, so that this one never answers again."""
-    latest = neighbours.get(identity.name)
+    latest = membership.get(identity.name)
     return latest is not None and latest.peer > identity
 
 
-def unremoved(identities: Collection[Peer], state: AcceptorState, neighbours: MembershipView) -> list[Peer]:
+def unremoved(identities: Collection[Peer], state: AcceptorState, membership: MembershipView) -> list[Peer]:
     """
     The identities that do not answer, and are neither closed nor removed; sorted.
 
     Those that have left are not among them, as the members remove these without an operator.
     """
     candidates = sorted(set(identities) - state.config.former_peers - {state.me})
-    return [identity for identity in candidates if not _answers_or_left(identity, neighbours)]
+    return [identity for identity in candidates if not _answers_or_left(identity, membership)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +148,7 @@ class RemovalAdvisor:
     silent: frozenset[Peer]
     """The result of `unremoved`. A removal waits for each of them, so a command must name them all."""
     state: AcceptorState
-    neighbours: MembershipView
+    membership: MembershipView
     on_kubernetes: bool = False
     """Whether the controller removes daemons. Only `weaveipam check` sees the state of their Nodes."""
 
@@ -180,7 +180,7 @@ class RemovalAdvisor:
         if not self.silent and not owned:
             return []
         closed = set(self.state.config.closed).intersection(owned)
-        earlier = {peer for peer in self.silent if is_earlier(peer, self.neighbours)}
+        earlier = {peer for peer in self.silent if is_earlier(peer, self.membership)}
         down = self.silent - earlier
         ending = owned.keys() - self.silent - closed
         facts = [
@@ -214,7 +214,7 @@ class RemovalAdvisor:
         return f"run weaveipam check on {self._names(down)}"
 
     def _causes(self, down: Collection[Peer]) -> list[str]:
-        members = filter(None, (self.neighbours.get(peer.name) for peer in down))
+        members = filter(None, (self.membership.get(peer.name) for peer in down))
         ports = sorted({str(member.endpoint.port) for member in members})
         causes = cut_off_by(listed(ports)) if ports else cut_off_by()
         return [
@@ -229,7 +229,7 @@ class RemovalAdvisor:
         return f"{what} after a response from {self._names(self.silent)}: {self._ways()}"
 
     def _ways(self) -> str:
-        down = [peer for peer in self.silent if not is_earlier(peer, self.neighbours)]
+        down = [peer for peer in self.silent if not is_earlier(peer, self.membership)]
         if len(self.silent) > SPELLED_OUT_MAX:
             many = f"{len(self.silent)} members are not responding"
             return f"{many}, so check the network, and run weaveipam check; {self._removal()}"
@@ -245,7 +245,7 @@ class RemovalAdvisor:
         if len(self.silent) > SPELLED_OUT_MAX:
             action = "delete only the Nodes" if self.on_kubernetes else "remove only those"
             return f"{action} whose hosts are permanently down. To list them: weaveipam members"
-        earlier = {peer for peer in self.silent if is_earlier(peer, self.neighbours)}
+        earlier = {peer for peer in self.silent if is_earlier(peer, self.membership)}
         down = {peer.name for peer in self.silent - earlier}
         hosts = listed(sorted({peer.name for peer in earlier}))
         drained = f"no pod on {hosts} has an address from an earlier identity"
@@ -256,7 +256,7 @@ class RemovalAdvisor:
                 command = shlex.join(["kubectl", "delete", "node", *sorted(down)])
                 steps.append(f"only if {gone} permanently gone and powered off, run {command}")
             return "; ".join(steps)
-        command = removal_command(self.silent, self.state, self.neighbours)
+        command = removal_command(self.silent, self.state, self.membership)
         if not down:
             return f"once {drained}, run {command}"
         return f"only if {gone} permanently down{f' and {drained}' if earlier else ''}, run {command}"
@@ -264,8 +264,8 @@ class RemovalAdvisor:
     def _names(self, identities: Collection[Peer]) -> str:
         if len(identities) > SPELLED_OUT_MAX:
             return f"{len(identities)} members"
-        return listed([display_name(peer, self.neighbours) for peer in sorted(identities)])
+        return listed([display_name(peer, self.membership) for peer in sorted(identities)])
 
 
-def _answers_or_left(identity: Peer, neighbours: MembershipView) -> bool:
-    return is_present(identity, neighbours) or neighbours.state_of(identity) is MemberState.LEFT
+def _answers_or_left(identity: Peer, membership: MembershipView) -> bool:
+    return is_present(identity, membership) or membership.state_of(identity) is MemberState.LEFT

@@ -19,7 +19,7 @@ from weaveipam.core.protocol.decisions import RingRanges
 from weaveipam.core.protocol.messages.voting import AddressUse
 from weaveipam.core.protocol.name_pools import range_in_words
 from weaveipam.core.protocol.wording import listed
-from weaveipam.core.state.neighbours import Advise, MembershipView, display_name, with_advice
+from weaveipam.core.state.membership_view import Advise, MembershipView, display_name, with_advice
 
 
 class Progress:
@@ -30,13 +30,13 @@ class Progress:
         acceptor: Acceptor,
         attendance: Attendance,
         changes: ChangeQueue,
-        neighbours: MembershipView,
+        membership: MembershipView,
         advise: Advise,
     ) -> None:
         self._acceptor = acceptor
         self._attendance = attendance
         self._changes = changes
-        self._neighbours = neighbours
+        self._membership = membership
         self._advise = advise
         self.objections: dict[Peer, str] = {}
         """The last objection of each member, in a sentence. The proposer writes them."""
@@ -59,7 +59,7 @@ class Progress:
         state = self._acceptor.state
         self._missing_survivors = frozenset()
         if survivors is None:
-            why = ask_for_survivors(answering_names(state, self._neighbours, besides=fenced))
+            why = ask_for_survivors(answering_names(state, self._membership, besides=fenced))
         else:
             present = self._attendance.present() - fenced - state.config.former_peers
             members = present.intersection((*state.roster, *state.electors, *self._attendance.owners()))
@@ -83,7 +83,7 @@ class Progress:
     def obstacles(self, proposal: Proposal | None, now: float) -> str:
         """All reasons why the members cannot decide, in one text; empty if there is none."""
         objections = (self.objections[member] for member in sorted(self.objections))
-        owners = owners_away(self._awaited_owners(now), self._neighbours)
+        owners = owners_away(self._awaited_owners(now), self._membership)
         return "; ".join(filter(None, dict.fromkeys((survivors_problem(proposal), *objections, owners))))
 
     def awaited(self, proposal: Proposal | None, now: float) -> tuple[str, ...]:
@@ -95,7 +95,7 @@ class Progress:
             awaited |= self._attendance.missing_electors()
         if self._acceptor.state.config.closed:
             awaited |= self._attendance.absent()
-        return tuple(display_name(peer, self._neighbours) for peer in sorted(awaited))
+        return tuple(display_name(peer, self._membership) for peer in sorted(awaited))
 
     def why_late(self, proposal: Proposal | None, now: float, request: DecisionRequest) -> str:
         """Why the change of a client was not decided before its deadline."""
@@ -135,13 +135,13 @@ class Progress:
         """
         if owners:
             advice = self._advise(owners) or "if this lasts, run weaveipam check"
-            return f"{owners_away(owners, self._neighbours)}; {advice}"
+            return f"{owners_away(owners, self._membership)}; {advice}"
         if proposal is not None and proposal.uses:
             return f"{in_use(proposal.uses)}; release them, or wait longer"
         needed = _needed(proposal, electors)
         if not needed:
             return ""
-        waits = listed([display_name(peer, self._neighbours) for peer in sorted(needed)])
+        waits = listed([display_name(peer, self._membership) for peer in sorted(needed)])
         who = "all members" if proposal is not None and proposal.needs_all() else "a quorum of the electors"
         return with_advice(f"waiting for {waits}, because {who} must agree", self._advise(needed))
 

@@ -32,7 +32,7 @@ from random import Random
 from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.attendance import Attendance
-from weaveipam.core.decisions.back_off import BackOff
+from weaveipam.core.decisions.backoff import Backoff
 from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.core.decisions.candidacies import Candidacies
 from weaveipam.core.decisions.change_queue import CHANGES_MAX, ChangeQueue, QueuedChange
@@ -57,14 +57,14 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.pools import Change
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
-from weaveipam.core.state.name_store import Place
-from weaveipam.core.state.neighbours import (
+from weaveipam.core.state.membership_view import (
     Advise,
     MembershipView,
-    Neighbour,
+    MemberView,
     as_identity,
     no_advice,
 )
+from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.settings import AllocationSettings
 
 PAUSE_MAX = 8
@@ -80,7 +80,7 @@ class Proposer:
         self,
         acceptor: Acceptor,
         settings: AllocationSettings,
-        neighbours: MembershipView,
+        membership: MembershipView,
         candidacies: Candidacies,
         lists: NameLists,
         rng: Random,
@@ -88,7 +88,7 @@ class Proposer:
     ) -> None:
         self._acceptor = acceptor
         self._settings = settings
-        self._neighbours = neighbours
+        self._membership = membership
         self._candidacies = candidacies
         self._lists = lists
         self._rng = rng
@@ -107,14 +107,14 @@ class Proposer:
         """The end of the grace period for promises beyond a quorum; infinite after that."""
         self._recheck_at = math.inf
         """When to check whether the owners are back for which changes wait."""
-        self.attendance = Attendance(acceptor, settings, neighbours)
-        self.housekeeping = Housekeeping(acceptor, settings, neighbours, self.attendance, candidacies, rng)
-        self.progress = Progress(acceptor, self.attendance, self.changes, neighbours, advise)
+        self.attendance = Attendance(acceptor, settings, membership)
+        self.housekeeping = Housekeeping(acceptor, settings, membership, self.attendance, candidacies, rng)
+        self.progress = Progress(acceptor, self.attendance, self.changes, membership, advise)
         self._is_housekeeping = False
         """Whether `request` came from `housekeeping`. Then any other member can propose it instead."""
         self._wants_other_electors = False
         """Whether the ballot should change the electors. Only known while members are closed."""
-        self._back_off = BackOff(settings, rng)
+        self._back_off = Backoff(settings, rng)
 
     @property
     def busy(self) -> bool:
@@ -279,7 +279,7 @@ class Proposer:
         proposal = proposal_class(state).begin(
             state, rings, request, ballot_round, self._also_fenced, is_settled=is_settled
         )
-        survivors = [self._neighbours.get(name) for name in sorted(request.survivors or ())]
+        survivors = [self._membership.get(name) for name in sorted(request.survivors or ())]
         proposal = proposal.with_survivors(member.peer for member in survivors if member is not None)
         self.proposal = proposal.with_candidacies(self._candidacies.known(now)).withholding_later()
         self._wants_other_electors = bool(state.config.closed) and self.housekeeping.would_change_electors(
@@ -349,8 +349,8 @@ class Proposer:
             for member in self._addressable(members)
         ]
 
-    def _addressable(self, members: Collection[Peer]) -> list[Neighbour]:
-        found = (as_identity(member, self._neighbours) for member in sorted(members))
+    def _addressable(self, members: Collection[Peer]) -> list[MemberView]:
+        found = (as_identity(member, self._membership) for member in sorted(members))
         return [member for member in found if member is not None]
 
     def promised(self, header: Header, promise: Promise, now: float) -> list[Step]:

@@ -25,7 +25,7 @@ from weaveipam.core.protocol.messages.forming import Inquiry, InquiryReply
 from weaveipam.core.protocol.records import BirthVote, KnownPeer, Record
 from weaveipam.core.protocol.requests.settings import Join, SetInit, SetJoin, SetWaitReason
 from weaveipam.core.protocol.requests.status import UnformedPeer
-from weaveipam.core.protocol.values import ROUND_MAX, BirthBallot, ClusterGenesis, Endpoint, Pool
+from weaveipam.core.protocol.values import ROUND_MAX, ClusterGenesis, Endpoint, GenesisBallot, Pool
 from weaveipam.core.state.settings import AllocationSettings
 
 GREETERS = 8
@@ -133,10 +133,10 @@ class Formation:
         """Take another endpoint for this daemon."""
         self._options = replace(self._options, endpoint=endpoint)
 
-    def stop(self, birth: ClusterGenesis) -> None:
+    def stop(self, genesis: ClusterGenesis) -> None:
         """Stop asking for a cluster, as the daemon belongs to one now."""
         self._inquire_at = math.inf
-        self._founder = birth.seeds[0].name if len(birth.seeds) == 1 else ""
+        self._founder = genesis.seeds[0].name if len(genesis.seeds) == 1 else ""
 
     def endpoints(self) -> tuple[Endpoint, ...]:
         """The endpoints of the options, and of all known identities, without duplicates."""
@@ -182,38 +182,38 @@ class Formation:
         return [*steps, *self._vote()]
 
     def answer(
-        self, asker: Header, inquiry: Inquiry, birth: ClusterGenesis | None, *, in_use: bool
+        self, asker: Header, inquiry: Inquiry, genesis: ClusterGenesis | None, *, in_use: bool
     ) -> list[Persist | Report | SendMessage]:
         """Answer a daemon that belongs to no cluster."""
         # Members store only members, as the space is limited and the other daemon may never join.
-        met = self.known.store(asker.sender, asker.endpoint) if birth is None else []
-        if birth is None and asker.sender not in self.known:
+        met = self.known.store(asker.sender, asker.endpoint) if genesis is None else []
+        if genesis is None and asker.sender not in self.known:
             # Without the identity on disk, an answer could let a second cluster form.
             return [*met]
-        noted = [] if birth is not None else self._note(asker, Init(inquiry.seeds, inquiry.consensus))
-        reply = self.reply(asker, birth, in_use=in_use, back=inquiry.back)
+        noted = [] if genesis is not None else self._note(asker, Init(inquiry.seeds, inquiry.consensus))
+        reply = self.reply(asker, genesis, in_use=in_use, back=inquiry.back)
         return [*met, *noted, *self.compare_init(asker, inquiry), reply]
 
     def receive_foreign(
-        self, header: Header, source: Endpoint, ours: bytes, birth: ClusterGenesis | None, now: float
+        self, header: Header, source: Endpoint, ours: bytes, genesis: ClusterGenesis | None, now: float
     ) -> list[Report | SendMessage]:
         """
         Handle a packet that no member of this cluster has sent.
 
         If it comes from another cluster, it is reported now and then, and its sender gets an answer: it may
         hear of this cluster in no other way.  A daemon that is about to form a cluster alone asks the sender
-        first. The arguments are those of `OtherClusters.heard`, and `birth` of this cluster.
+        first. The arguments are those of `OtherClusters.heard`, and `genesis` of this cluster.
         """
-        if birth is None and self._forms_alone and header.cluster_id != UNFORMED:
+        if genesis is None and self._forms_alone and header.cluster_id != UNFORMED:
             if header.endpoint not in self._asked and len(self._greeters) < GREETERS:
                 self._greeters.append(header.endpoint)
                 self._inquire_at = now  # this daemon may have been a member
             return []
         reports = self.other_clusters.heard(header, source, ours, now)
-        return [*reports, self.reply(header, birth, in_use=False)] if reports else []
+        return [*reports, self.reply(header, genesis, in_use=False)] if reports else []
 
     def reply(
-        self, asker: Header, birth: ClusterGenesis | None, *, in_use: bool, back: bool = False
+        self, asker: Header, genesis: ClusterGenesis | None, *, in_use: bool, back: bool = False
     ) -> SendMessage:
         """The `InquiryReply` for another daemon, with the options, the vote and the cluster of this one."""
         seeds, consensus = self._options.init
@@ -221,7 +221,7 @@ class Formation:
         vote = self._election.vote if consensus else None
         return SendMessage(
             asker.endpoint,
-            InquiryReply(asker.sender, birth, seeds, earlier, consensus, back, in_use, vote),
+            InquiryReply(asker.sender, genesis, seeds, earlier, consensus, back, in_use, vote),
         )
 
     def receive_reply(
@@ -279,7 +279,7 @@ class Formation:
         ):
             return []
         assert self._election.vote is not None, "a vote is only changed"
-        vote = BirthVote(BirthBallot(ROUND_MAX, self._election.vote), None, None)
+        vote = BirthVote(GenesisBallot(ROUND_MAX, self._election.vote), None, None)
         replies = [self.reply(other.header, None, in_use=False) for other in self._alike()]
         return [Persist((vote,), (), Durability.HOST), *replies]
 
@@ -329,7 +329,7 @@ class Formation:
 
     def may_join(self, reply: InquiryReply) -> bool:
         """Whether to join a cluster: its endpoints are in the options, or this daemon was a member of it."""
-        founders = () if reply.birth is None else reply.birth.seeds
+        founders = () if reply.genesis is None else reply.genesis.seeds
         if reply.earlier is not None or any(founder.name == self._me.name for founder in founders):
             return True
         return not reply.back and (bool(self._join_others) or not self._forms_alone)
@@ -341,14 +341,14 @@ class Formation:
     def decide(self, now: float) -> ClusterGenesis | None:
         """The birth of a new cluster, if this daemon may form one now; otherwise None."""
         if self._is_first:
-            return self._seeds.new_birth()
+            return self._seeds.new_genesis()
         if self._forms_alone and (now < self._alone_at or self.refused):
             return None
         if not self._options.init.consensus:
             return self._seeds.decide([*self._join_others, *self._greeters])
         votes = self._votes()
         won = self._election.has_won(votes) and not self._why_no_vote()
-        return self._seeds.new_birth(votes) if won else None
+        return self._seeds.new_genesis(votes) if won else None
 
     @property
     def _join_others(self) -> list[Endpoint]:
@@ -378,15 +378,17 @@ class Formation:
             if other.answered and other.init == NOT_TO_FORM
         )
 
-    def announce(self, birth: ClusterGenesis) -> list[SendMessage]:
+    def announce(self, genesis: ClusterGenesis) -> list[SendMessage]:
         """Tell all daemons that wait of a new cluster.  They ask again if the message is lost."""
-        return [self.reply(other.header, birth, in_use=False) for other in self._others.others.values()]
+        return [self.reply(other.header, genesis, in_use=False) for other in self._others.others.values()]
 
-    def heard_seeds(self, birth: ClusterGenesis) -> list[Header]:
+    def heard_seeds(self, genesis: ClusterGenesis) -> list[Header]:
         """The founding members of a cluster from which this daemon has heard."""
-        return [other.header for other in self._others.others.values() if other.header.sender in birth.seeds]
+        return [
+            other.header for other in self._others.others.values() if other.header.sender in genesis.seeds
+        ]
 
 
-def is_sound(birth: ClusterGenesis) -> bool:
+def is_sound(genesis: ClusterGenesis) -> bool:
     """Whether the data of a new cluster are valid: it has seeds, and its pools do not overlap."""
-    return bool(birth.seeds) and not clashes(birth.pools)
+    return bool(genesis.seeds) and not clashes(genesis.pools)

@@ -38,7 +38,7 @@ from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.identity import WitnessReply, WitnessRequest
 from weaveipam.core.protocol.records import RecordKey, RollbackMark
 from weaveipam.core.rules import RULES
-from weaveipam.core.state.neighbours import MembershipView, Neighbour, as_identity
+from weaveipam.core.state.membership_view import MembershipView, MemberView, as_identity
 from weaveipam.core.state.readiness import Readiness
 from weaveipam.core.state.settings import AllocationSettings
 
@@ -61,7 +61,7 @@ class RollbackWitness:
         self,
         me: Peer,
         settings: AllocationSettings,
-        neighbours: MembershipView,
+        membership: MembershipView,
         process: int,
         readiness: Readiness | None = None,
     ) -> None:
@@ -73,7 +73,7 @@ class RollbackWitness:
         self.doubt_until = -math.inf
         """Until when the disk may lack votes, unless enough electors confirm it."""
         self._settings = settings
-        self._neighbours = neighbours
+        self._membership = membership
         self._process = process
         """The number of this process, as in `DuplicateIdentity`."""
         self._mark = 0
@@ -188,7 +188,7 @@ class RollbackWitness:
 
     def ask(self, count: int = WITNESSES) -> list[SendMessage]:
         """Send the mark to the first `count` witnesses and the other electors, unless they know it."""
-        electors = (as_identity(elector, self._neighbours) for elector in sorted(self._electors - {self._me}))
+        electors = (as_identity(elector, self._membership) for elector in sorted(self._electors - {self._me}))
         present = (elector for elector in electors if elector is not None and elector.present)
         asked = {witness.peer: witness for witness in (*self._witnesses(count), *present)}
         unaware = (witness for peer, witness in asked.items() if self._knows.get(peer) != self._mark)
@@ -204,7 +204,7 @@ class RollbackWitness:
     def known(self) -> bool:
         """Whether all witnesses that were asked have confirmed the mark."""
         count = sum(mark == self._mark for mark in self._knows.values())
-        if count < min(WITNESSES_ASKED, len(self._neighbours.alive())):
+        if count < min(WITNESSES_ASKED, len(self._membership.alive())):
             return False  # a quick answer, as this runs for each packet after a start
         return all(
             self._knows.get(witness.peer) == self._mark for witness in self._witnesses(WITNESSES_ASKED)
@@ -239,8 +239,8 @@ class RollbackWitness:
         self._review()
         return []
 
-    def _witnesses(self, count: int) -> list[Neighbour]:
-        return nlargest(count, self._neighbours.alive(), key=lambda member: self._weight(member.peer.name))
+    def _witnesses(self, count: int) -> list[MemberView]:
+        return nlargest(count, self._membership.alive(), key=lambda member: self._weight(member.peer.name))
 
     # As a witness
 
@@ -263,14 +263,14 @@ class RollbackWitness:
             self._asked[peer.name] = request.process, None if known.process == request.process else known.mark
         _, before = self._asked[peer.name]
         noted = RollbackMark(peer, request.mark, max(known.proven, request.proven), request.process)
-        answer = SendMessage(
+        response = SendMessage(
             header.endpoint, WitnessReply(peer, noted.mark, request.process, noted.proven, before)
         )
         if noted == stored:
-            return [answer]
+            return [response]
         self._noted[peer.name] = noted
         # It may be lost with the host, as two other members have it.
-        return [Persist((noted,), (), Durability.PROCESS), answer]
+        return [Persist((noted,), (), Durability.PROCESS), response]
 
 
 def _weight(me: str, name: str) -> bytes:

@@ -43,7 +43,7 @@ class Seeds:
         names = self._init.seeds
         if not names or self._me.name != names[0] or self._missing(join_others):
             return None
-        return self.new_birth(self._others.others[name].header.sender for name in names[1:])
+        return self.new_genesis(self._others.others[name].header.sender for name in names[1:])
 
     def why(self, join_others: Sequence[Endpoint]) -> str:
         """Why there is no cluster yet, and what to do."""
@@ -52,7 +52,7 @@ class Seeds:
             waits = "waiting a few seconds in case this daemon belongs to an existing cluster"
         return self._missing(join_others) or waits
 
-    def new_birth(self, others: Iterable[Peer] = ()) -> ClusterGenesis:
+    def new_genesis(self, others: Iterable[Peer] = ()) -> ClusterGenesis:
         """The data of a new cluster with this daemon and some others."""
         seeds = tuple(sorted((self._me, *others)))
         headers = (other.header for other in self._others.others.values() if other.header.sender in seeds)

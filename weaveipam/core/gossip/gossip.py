@@ -226,9 +226,9 @@ class Gossip:
         match message:
             case Ping():
                 self.members.note_hints(header.sender, message.hints)
-                answer = self._probe.answer(header, message, digest)
+                response = self._probe.answer(header, message, digest)
                 summary = self.profiles.summary(header)
-                return [answer, *summary, *self._compare(header, message.fingerprint, digest, now)]
+                return [response, *summary, *self._compare(header, message.fingerprint, digest, now)]
             case Ack():
                 subject = message.subject or header.sender
                 self.members.note_hints(subject, message.hints)

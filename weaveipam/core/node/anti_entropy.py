@@ -131,8 +131,8 @@ class AntiEntropy:
                 if self._enough():
                     return []
                 rng = self._rng if message.ring is None else None  # rumours tell of members too
-                answers = reconcile.answer(message, self._table(message.ring), rng)
-                return [self._tell(header, answer) for answer in answers]
+                responses = reconcile.answer(message, self._table(message.ring), rng)
+                return [self._tell(header, response) for response in responses]
             case Sync():
                 # Decisions first: without them the sender may reject what the answer says of the rings.
                 steps = [] if self._answered else [*self._decisions.missing_config(header, message.number)]
@@ -169,16 +169,16 @@ class AntiEntropy:
                 yield table.share(0, table.places)
 
     def _tell(
-        self, header: Header, answer: TableDigest | reconcile.Share, *, stream: bool = False
+        self, header: Header, response: TableDigest | reconcile.Share, *, stream: bool = False
     ) -> SendMessage:
-        match answer:
+        match response:
             case TableDigest():
-                self._answered += 1 + len(answer.lengths)
+                self._answered += 1 + len(response.lengths)
             case RingShare():
-                self._answered += 1 + len(answer.runs)
+                self._answered += 1 + len(response.runs)
             case MemberShare():
-                self._answered += 1 + len(answer.rumours)
-        return SendMessage(header.endpoint, answer, stream)
+                self._answered += 1 + len(response.rumours)
+        return SendMessage(header.endpoint, response, stream)
 
     def _enough(self) -> bool:
         """

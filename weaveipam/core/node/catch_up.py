@@ -28,14 +28,14 @@ from weaveipam.core.protocol.effects import Reply, SendMessage, Step
 from weaveipam.core.protocol.messages import Message
 from weaveipam.core.protocol.messages.identity import PresenceQuery, PresenceReply
 from weaveipam.core.protocol.messages.voting import ConfigSum, Decided
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal
+from weaveipam.core.protocol.requests import Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release
 from weaveipam.core.protocol.requests.pools import Change, GetPools, NetworkChanged, PoolChanged
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.requests.resolve import why_malformed
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView, as_identity, is_present
+from weaveipam.core.state.membership_view import MembershipView, as_identity, is_present
 
 UNREACHED = 1 << 62
 """A number of decisions that no cluster reaches."""
@@ -61,7 +61,7 @@ RetryableRequest: TypeAlias = Allocate | Change | GetPools
 class _Held:
     request: RetryableRequest
     deadline: float
-    answer: Answer | None = None
+    response: Response | None = None
     """The answer so far. None: the allocator is still working on the request."""
     config: ClusterConfig | None = None
     """The configuration that `answer` follows from."""
@@ -78,7 +78,7 @@ class _Held:
     @property
     def is_success(self) -> bool:
         """Whether the answer so far would tell the client that its change is made."""
-        return isinstance(self.answer, PoolChanged | NetworkChanged)
+        return isinstance(self.response, PoolChanged | NetworkChanged)
 
 
 class CatchUp:
@@ -88,7 +88,7 @@ class CatchUp:
     Args:
         acceptor: Has the configuration.
         local: Says whether this daemon serves, and takes part in decisions.
-        neighbours: The other members.
+        membership: The other members.
         process: The number of this process. Answers to an earlier one do not count.
         attempt: Handles a request as if it had just come.
     """
@@ -97,13 +97,13 @@ class CatchUp:
         self,
         acceptor: Acceptor,
         local: LocalState,
-        neighbours: MembershipView,
+        membership: MembershipView,
         process: int,
         attempt: Callable[[int, RetryableRequest, float], list[Step]],
     ) -> None:
         self._acceptor = acceptor
         self._local = local
-        self._neighbours = neighbours
+        self._membership = membership
         self._attempt = attempt
         self._held: dict[int, _Held] = {}
         self._watched: dict[int, _Held] = {}
@@ -120,7 +120,7 @@ class CatchUp:
         steps = self._attempt(request_id, request, now)
         last = steps[-1] if steps else None
         is_allocated = (
-            type(last) is Reply and last.request_id == request_id and type(last.answer) is Allocated
+            type(last) is Reply and last.request_id == request_id and type(last.response) is Allocated
         )
         if is_allocated or (request.wait_s <= 0 and not isinstance(request, Change)):
             return steps  # the quick way out for most requests
@@ -135,9 +135,9 @@ class CatchUp:
             # A ballot of this member has heard a quorum, but another member's decision may be outdated.
             config = self._acceptor.state.config
             is_own = config is self._acceptor.proposed and config is not held.config
-            if is_own or isinstance(reply.answer, Refusal):
+            if is_own or isinstance(reply.response, Refusal):
                 return False
-        return self._holds(reply.request_id, held, reply.answer)
+        return self._holds(reply.request_id, held, reply.response)
 
     def cancel(self, request_id: int) -> None:
         """Forget a request, as its client has gone."""
@@ -162,10 +162,10 @@ class CatchUp:
         steps: list[Reply] = []
         for request_id in request_ids:
             held = self._held.get(request_id)
-            if held is not None and held.answer is not None:
+            if held is not None and held.response is not None:
                 is_current = held.config is self._acceptor.state.config and self._is_current(held)
                 is_unconfirmed = held.is_success and not is_current
-                steps.append(Reply(request_id, self._unconfirmed(held) if is_unconfirmed else held.answer))
+                steps.append(Reply(request_id, self._unconfirmed(held) if is_unconfirmed else held.response))
             self.cancel(request_id)
         return steps
 
@@ -178,22 +178,22 @@ class CatchUp:
         """The steps of an attempt, without its reply if that has to wait."""
         for step in steps:
             if isinstance(step, Reply) and step.request_id == request_id:
-                is_held = self._holds(request_id, held, step.answer)
+                is_held = self._holds(request_id, held, step.response)
                 return [other for other in steps if other is not step] if is_held else steps
         if not isinstance(held.request, GetPools):
-            held.answer, held.config = None, self._acceptor.state.config
+            held.response, held.config = None, self._acceptor.state.config
             self._watched[request_id] = held
         return steps
 
-    def _holds(self, request_id: int, held: _Held, answer: Answer) -> bool:
+    def _holds(self, request_id: int, held: _Held, response: Response) -> bool:
         """Keep an answer until the electors have answered, if a decision can change it."""
         readiness = self._local.readiness
         if isinstance(held.request, Allocate) and (
-            not isinstance(answer, Refusal) or answer.reason in _FINAL or why_malformed(held.request)
+            not isinstance(response, Refusal) or response.reason in _FINAL or why_malformed(held.request)
         ):
             return False
         held.needs_vote = isinstance(held.request, Change) and not readiness.voting
-        held.answer, held.config = answer, self._acceptor.state.config
+        held.response, held.config = response, self._acceptor.state.config
         is_full = len(self._held) >= self._local.settings.pending_max
         may_wait = readiness.serving and not is_full and held.request.wait_s > 0
         if not (may_wait or held.is_success) or self._is_current(held):
@@ -265,7 +265,7 @@ class CatchUp:
         if now < self._until(held) and not self._is_current(held):
             return []
         if held.decided > config.number:
-            held.answer = _BEHIND
+            held.response = _BEHIND
         return self._end([request_id])
 
     def _until(self, held: _Held) -> float:
@@ -277,7 +277,7 @@ class CatchUp:
 
     def _patience_s(self) -> float:
         state, settings = self._acceptor.state, self._local.settings
-        present = [peer for peer in state.electors if peer == state.me or is_present(peer, self._neighbours)]
+        present = [peer for peer in state.electors if peer == state.me or is_present(peer, self._membership)]
         is_expected = RULES.is_majority(state.electors, present)
         return max(PATIENCE_S, settings.donor_timeout_s) if is_expected else settings.donor_timeout_s
 
@@ -285,7 +285,7 @@ class CatchUp:
         """Ask the electors that have not answered, or are ahead. Their number makes this member catch up."""
         config, steps = self._acceptor.state.config, list[Step]()
         for elector in (peer for peer in config.electors if peer != self._local.me):
-            member = as_identity(elector, self._neighbours)
+            member = as_identity(elector, self._membership)
             known = [held.accepted.get(elector, UNREACHED) for held in self._held.values()]
             if member is not None and max(known) > config.number:
                 steps.append(SendMessage(member.endpoint, Decided(UNREACHED)))

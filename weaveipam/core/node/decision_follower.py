@@ -25,26 +25,26 @@ class DecisionFollower:
         self.recovered: Sequence[Leased] = ()
         """Allocations from a damaged store that has lost its `Born`. They are loaded by `join`."""
 
-    def join(self, birth: ClusterGenesis, now: float) -> list[Step]:
+    def join(self, genesis: ClusterGenesis, now: float) -> list[Step]:
         """Store the birth of a cluster, take part in its decisions, and own a share of its addresses."""
-        born = Persist((Born(birth),), (), Durability.HOST)
-        write = combine(born, *self._begin(birth, (), now))
+        born = Persist((Born(genesis),), (), Durability.HOST)
+        write = combine(born, *self._begin(genesis, (), now))
         recovered, self.recovered = self.recovered, ()
         if recovered:
-            return [write, *self._manager.restore(birth, birth.pools, recovered, now)]
-        return [write, *self._local.join_cluster(birth)]
+            return [write, *self._manager.restore(genesis, genesis.pools, recovered, now)]
+        return [write, *self._local.join_cluster(genesis)]
 
-    def restore(self, birth: ClusterGenesis, records: Sequence[Record], now: float) -> list[Step]:
+    def restore(self, genesis: ClusterGenesis, records: Sequence[Record], now: float) -> list[Step]:
         """Load the decisions and allocations from the records of the store."""
         few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
-        self._begin(birth, few, now)
+        self._begin(genesis, few, now)
         state = self._decisions.acceptor.state
-        steps = self._manager.restore(birth, state.pools, records, now)
+        steps = self._manager.restore(genesis, state.pools, records, now)
         self._local.withhold(state.withheld)
         return [*steps, *self._decisions.acceptor.adoption.restore(state.config, few, now)]
 
-    def _begin(self, birth: ClusterGenesis, records: Sequence[Record], now: float) -> list[Persist]:
-        founded = self._decisions.restore(birth, records, now)
+    def _begin(self, genesis: ClusterGenesis, records: Sequence[Record], now: float) -> list[Persist]:
+        founded = self._decisions.restore(genesis, records, now)
         self._manager.rollback.follow(self._decisions.acceptor.state, now)
         self._manager.readiness.admitted = self._decisions.admitted
         self._manager.names.follow(self._decisions.acceptor.state)

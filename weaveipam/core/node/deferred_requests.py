@@ -48,9 +48,9 @@ class DeferredRequests:
             return False
         if request.key in self._adoption.keys or self._would_overtake(request.key):
             return False
-        if any(self._local.grants.leases()):
+        if any(self._local.grants.allocations()):
             return False  # the decision may have voided their grant, and they return only after the adoption
-        known = self._local.leases.get(request.network, request.key)
+        known = self._local.allocations.get(request.network, request.key)
         if known is not None and (known.durable or known.name):
             return False
         if isinstance(request, Release):

@@ -19,7 +19,7 @@ from weaveipam.core.gossip.packet_security import PacketSecurity
 from weaveipam.core.node.node import Node
 from weaveipam.core.protocol.effects import Durability, Effect, Persist, Reply, Report, Restart
 from weaveipam.core.protocol.records import Admitted, Left, Record
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import (
     Allocations,
     Collect,
@@ -110,7 +110,7 @@ class FormerMember:
             Restart(self._security.ring),
         )
 
-    def _answer(self, request: Request) -> Answer:
+    def _answer(self, request: Request) -> Response:
         match request:
             case _ if isinstance(request, GetStatus | Setting):  # the next node reads the settings anew
                 return self._status("left", WHAT_HELPS)

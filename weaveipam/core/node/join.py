@@ -55,49 +55,49 @@ class Joiner:
         self._anti_entropy = anti_entropy
         self._startup = startup
         self._decisions = decisions
-        self.birth: ClusterGenesis | None = None
+        self.genesis: ClusterGenesis | None = None
         """The birth of this node's cluster. None: it belongs to no cluster yet."""
         self.cluster_id = UNFORMED
 
     def is_fellow(self, header: Header) -> bool:
         """Whether the sender of a packet belongs to the same cluster as this node."""
-        return self.birth is not None and header.cluster_id == self.cluster_id
+        return self.genesis is not None and header.cluster_id == self.cluster_id
 
-    def restore(self, birth: ClusterGenesis, now: float) -> None:
+    def restore(self, genesis: ClusterGenesis, now: float) -> None:
         """Rejoin the cluster that is in the store, after a restart."""
-        self._bind(birth)
-        others = bool(self._formation.endpoints()) or len(birth.seeds) > 1
+        self._bind(genesis)
+        others = bool(self._formation.endpoints()) or len(genesis.seeds) > 1
         self._startup.come_back(now, others=others)
 
     def try_to_form(self, now: float) -> list[Step]:
         """Form a cluster, if this node may do so now."""
-        birth = None if self.birth is not None else self._formation.decide(now)
-        if birth is None:
+        genesis = None if self.genesis is not None else self._formation.decide(now)
+        if genesis is None:
             return []
-        announcements = self._formation.announce(birth)
-        return [*self._enter(birth, now), *announcements, *self._startup.serve(now)]
+        announcements = self._formation.announce(genesis)
+        return [*self._enter(genesis, now), *announcements, *self._startup.serve(now)]
 
     def hear_stranger(
         self, header: Header, source: Endpoint, messages: Iterable[Message], now: float
     ) -> list[Step]:
         """Handle a packet that comes from outside this node's cluster, or while it has none."""
         steps: list[Step] = []
-        steps += self._formation.receive_foreign(header, source, self.cluster_id, self.birth, now)
+        steps += self._formation.receive_foreign(header, source, self.cluster_id, self.genesis, now)
         for message in messages:
             match message:
                 case Inquiry():
                     in_use = self._is_name_in_use(header)
-                    steps += self._formation.answer(header, message, self.birth, in_use=in_use)
-                case InquiryReply() if self.birth is None and message.asker == self._me:
+                    steps += self._formation.answer(header, message, self.genesis, in_use=in_use)
+                case InquiryReply() if self.genesis is None and message.asker == self._me:
                     steps += self._hear_reply(header, message, now)
                 case _:
                     pass
         return steps
 
     def _hear_reply(self, header: Header, reply: InquiryReply, now: float) -> list[Step]:
-        if reply.birth is None:
+        if reply.genesis is None:
             return [*self._formation.receive_reply(header, reply, now), *self.try_to_form(now)]
-        if not is_sound(reply.birth):
+        if not is_sound(reply.genesis):
             why = "it describes a cluster that cannot exist"
             return [Report.warning("bad-packet", source=str(header.endpoint), why=why)]
         before, why = self._formation.refused, self._formation.check_name(reply, now)
@@ -108,41 +108,41 @@ class Joiner:
             return []
         if reply.earlier is not None and reply.earlier > self._me:
             return [TakeNewIdentity("the cluster knows a later identity of this daemon", reply.earlier)]
-        return [*self._formation.compare_init(header, reply), *self._join(header, reply.birth, now)]
+        return [*self._formation.compare_init(header, reply), *self._join(header, reply.genesis, now)]
 
     def _is_name_in_use(self, header: Header) -> bool:
         holder = self._gossip.duplicates.holder(header)
-        return self.birth is not None and holder is not None and holder.peer != header.sender
+        return self.genesis is not None and holder is not None and holder.peer != header.sender
 
-    def _join(self, header: Header, birth: ClusterGenesis, now: float) -> list[Step]:
+    def _join(self, header: Header, genesis: ClusterGenesis, now: float) -> list[Step]:
         """Enter the cluster of a member. This node may have belonged to it before."""
         steps: list[Step] = [*self._formation.known.store(header.sender, header.endpoint)]
-        steps += self._enter(birth, now)
-        if self._me in birth.seeds:
+        steps += self._enter(genesis, now)
+        if self._me in genesis.seeds:
             self._startup.come_back(now, others=True)
             return steps
         return [*steps, *self._startup.ask_for_all(header.endpoint)]
 
-    def _enter(self, birth: ClusterGenesis, now: float) -> list[Step]:
+    def _enter(self, genesis: ClusterGenesis, now: float) -> list[Step]:
         steps: list[Step] = []
-        if self._settings.pools and self._settings.pools != birth.pools:
-            names = ", ".join(pool.name for pool in birth.pools) or "none"
+        if self._settings.pools and self._settings.pools != genesis.pools:
+            names = ", ".join(pool.name for pool in genesis.pools) or "none"
             detail = f"the cluster's pools are used instead of the configured ones: {names}"
             steps.append(Report.warning("pools-differ", detail=detail))
-        self._bind(birth)
+        self._bind(genesis)
         self._startup.begin(now)
-        steps += self._decisions.join(birth, now)
-        names = ",".join(seed.name for seed in birth.seeds)
+        steps += self._decisions.join(genesis, now)
+        names = ",".join(seed.name for seed in genesis.seeds)
         steps.append(Report.info("cluster-joined", cluster=self.cluster_id.hex(), seeds=names))
         # Without this, the addresses of the other founders would seem unreachable at first.
-        for header in self._formation.heard_seeds(birth):
+        for header in self._formation.heard_seeds(genesis):
             steps += self._anti_entropy.follow(self._gossip.receive_header(header, now))
         return steps
 
-    def _bind(self, birth: ClusterGenesis) -> None:
-        self.birth = birth
-        self.cluster_id = codec.cluster_id(birth)
+    def _bind(self, genesis: ClusterGenesis) -> None:
+        self.genesis = genesis
+        self.cluster_id = codec.cluster_id(genesis)
         self._gossip.duplicates.serving = False
         self._packets.introduce(self.cluster_id)
-        self._gossip.bind(codec.digest_key(birth))
-        self._formation.stop(birth)
+        self._gossip.bind(codec.digest_key(genesis))
+        self._formation.stop(genesis)

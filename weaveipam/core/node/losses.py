@@ -19,7 +19,7 @@ from weaveipam.core.protocol.messages.voting import Candidacy, CandidacyQuery
 from weaveipam.core.protocol.notifications import Loss
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView, display_name
+from weaveipam.core.state.membership_view import MembershipView, display_name
 
 _RAN_OUTDATED = "ran 0.3.0, which does not replicate durable allocations"
 
@@ -27,10 +27,10 @@ _RAN_OUTDATED = "ran 0.3.0, which does not replicate durable allocations"
 class LossWatch:
     """Finds the losses of one node. The node calls `follow` after each input."""
 
-    def __init__(self, decisions: DecisionMember, local: LocalState, neighbours: MembershipView) -> None:
+    def __init__(self, decisions: DecisionMember, local: LocalState, membership: MembershipView) -> None:
         self._decisions = decisions
         self._local = local
-        self._neighbours = neighbours
+        self._membership = membership
         self._config: ClusterConfig | None = None
         """The decisions that are examined. None until the node is restored or has joined a cluster."""
 
@@ -75,8 +75,8 @@ class LossWatch:
         for peer in sorted(gone):
             cause = _RAN_OUTDATED if peer in outdated else shared_cause
             # A member that has left has handed over its records.
-            if cause and self._neighbours.state_of(peer) is not MemberState.LEFT:
-                name = display_name(peer, self._neighbours)
+            if cause and self._membership.state_of(peer) is not MemberState.LEFT:
+                name = display_name(peer, self._membership)
                 losses.append(Loss("records-may-be-lost", f"{name} ({cause})"))
         return losses
 

@@ -216,12 +216,12 @@ class Node:
         node._formation.restore(few)
         born = next((record for record in few if isinstance(record, Born)), None)
         if born is not None:
-            node._restored = node._follower.restore(born.birth, records, now)
-            node._joiner.restore(born.birth, now)
+            node._restored = node._follower.restore(born.genesis, records, now)
+            node._joiner.restore(born.genesis, now)
             node._losses.restore()
         else:
             node._follower.recovered = [record for record in records if isinstance(record, Leased)]
-        node._local.leases.transitions = []  # the stored allocations began earlier
+        node._local.allocations.transitions = []  # the stored allocations began earlier
         return node
 
     def _advise(self, about: Collection[Peer]) -> str:
@@ -322,7 +322,7 @@ class Node:
         if self._adoption.is_pending:
             return self._finish(self._adoption.advance(now), now, earlier)
         # After a start, the last decision may not have been applied. The parts rely on it.
-        steps = self._consequences(now) if self._joiner.birth is not None else []
+        steps = self._consequences(now) if self._joiner.genesis is not None else []
         for request_id, request in self._deferred.take().items():
             steps += self._with_consequences(self._dispatch_request(request_id, request, now), now)
         for part in self._active_timers():
@@ -411,7 +411,7 @@ class Node:
         return steps
 
     def _ask_members(self, request_id: int, request: AskMembers, now: float) -> list[Step]:
-        if self._joiner.birth is None:
+        if self._joiner.genesis is None:
             return [Reply(request_id, self._queries.not_ready(now))]
         return self._remote.ask(request_id, request, now)
 
@@ -420,10 +420,10 @@ class Node:
         if isinstance(request, Release):
             return [*self._catch_up.release(request), *self._manager.release_here(request_id, request, now)]
         steps = self._local.inspections.want(request.inspection) if isinstance(request, GetReport) else []
-        answer = self._queries.answer(request, now)
-        if isinstance(answer, MemberReport):
-            answer = replace(answer, options=self._common_options)
-        return [*steps, Reply(request_id, answer)]
+        response = self._queries.answer(request, now)
+        if isinstance(response, MemberReport):
+            response = replace(response, options=self._common_options)
+        return [*steps, Reply(request_id, response)]
 
     def _attempt(self, request_id: int, request: RetryableRequest, now: float) -> list[Step]:
         """Handle a request with the pools that this daemon knows now."""
@@ -494,7 +494,7 @@ class Node:
         return (forming, self._manager), member
 
     def _active_timers(self) -> tuple[Timed, ...]:
-        if self._joiner.birth is None:
+        if self._joiner.genesis is None:
             return self._timed_before_joining
         return self._timed
 
@@ -518,7 +518,7 @@ class Node:
         `earlier` are packets that earlier inputs have left to send.
         """
         steps, self._restored = [*self._restored, *steps], []
-        if self._joiner.birth is not None and all(map(_keeps_identity, steps)):
+        if self._joiner.genesis is not None and all(map(_keeps_identity, steps)):
             steps += self._consequences(now)
         write = self._write(steps)
         if write and any(record.raises_mark for record in write[0].put):
@@ -539,7 +539,7 @@ class Node:
 
         For example, clients get the addresses of a grant before the next message can ask for them.
         """
-        follows = steps and self._joiner.birth is not None and all(map(_keeps_identity, steps))
+        follows = steps and self._joiner.genesis is not None and all(map(_keeps_identity, steps))
         return [*steps, *self._consequences(now)] if follows else [*steps]
 
     def _write(self, steps: Sequence[Step]) -> tuple[Persist, ...]:
@@ -553,10 +553,10 @@ class Node:
     def _effects(self, steps: Sequence[Step]) -> list[Effect]:
         """Turn all steps but the writes into effects. Successive messages to one target share packets."""
         effects: list[Effect] = []
-        leases = self._local.leases
-        if leases.transitions:
-            effects.append(NoteHistory(tuple(leases.transitions)))
-            leases.transitions = []
+        allocations = self._local.allocations
+        if allocations.transitions:
+            effects.append(NoteHistory(tuple(allocations.transitions)))
+            allocations.transitions = []
         for target, group in groupby(steps, _target):
             if target is not None:
                 endpoint, stream = target

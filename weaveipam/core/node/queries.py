@@ -17,7 +17,7 @@ from weaveipam.core.node.splits import Splits
 from weaveipam.core.node.startup import Startup
 from weaveipam.core.protocol.decisions import REMOVED_MAX
 from weaveipam.core.protocol.refusals import Cause
-from weaveipam.core.protocol.requests import Answer, Query, Reason, Refusal
+from weaveipam.core.protocol.requests import Query, Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import GetAllocations, Lookup
 from weaveipam.core.protocol.requests.conflicts import Check, Conflicts, GetCheck, GetConflicts, Problem
 from weaveipam.core.protocol.requests.membership import (
@@ -52,7 +52,7 @@ from weaveipam.core.requests.replica_list import list_replicas
 from weaveipam.core.requests.routing import Routing
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.audit import audit, owned_away
-from weaveipam.core.state.neighbours import display_name, reachable, with_advice
+from weaveipam.core.state.membership_view import display_name, reachable, with_advice
 from weaveipam.core.transfer.conflicts import all_conflicts, conflict_problems
 
 SENTENCES_MAX = 100
@@ -95,9 +95,9 @@ class Queries:
     @property
     def _cluster_id(self) -> bytes:
         """Empty while the node belongs to no cluster."""
-        return b"" if self._joiner.birth is None else self._joiner.cluster_id
+        return b"" if self._joiner.genesis is None else self._joiner.cluster_id
 
-    def answer(self, query: Query, now: float) -> Answer:  # noqa: C901, PLR0912 - a case for each query
+    def answer(self, query: Query, now: float) -> Response:  # noqa: C901, PLR0912 - a case for each query
         """Answer a request from the present state of the node."""
         match query:
             case GetKeyring():

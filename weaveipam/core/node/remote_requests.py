@@ -27,7 +27,7 @@ from weaveipam.core.gossip.members import Members
 from weaveipam.core.protocol.decisions import RecordPage
 from weaveipam.core.protocol.effects import Notify, Reply, SendMessage, Step
 from weaveipam.core.protocol.messages import Header
-from weaveipam.core.protocol.messages.remote import RemoteAnswer, RemoteMessage, RemoteRequest
+from weaveipam.core.protocol.messages.remote import RemoteMessage, RemoteRequest, RemoteResponse
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
@@ -40,11 +40,11 @@ from weaveipam.core.protocol.requests.remote import (
     ClaimsWanted,
     GetReplicas,
     GetReport,
-    MemberAnswer,
-    MemberAnswers,
     MemberReply,
     MemberReport,
     MemberRequest,
+    MemberResponse,
+    MemberResponses,
     QuickRequest,
     Refused,
     SilentMember,
@@ -56,8 +56,8 @@ from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.name_releases import NameReleases
 from weaveipam.core.retry import Retry
 from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.membership_view import as_identity, is_present
 from weaveipam.core.state.name_store import Place
-from weaveipam.core.state.neighbours import as_identity, is_present
 
 REPEAT_S = 0.25
 """Seconds until a request without an answer is repeated. Doubles each time."""
@@ -83,7 +83,7 @@ class _Inquiry:
     deadline: float
     follows: bool
     """Whether members that an answer names are asked as well. Not if the client has named all members."""
-    answers: list[MemberAnswer] = field(default_factory=list)
+    responses: list[MemberResponse] = field(default_factory=list)
     open: dict[int, Peer] = field(default_factory=dict)
     """Members that have been asked and have not answered, by the number of the request."""
     asked: set[Peer] = field(default_factory=set)
@@ -126,9 +126,9 @@ class RemoteRequests:
         self._answer_here = answer_here
         self._inquiries: dict[int, _Inquiry] = {}
         """By the client's request id."""
-        self._released: OrderedDict[tuple[Peer, int], RemoteAnswer] = OrderedDict()
+        self._released: OrderedDict[tuple[Peer, int], RemoteResponse] = OrderedDict()
         """Answers to the last releases, by member and number of the request."""
-        self._claimed: OrderedDict[tuple[Peer, int], RemoteAnswer | None] = OrderedDict()
+        self._claimed: OrderedDict[tuple[Peer, int], RemoteResponse | None] = OrderedDict()
         """As `_released`, for claims. None while they are in progress."""
 
     # For clients of this daemon
@@ -139,7 +139,7 @@ class RemoteRequests:
         if isinstance(targets, Refusal):
             return [Reply(request_id, targets)]
         if request.request is None:
-            return [Reply(request_id, MemberAnswers((), self._all_silent(targets, now)))]
+            return [Reply(request_id, MemberResponses((), self._all_silent(targets, now)))]
         inquiry = _Inquiry(request_id, request.request, now + request.wait_s, follows=not request.names)
         self._inquiries[request_id] = inquiry
         steps = self._send(inquiry, targets, now)
@@ -149,18 +149,18 @@ class RemoteRequests:
                 steps += self._seek(inquiry, now)
         return [*steps, *self._finish(inquiry, now)]
 
-    def _receive(self, sender: Peer, answer: RemoteAnswer, now: float) -> list[Step]:
+    def _receive(self, sender: Peer, response: RemoteResponse, now: float) -> list[Step]:
         """Handle the answer of a member. Late and repeated answers are ignored."""
         inquiry = next(
-            (inquiry for inquiry in self._inquiries.values() if answer.request in inquiry.open), None
+            (inquiry for inquiry in self._inquiries.values() if response.request in inquiry.open), None
         )
-        if inquiry is None or inquiry.open[answer.request] != sender:
+        if inquiry is None or inquiry.open[response.request] != sender:
             return []
-        del inquiry.open[answer.request]
-        content: MemberReply | None = answer.refused or answer.replicas or answer.claims
-        content = content or answer.allocations or answer.released or answer.report or answer.history
+        del inquiry.open[response.request]
+        content: MemberReply | None = response.refused or response.replicas or response.claims
+        content = content or response.allocations or response.released or response.report or response.history
         is_padded = isinstance(inquiry.request, GetHistory | GetReplicas | Claims)
-        if content is None or (is_padded and answer.allocations is not None):
+        if content is None or (is_padded and response.allocations is not None):
             content = Refused(Reason.INVALID.value, f"{sender.name} runs another release. Upgrade it.")
         return [*self._add(inquiry, sender, content, now), *self._finish(inquiry, now)]
 
@@ -203,15 +203,15 @@ class RemoteRequests:
     def finish_claims(self, done: ClaimsDone, now: float) -> list[Step]:
         """Give the results of claims to the member that has sent them, which can be this one."""
         wanted = done.wanted
-        answer = _message(wanted.number, done.results)
+        response = _message(wanted.number, done.results)
         if (wanted.sender, wanted.number) in self._claimed:
-            self._claimed[wanted.sender, wanted.number] = answer
-        return self._deliver(answer, wanted.asker, now)
+            self._claimed[wanted.sender, wanted.number] = response
+        return self._deliver(response, wanted.asker, now)
 
-    def _deliver(self, answer: RemoteAnswer, asker: Endpoint | None, now: float) -> list[Step]:
+    def _deliver(self, response: RemoteResponse, asker: Endpoint | None, now: float) -> list[Step]:
         if asker is None:
-            return self._receive(self._local.me, answer, now)
-        return [SendMessage(asker, answer)]
+            return self._receive(self._local.me, response, now)
+        return [SendMessage(asker, response)]
 
     # For other members
 
@@ -229,36 +229,38 @@ class RemoteRequests:
             refused = Refused(
                 Reason.INVALID.value, f"{self._local.me.name} has an earlier release. Upgrade it."
             )
-            return [SendMessage(header.endpoint, RemoteAnswer(message.request, refused))]
+            return [SendMessage(header.endpoint, RemoteResponse(message.request, refused))]
         steps, content = self._here(request, now)
-        answer = _message(message.request, content)
+        response = _message(message.request, content)
         if message.release is not None:
-            self._released[header.sender, message.request] = answer
+            self._released[header.sender, message.request] = response
             if len(self._released) > RELEASES_MAX:
                 self._released.popitem(last=False)
-        return [*steps, *self._reply(header, message, answer, now)]
+        return [*steps, *self._reply(header, message, response, now)]
 
     def _claim(self, wanted: ClaimsWanted) -> list[Step]:
         """Have the daemon perform claims, only once although their request is repeated."""
         key = wanted.sender, wanted.number
         if key in self._claimed:
-            answer = self._claimed[key]
-            return [SendMessage(wanted.asker, answer)] if wanted.asker and answer else []
+            response = self._claimed[key]
+            return [SendMessage(wanted.asker, response)] if wanted.asker and response else []
         self._claimed[key] = None
         if len(self._claimed) > RELEASES_MAX:
             self._claimed.popitem(last=False)
         return [Notify(wanted)]
 
-    def _reply(self, header: Header, message: RemoteRequest, answer: RemoteAnswer, now: float) -> list[Step]:
+    def _reply(
+        self, header: Header, message: RemoteRequest, response: RemoteResponse, now: float
+    ) -> list[Step]:
         def refuse(refusal: Refusal) -> SendMessage:
             return SendMessage(
                 header.endpoint, _message(message.request, Refused(refusal.reason.value, refusal.detail))
             )
 
-        tell = SendMessage(header.endpoint, answer)
-        if message.release is None or answer.released is None:
+        tell = SendMessage(header.endpoint, response)
+        if message.release is None or response.released is None:
             return [tell]
-        return self._releases.answer(message.release, answer.released, tell, refuse, now)
+        return self._releases.answer(message.release, response.released, tell, refuse, now)
 
     # Details
 
@@ -293,7 +295,7 @@ class RemoteRequests:
         steps: list[Step] = []
         owners = self._informed(inquiry.request)
         if inquiry.awaits_decision and set(owners) != inquiry.owners:
-            inquiry.answers, inquiry.open, inquiry.asked = [], {}, set()
+            inquiry.responses, inquiry.open, inquiry.asked = [], {}, set()
             steps += self._send(inquiry, owners, now)
         sought = [self._names.seek(place, now) for place in self._doubtful_names(inquiry)]
         inquiry.owners, inquiry.awaits_decision, inquiry.seek_at = set(owners), any(sought), now + SEEK_S
@@ -357,14 +359,14 @@ class RemoteRequests:
         return [SendMessage(member.endpoint, message)]
 
     def _read_history(self, query: GetHistory, number: int, asker: Endpoint | None) -> ReadHistory:
-        return ReadHistory(query, present_entries(self._local.leases, query), number, asker)
+        return ReadHistory(query, present_entries(self._local.allocations, query), number, asker)
 
     def _is_present(self, peer: Peer) -> bool:
         return is_present(peer, self._members)
 
     def _add(self, inquiry: _Inquiry, peer: Peer, content: MemberReply, now: float) -> list[Step]:
         """Store an answer, and ask the members that it names."""
-        inquiry.answers.append(MemberAnswer(peer, content))
+        inquiry.responses.append(MemberResponse(peer, content))
         if not (inquiry.follows and isinstance(content, Allocations)):
             return []
         others = [other for other in content.elsewhere if other not in inquiry.asked]
@@ -378,9 +380,9 @@ class RemoteRequests:
         if self._inquiries.pop(inquiry.request_id, None) is None:
             return []
         silent = self._all_silent(inquiry.open.values(), now)
-        answers = tuple(sorted(inquiry.answers, key=lambda answer: answer.peer))
-        reply = Reply(inquiry.request_id, MemberAnswers(answers, silent))
-        here = next((answer.answer for answer in answers if answer.peer == self._local.me), None)
+        responses = tuple(sorted(inquiry.responses, key=lambda response: response.peer))
+        reply = Reply(inquiry.request_id, MemberResponses(responses, silent))
+        here = next((response.response for response in responses if response.peer == self._local.me), None)
         if isinstance(inquiry.request, Release) and isinstance(here, Released):
             return self._releases.answer(inquiry.request, here, reply, partial(Reply, reply.request_id), now)
         return [reply]
@@ -406,15 +408,17 @@ class RemoteRequests:
     def _here(self, request: QuickRequest, now: float) -> tuple[list[Step], MemberReply]:
         """Perform a request at this daemon. Returns the steps without the `Reply`, and the answer."""
         steps = self._answer_here(HERE, request, now)
-        answer = next(step.answer for step in steps if isinstance(step, Reply) and step.request_id == HERE)
+        response = next(
+            step.response for step in steps if isinstance(step, Reply) and step.request_id == HERE
+        )
         others = [step for step in steps if not (isinstance(step, Reply) and step.request_id == HERE)]
-        match answer:
+        match response:
             case Allocations() | Released() | MemberReport() | RecordPage():
-                return others, answer
+                return others, response
             case Refusal(reason, detail):
                 return others, Refused(reason.value, detail)
             case _:
-                raise AssertionError(f"{answer} answers no request of a member")
+                raise AssertionError(f"{response} answers no request of a member")
 
 
 def _names_in(request: MemberRequest) -> Place | None:
@@ -423,19 +427,19 @@ def _names_in(request: MemberRequest) -> Place | None:
     return place if place is not None and place[0].family is Family.V6 and NAMES.covers(place[1]) else None
 
 
-def _message(number: int, content: MemberReply) -> RemoteAnswer:
+def _message(number: int, content: MemberReply) -> RemoteResponse:
     match content:
         case Allocations():
-            return RemoteAnswer(number, allocations=content)
+            return RemoteResponse(number, allocations=content)
         case Released():
-            return RemoteAnswer(number, released=content)
+            return RemoteResponse(number, released=content)
         case MemberReport():
-            return RemoteAnswer(number, report=content)
+            return RemoteResponse(number, report=content)
         case History():
-            return RemoteAnswer(number, history=content)
+            return RemoteResponse(number, history=content)
         case RecordPage():
-            return RemoteAnswer(number, replicas=content)
+            return RemoteResponse(number, replicas=content)
         case ClaimResults():
-            return RemoteAnswer(number, claims=content)
+            return RemoteResponse(number, claims=content)
         case Refused():
-            return RemoteAnswer(number, refused=content)
+            return RemoteResponse(number, refused=content)

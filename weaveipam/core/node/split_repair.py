@@ -23,7 +23,7 @@ from weaveipam.core.protocol.values import Pool, PoolRange, RingId
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.extent import added_ranges
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView, as_identity
+from weaveipam.core.state.membership_view import MembershipView, as_identity
 
 SUFFIX = "-split"
 """Ends the name of a pool with the rest of one that overlaps with the pools of the other side."""
@@ -34,10 +34,10 @@ STEM_MAX = 48
 class SplitRepair:
     """Does nothing before `begin`."""
 
-    def __init__(self, decisions: DecisionMember, local: LocalState, neighbours: MembershipView) -> None:
+    def __init__(self, decisions: DecisionMember, local: LocalState, membership: MembershipView) -> None:
         self._decisions = decisions
         self._local = local
-        self._neighbours = neighbours
+        self._membership = membership
         self._lost: list[Pool] = []
         """Earlier pools with addresses that are in use here, and in no pool now."""
         self._asked: Change | None = None
@@ -72,7 +72,7 @@ class SplitRepair:
         if state.me in state.electors or RULES.is_admitted(state.electors, self._admitted_by):
             self._admitted_by = None
             return []
-        members = (as_identity(peer, self._neighbours) for peer in sorted(state.electors - self._admitted_by))
+        members = (as_identity(peer, self._membership) for peer in sorted(state.electors - self._admitted_by))
         return [
             SendMessage(member.endpoint, AdmissionRequest(state.config.number))
             for member in members
@@ -100,13 +100,13 @@ def pools_in_use(
 
     With `only_own`, addresses of other owners do not count.
     """
-    gone = {span.ring: span.ranges for span in added_ranges(after, before)} if local.leases else {}
+    gone = {span.ring: span.ranges for span in added_ranges(after, before)} if local.allocations else {}
 
     def is_used(ring: RingId, part: PoolRange) -> bool:
         return any(
             not allocation.waits and not (only_own and local.foreign.includes(allocation))
             for addresses in meeting(gone.get(ring, ()), part.range)
-            for allocation in local.leases.within(ring, addresses)
+            for allocation in local.allocations.within(ring, addresses)
         )
 
     return [

@@ -29,7 +29,7 @@ from weaveipam.core.protocol.name_pools import is_automatic_name
 from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView
+from weaveipam.core.state.membership_view import MembershipView
 
 HISTORY_MAX = 32
 """Earlier configurations whose digests a member keeps in memory, and sends with its configuration."""
@@ -40,11 +40,11 @@ SHOWN_S = 3600.0
 class Splits:
     """Stands between the messages of decisions and `DecisionMember`."""
 
-    def __init__(self, decisions: DecisionMember, local: LocalState, neighbours: MembershipView) -> None:
+    def __init__(self, decisions: DecisionMember, local: LocalState, membership: MembershipView) -> None:
         self._decisions = decisions
         self._acceptor = decisions.acceptor
         self._local = local
-        self.repair = SplitRepair(decisions, local, neighbours)
+        self.repair = SplitRepair(decisions, local, membership)
         self._hashed: ClusterConfig | None = None
         """The configuration of the last digest in `_history`."""
         self._pools = PoolSum()

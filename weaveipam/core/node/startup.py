@@ -154,8 +154,10 @@ class Startup:
                 return ()  # an answer to the process before a restart
             case WitnessReply():
                 duplicates.note_admission(header)
-                answer = self._manager.rollback.receive_reply(header, message, serving=self._manager.serving)
-                return answer or self._serve_if_known(now)
+                response = self._manager.rollback.receive_reply(
+                    header, message, serving=self._manager.serving
+                )
+                return response or self._serve_if_known(now)
 
     def _synced(self, header: Header, now: float) -> Sequence[Step]:
         """Handle the end of a member's answer to `Sync`. After it, only the rollback mark must be checked."""

@@ -149,7 +149,7 @@ _MESSAGES: Mapping[int, type] = {
     61: names.NameRequest,
     62: names.NameReply,
     70: remote.RemoteRequest,
-    71: remote.RemoteAnswer,
+    71: remote.RemoteResponse,
     80: profiles.Profile,
     81: profiles.ProfileNews,
     82: profiles.ProfileSum,
@@ -472,7 +472,7 @@ encode_packet = WIRE.own.encode_packet
 encode_content = WIRE.own.encode_content
 decode_packet = WIRE.decode_packet
 decode_content = WIRE.decode_content
-_BIRTH = codec_of(ClusterGenesis, Style(marked(Mark.UNHASHED, ClusterGenesis)))
+_GENESIS = codec_of(ClusterGenesis, Style(marked(Mark.UNHASHED, ClusterGenesis)))
 _COMPARED = Style(marked(Mark.UNCOMPARED, Pool), terse=True)
 
 
@@ -538,19 +538,19 @@ def _record_hash(version: int) -> blake2b:
     return blake2b(digest_size=RECORD_DIGEST_BYTES, person=bytes((version,)))
 
 
-def cluster_id(birth: ClusterGenesis) -> bytes:
+def cluster_id(genesis: ClusterGenesis) -> bytes:
     """The 8 bytes that name a cluster in packets: a hash of its `ClusterGenesis`."""
-    return blake2b(_pack(_BIRTH.encode(birth)), digest_size=8, person=b"birth").digest()
+    return blake2b(_pack(_GENESIS.encode(genesis)), digest_size=8, person=b"birth").digest()
 
 
-def digest_key(birth: ClusterGenesis) -> bytes:
+def digest_key(genesis: ClusterGenesis) -> bytes:
     """
     The key of all digests in a cluster. It never changes.
 
     Only members know the birth's nonce. So if packets are encrypted no outsider can construct two different
     states with the same fingerprint.
     """
-    return blake2b(_pack(_BIRTH.encode(birth)), digest_size=16, person=b"digests").digest()
+    return blake2b(_pack(_GENESIS.encode(genesis)), digest_size=16, person=b"digests").digest()
 
 
 @cache

@@ -389,7 +389,7 @@ def _is_same(pool: Pool | None, other: Pool | None) -> bool:
     return pool.keeps_families == other.keeps_families and is_identical([pool], [other])
 
 
-def first_config(birth: ClusterGenesis) -> ClusterConfig:
+def first_config(genesis: ClusterGenesis) -> ClusterConfig:
     """The configuration before the first decision."""
-    networks = {pool.network for pool in birth.pools} - {DEFAULT_NETWORK}
-    return ClusterConfig(0, birth.seeds[:ELECTORS_MAX], birth.pools, networks=tuple(sorted(networks)))
+    networks = {pool.network for pool in genesis.pools} - {DEFAULT_NETWORK}
+    return ClusterConfig(0, genesis.seeds[:ELECTORS_MAX], genesis.pools, networks=tuple(sorted(networks)))

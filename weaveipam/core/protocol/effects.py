@@ -19,7 +19,7 @@ from weaveipam.core.protocol.notifications import Notification
 from weaveipam.core.protocol.records import Record, RecordKey
 from weaveipam.core.protocol.reports import Level as Level  # noqa: PLC0414 - effects are reported too
 from weaveipam.core.protocol.reports import Report as Report  # noqa: PLC0414 - as above
-from weaveipam.core.protocol.requests import Answer
+from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.history import ReadHistory, Transition
 from weaveipam.core.protocol.values import Endpoint
 
@@ -73,7 +73,7 @@ class Reply:
     """Answer the client's request `request_id`. There is at most one for each request."""
 
     request_id: int
-    answer: Answer
+    response: Response
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,10 +17,10 @@ from ring.ring import Peer, Run
 from weaveipam.core.protocol.decisions import Ballot, ClusterConfig, NameRecord, RingRanges, Vote
 from weaveipam.core.protocol.values import (
     Allocation,
-    BirthBallot,
     ClusterGenesis,
     CoolingRange,
     Endpoint,
+    GenesisBallot,
     Loan,
     Pool,
     RingId,
@@ -68,7 +68,7 @@ class Born(Single):
 
     raises_mark: ClassVar[bool] = False
     kind = "Born"
-    birth: ClusterGenesis
+    genesis: ClusterGenesis
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,20 +77,20 @@ class BirthVote(Single):
 
     raises_mark: ClassVar[bool] = False
     kind = "BirthVote"
-    promised: BirthBallot
+    promised: GenesisBallot
     """
     With round `ROUND_MAX`: the vote is for the proposer.
 
     COMPAT(0.1.0, stored): its early builds wrote other rounds.
     """
-    accepted: BirthBallot | None
+    accepted: GenesisBallot | None
     """COMPAT(0.1.0, stored): this daemon has accepted a genesis, which may have been decided."""
-    birth: ClusterGenesis | None
+    genesis: ClusterGenesis | None
     """The birth of the accepted ballot."""
 
     def is_consistent(self) -> bool:
         """Whether it has both a ballot that it accepted and a birth, or neither."""
-        return (self.accepted is None) == (self.birth is None)
+        return (self.accepted is None) == (self.genesis is None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -258,7 +258,7 @@ class PendingGrant:
     runs: tuple[Run, ...]
     also: tuple[RingRuns, ...] = ()
     """Runs of other rings in the same grant."""
-    leases: tuple[Allocation, ...] = ()
+    allocations: tuple[Allocation, ...] = ()
     """Allocations in these runs. They belong to the receiver from now on."""
     cooling: tuple[CoolingRange, ...] = ()
     """Parts of the runs that were released recently."""

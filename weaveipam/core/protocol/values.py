@@ -412,7 +412,7 @@ class ClusterGenesis:
     """
 
 
-class BirthBallot(NamedTuple):
+class GenesisBallot(NamedTuple):
     """COMPAT(0.1.0, stored): a ballot about a `ClusterGenesis`; see `records.BirthVote`."""
 
     round: Annotated[int, Between(1, ROUND_MAX)]

@@ -49,17 +49,17 @@ from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.name_releases import NameReleases
 from weaveipam.core.requests.node_block_limits import NodeBlockLimits
 from weaveipam.core.requests.releases import Releases
+from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.changes import Changes
-from weaveipam.core.state.lease_manager import LeaseManager
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import Advise, MembershipView, is_present, no_advice
+from weaveipam.core.state.membership_view import Advise, MembershipView, is_present, no_advice
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.state.sticky_names import is_name_address, name_place
 from weaveipam.core.timers import Timed, Timer
 from weaveipam.core.transfer.cordon import Cordon
+from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.donor_choice import DonorChoice
 from weaveipam.core.transfer.gateway_claims import GatewayClaims
-from weaveipam.core.transfer.give import Donor
 from weaveipam.core.transfer.grant_contents import (
     accept_contents,
     end_stale_waits,
@@ -84,37 +84,37 @@ class AddressManager:
         self,
         me: Peer,
         settings: AllocationSettings,
-        neighbours: MembershipView,
+        membership: MembershipView,
         rng: Random,
         process: int,
         advise: Advise = no_advice,
     ) -> None:
-        self._neighbours = neighbours
+        self._membership = membership
         self._rng = rng
         self.local = LocalState(me, settings, advise)
         self.readiness = self.local.readiness
-        self._lease_manager = LeaseManager(self.local)
+        self._allocation_manager = AllocationManager(self.local)
         self.waiting = WaitingClients()
-        self.donor = Donor(neighbours, rng, self.local)
-        self.rollback = RollbackWitness(me, settings, neighbours, process, self.readiness)
-        self.reclaimer = Reclaimer(neighbours, rng, self.local, self.donor)
-        self.leaver = Leaver(neighbours, rng, self.local, self.donor)
-        self.cordon = Cordon(neighbours, rng, self.local, self.donor, self.leaver)
-        self._peer_requests = PeerRequests(neighbours, rng, self.local)
-        self._claims = NodeBlockClaims(neighbours, rng, self.local, self.leaver, self._peer_requests)
+        self.donor = Donor(membership, rng, self.local)
+        self.rollback = RollbackWitness(me, settings, membership, process, self.readiness)
+        self.reclaimer = Reclaimer(membership, rng, self.local, self.donor)
+        self.leaver = Leaver(membership, rng, self.local, self.donor)
+        self.cordon = Cordon(membership, rng, self.local, self.donor, self.leaver)
+        self._peer_requests = PeerRequests(membership, rng, self.local)
+        self._claims = NodeBlockClaims(membership, rng, self.local, self.leaver, self._peer_requests)
         self._known_blocks = self._claims.state
-        self._refiller = Refiller(neighbours, rng, self.local, self.donor.home_ranges, self.leaver)
+        self._refiller = Refiller(membership, rng, self.local, self.donor.home_ranges, self.leaver)
         self._searches = Searches(
             rng,
             self._peer_requests,
-            DonorChoice(neighbours, rng, self.local),
+            DonorChoice(membership, rng, self.local),
             self.local,
             self._refiller,
             self.waiting,
         )
-        confirmation = Confirmation(self.local, self.reclaimer, neighbours)
+        confirmation = Confirmation(self.local, self.reclaimer, membership)
         self.names = NameClaims(
-            neighbours, rng, self.local, self.waiting, lambda: self.rollback.confirmed or self.rollback.known
+            membership, rng, self.local, self.waiting, lambda: self.rollback.confirmed or self.rollback.known
         )
         self._cluster_keys = ClusterKeys(self.local, self.waiting, self.donor, confirmation, self.names)
         self.name_releases = NameReleases(self.local, self.names)
@@ -130,7 +130,7 @@ class AddressManager:
         return self.readiness.serving
 
     def restore(
-        self, birth: ClusterGenesis, pools: Iterable[Pool], records: Sequence[Record], now: float
+        self, genesis: ClusterGenesis, pools: Iterable[Pool], records: Sequence[Record], now: float
     ) -> list[Step]:
         """Load the state from the records of the store. Unacknowledged grants are sent again."""
         few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
@@ -138,12 +138,12 @@ class AddressManager:
         self.leaver.restore(few, now)
         self.names.recall.restore(few)
         self.rollback.restore((record for record in few if isinstance(record, RollbackMark)), now)
-        return [*self.local.restore(birth, pools, records, now), *end_stale_waits(self.local, now)]
+        return [*self.local.restore(genesis, pools, records, now), *end_stale_waits(self.local, now)]
 
     def serve(self, now: float) -> list[Step]:
         """Begin to answer requests, the waiting ones first."""
         self.readiness.serving = self.local.changes.conditions = True
-        if self.local.leases:  # the last process may have stopped before it counted the last one
+        if self.local.allocations:  # the last process may have stopped before it counted the last one
             self.rollback.raise_soon(now)
         return self._report_if_ready()
 
@@ -165,7 +165,7 @@ class AddressManager:
 
     def renew_tokens(self, now: float) -> None:
         """After a decision that marks a member as absent, renew this daemon's tokens when it is its turn."""
-        turns_s = self.local.settings.turns_s(1 + len(self._neighbours.alive()))
+        turns_s = self.local.settings.turns_s(1 + len(self._membership.alive()))
         self.local.renew_tokens(now + turns_s * self._rng.random())
 
     def follow_lateness(self, round_trip_s: float) -> None:
@@ -189,7 +189,7 @@ class AddressManager:
         ):
             changes, self.local.changes = self.local.changes, Changes()
             steps += self._apply_changes(changes, frozenset(ended), now)
-        return [*steps, *self._lease_manager.save_marks()]
+        return [*steps, *self._allocation_manager.save_marks()]
 
     def _has_other_blocks(self) -> bool:
         """Whether requests wait, and this node has got or lost a block since they were tried."""
@@ -254,9 +254,9 @@ class AddressManager:
         """Release the addresses of a key, or one address. For a sticky name, the answer comes later."""
         steps: list[Step] = []
         for step in self.release_here(request_id, request, now):
-            if isinstance(step, Reply) and isinstance(step.answer, Released):
+            if isinstance(step, Reply) and isinstance(step.response, Released):
                 steps += self.name_releases.answer(
-                    request, step.answer, step, partial(Reply, request_id), now
+                    request, step.response, step, partial(Reply, request_id), now
                 )
             else:
                 steps.append(step)
@@ -269,7 +269,7 @@ class AddressManager:
             return [Reply(request_id, handed)]
         if request.key is not None and request.address is not None:
             family, address = request.address
-            held = self.local.leases.at(RingId(request.network, family), address)
+            held = self.local.allocations.at(RingId(request.network, family), address)
             if held is None or held.key != request.key:
                 return [Reply(request_id, Refusal(Reason.NOT_FOUND, "the key no longer has this address"))]
         return self.releases.release(request_id, request, now)
@@ -396,7 +396,7 @@ class AddressManager:
             self._peer_requests,
             self._searches,
             self.allocator,
-            Timer(lambda: donor.grants.wake_at, partial(donor.grants.wake, self._neighbours)),
+            Timer(lambda: donor.grants.wake_at, partial(donor.grants.wake, self._membership)),
             Timer(lambda: local.cooldown_ends_at, local.end_cooldowns),
         )
         serving = (
@@ -436,7 +436,7 @@ class AddressManager:
         if query is None:
             return False
         holder = self.allocator.shortage.holder_of_name(query.pool_slice.ring, query.within)
-        return holder is not None and holder != self.local.me and not is_present(holder, self._neighbours)
+        return holder is not None and holder != self.local.me and not is_present(holder, self._membership)
 
     def _defragment(self, now: float) -> list[Step]:
         is_late = self._peer_requests.round_trip_s > 0

@@ -18,7 +18,7 @@ from weaveipam.core.protocol.requests.history import (
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.core.requests.pool_choice import TO_LIST
-from weaveipam.core.state.leases import Leases
+from weaveipam.core.state.allocation_table import AllocationTable
 from weaveipam.core.state.local_state import LocalState
 
 PAGE_BYTES = 1 << 20
@@ -46,21 +46,21 @@ class AllocationLister:
             return Refusal(Reason.NO_SUCH_POOL, f"there is no pool {query.pool}.{meant} {TO_LIST}")
         found = (held for held in self._candidates(query) if _matches(held, query))
         page, more = (tuple(found), False) if query.limit is None else _cut(found, query.limit)
-        expirations = self._local.leases.expirations
+        expirations = self._local.allocations.expirations
         left_s = tuple(expirations.left_s(allocation, now) for allocation in page) if expirations else ()
         return Allocations(page, left_s, more, self._elsewhere(query))
 
     def _candidates(self, query: GetAllocations) -> Iterable[Allocation]:
         """The allocations that may match, sorted by network and key."""
-        leases = self._local.leases
+        allocations = self._local.allocations
         if query.place is not None:
-            found = leases.within(*query.place)
+            found = allocations.within(*query.place)
         elif query.key is not None:
-            networks = leases.networks() if query.network is None else (query.network,)
-            found = [held for network in networks if (held := leases.get(network, query.key))]
+            networks = allocations.networks() if query.network is None else (query.network,)
+            found = [held for network in networks if (held := allocations.get(network, query.key))]
             found = found or self._of_pod(query.key, query.network)
         elif query.labels:
-            found = leases.with_labels(query.labels, query.network)
+            found = allocations.with_labels(query.labels, query.network)
         else:
             return self._after(query)
         return sorted((held for held in found if _place(held) > (query.after or ("", ""))), key=_place)
@@ -70,20 +70,20 @@ class AllocationLister:
         namespace, slash, pod = name.partition("/")
         if not slash or "/" in pod:
             return []
-        return self._local.leases.with_labels((("pod", pod), ("namespace", namespace)), network)
+        return self._local.allocations.with_labels((("pod", pod), ("namespace", namespace)), network)
 
     def _after(self, query: GetAllocations) -> Iterator[Allocation]:
         """All allocations after the last one of the previous page."""
-        leases = self._local.leases
+        allocations = self._local.allocations
         if query.after is None or not self._order:
-            self._order = leases.keys()
+            self._order = allocations.keys()
         first_network, last_key = query.after or ("", "")
         for network, keys in self._order.items():
             if network < first_network or query.network not in {None, network}:
                 continue
             start = bisect_right(keys, last_key) if network == first_network else 0
             for index in range(start, len(keys)):
-                allocation = leases.get(network, keys[index])
+                allocation = allocations.get(network, keys[index])
                 if allocation is not None:
                     yield allocation
         self._order = {}  # the list has ended
@@ -98,22 +98,22 @@ class AllocationLister:
         return tuple(sorted((holders | owners) - {self._local.me}))
 
 
-def present_entries(leases: Leases, query: GetHistory) -> tuple[HistoryEntry, ...]:
+def present_entries(allocations: AllocationTable, query: GetHistory) -> tuple[HistoryEntry, ...]:
     """The allocations for the answer that have not ended."""
     if query.address is not None:
         family, address = query.address
-        found = [leases.at(RingId(network, family), address) for network in leases.networks()]
+        found = [allocations.at(RingId(network, family), address) for network in allocations.networks()]
     else:
         user = query.user or ""
-        found = [leases.get(network, user) for network in leases.networks()]
-        found += _named(leases, user)
+        found = [allocations.get(network, user) for network in allocations.networks()]
+        found += _named(allocations, user)
     used = {_place(held): held for held in found if held and not held.waits and held.since <= query.end}
     return tuple(map(HistoryEntry, used.values()))
 
 
-def _named(leases: Leases, name: str) -> list[Allocation]:
+def _named(allocations: AllocationTable, name: str) -> list[Allocation]:
     """The allocations of a pod, Service or container, possibly repeated. Takes n steps."""
-    candidates = leases.with_labels((), None)
+    candidates = allocations.with_labels((), None)
     if name != DOCKER_DYNAMIC:
         values = {name, name.partition("/")[2]}
         # This test is much quicker than `search_terms`.

@@ -14,7 +14,7 @@ from dataclasses import replace
 from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
-from weaveipam.core.requests import shared_leases
+from weaveipam.core.requests import shared_allocations
 from weaveipam.core.requests.confirmation import Confirmation
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.new_names import NewNames
@@ -24,7 +24,7 @@ from weaveipam.core.requests.replies import Replies
 from weaveipam.core.requests.resolve import resolve
 from weaveipam.core.requests.shortage import Shortage
 from weaveipam.core.requests.supply import Supply, allocation_for
-from weaveipam.core.state.lease_manager import LeaseManager
+from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import sticky_name_of
 from weaveipam.core.transfer.search import Searches
@@ -47,7 +47,7 @@ class Allocator:
         self._local = local
         self._waiting = waiting
         self._recall = names.recall
-        self._lease_manager = LeaseManager(local)
+        self._allocation_manager = AllocationManager(local)
         self.replies = Replies(local, waiting)
         self.shortage = Shortage(local, self.replies, searches, block_limits, names)
         self.supply = Supply(local, searches, self.shortage, block_limits)
@@ -64,7 +64,9 @@ class Allocator:
     def _attempt(self, waiting: WaitingClient, now: float) -> list[Step]:
         """Answer a request, refuse it, or let it wait."""
         request = waiting.request
-        existing = None if request.dry_run else shared_leases.existing_for(self._local.leases, request)
+        existing = (
+            None if request.dry_run else shared_allocations.existing_for(self._local.allocations, request)
+        )
         if self._recall.holds_back(request, existing):
             return self.replies.wait_for_electors(waiting)
         if existing is not None:
@@ -88,7 +90,7 @@ class Allocator:
         if request.dry_run:
             self.supply.put_back(taken)
         else:
-            steps.append(self._lease_manager.lease(allocation, request.boot))
+            steps.append(self._allocation_manager.add(allocation, request.boot))
             steps += self.supply.use(taken, request, allocation, now)
         return [*steps, *self.replies.answer(waiting, allocation, now)]
 
@@ -132,7 +134,7 @@ class Allocator:
         steps = self.retry([waiting], now)
         if waiting not in self._waiting:
             return steps
-        existing = shared_leases.existing_for(self._local.leases, waiting.request)
+        existing = shared_allocations.existing_for(self._local.allocations, waiting.request)
         if self._local.readiness.serving and self._recall.holds_back(waiting.request, existing):
             refusal = Refusal(Reason.NOT_READY, self._recall.why_waiting())
         else:

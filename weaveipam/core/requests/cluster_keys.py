@@ -16,15 +16,15 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
-from weaveipam.core.requests.confirmation import Confirmation, OwnerAnswer
+from weaveipam.core.requests.confirmation import Confirmation, OwnerResponse
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.resolve import repeated, resolve, satisfies
-from weaveipam.core.requests.shared_leases import join
-from weaveipam.core.state.lease_manager import LeaseManager
+from weaveipam.core.requests.shared_allocations import join
+from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.sticky_names import is_reserved, name_address, requested_allocation, sticky_name_of
-from weaveipam.core.transfer.give import Donor, refuse
+from weaveipam.core.transfer.donor import Donor, refuse
 from weaveipam.core.transfer.waiting_clients import WaitingClients
 
 
@@ -44,7 +44,7 @@ class ClusterKeys:
         self._waiting = waiting
         self._donor = donor
         self._confirmation = confirmation
-        self._lease_manager = LeaseManager(local)
+        self._allocation_manager = AllocationManager(local)
 
     def answer(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
         """
@@ -62,10 +62,10 @@ class ClusterKeys:
         if not self._local.readiness.serving:
             return not_ready
         match self._confirmation.of(allocation):
-            case OwnerAnswer.CONFIRMED:
+            case OwnerResponse.CONFIRMED:
                 return self._tell(header, request, allocation, now)
-            case OwnerAnswer.LOST:
-                return [*self._lease_manager.release([allocation], now, Ending.CONFLICT), *not_ready]
+            case OwnerResponse.LOST:
+                return [*self._allocation_manager.release([allocation], now, Ending.CONFLICT), *not_ready]
             case _:
                 self._confirmation.ask(now)
                 return not_ready
@@ -90,7 +90,7 @@ class ClusterKeys:
         if request.durable:
             if not self._names.may_make_durable(allocation, now):
                 return refuse(header, request, RefusalReason.NOT_READY)
-            allocation, persist = self._lease_manager.renew(allocation, now, durable=True, ttl_s=None)
+            allocation, persist = self._allocation_manager.renew(allocation, now, durable=True, ttl_s=None)
             steps += [] if persist is None else [persist]
         return [*steps, *refuse(header, request, RefusalReason.TAKEN, allocation)]
 
@@ -103,8 +103,8 @@ class ClusterKeys:
             has_key = (request.network, request.key) == (allocation.network, allocation.key)
             if request.cluster_wide and has_key:
                 self._waiting.drop(client.request_id)
-                answer = _answer(request, allocation, holder, self._local.pools)
-                replies.append(Reply(client.request_id, answer))
+                response = _answer(request, allocation, holder, self._local.pools)
+                replies.append(Reply(client.request_id, response))
         return replies
 
 

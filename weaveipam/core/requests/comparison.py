@@ -18,7 +18,7 @@ from weaveipam.core.protocol.records import Leased, ReplicaMark
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.requests.replication import PAIR
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView, is_present
+from weaveipam.core.state.membership_view import MembershipView, is_present
 from weaveipam.core.state.newest_record import drop_outdated, is_same, rivals_of
 from weaveipam.core.state.replicas import (
     as_inherited,
@@ -33,10 +33,10 @@ class Comparison:
     """One comparison, with the configuration under which the electors have answered."""
 
     def __init__(
-        self, local: LocalState, neighbours: MembershipView, config: ClusterConfig, now: float
+        self, local: LocalState, membership: MembershipView, config: ClusterConfig, now: float
     ) -> None:
         self._local = local
-        self._neighbours = neighbours
+        self._membership = membership
         self._config = config
         self._former = config.former_peers
         self._now = now
@@ -46,9 +46,11 @@ class Comparison:
         """End all doubts, and adopt what is missing. `records` is None if the electors cannot list them."""
         by_place = {record.place: record for record in records or ()}
         outdated = [
-            lease
-            for lease in self._local.leases.marks.doubted()
-            if not self._survives(lease, by_place.get(record_place(lease)), is_known=records is not None)
+            allocation
+            for allocation in self._local.allocations.marks.doubted()
+            if not self._survives(
+                allocation, by_place.get(record_place(allocation)), is_known=records is not None
+            )
         ]
         steps = drop_outdated(self._local, outdated, self._now)
         durable = [(record, record.kept) for record in records or () if record.kept is not None]
@@ -58,21 +60,21 @@ class Comparison:
                 steps += self._compare(record, kept)
         return steps
 
-    def _survives(self, lease: Allocation, record: NameRecord | None, *, is_known: bool) -> bool:
+    def _survives(self, allocation: Allocation, record: NameRecord | None, *, is_known: bool) -> bool:
         """Whether a doubted allocation stays. If so, it is no longer doubted."""
-        leases, me = self._local.leases, self._local.me
-        mark = leases.marks.of(lease)
+        allocations, me = self._local.allocations, self._local.me
+        mark = allocations.marks.of(allocation)
         assert mark is not None, "only a mark makes an allocation doubted"
         is_covered = is_known and self._would_have_record(mark)
-        if record is not None and is_same(lease, record.kept):
-            leases.marks.set(
-                lease, mark._replace(incarnation=me.incarnation) if is_covered else self._unproven
+        if record is not None and is_same(allocation, record.kept):
+            allocations.marks.set(
+                allocation, mark._replace(incarnation=me.incarnation) if is_covered else self._unproven
             )
         elif is_covered:
             return False
         else:
-            leases.marks.set(lease, None)
-        leases.mark_changed(record_place(lease))
+            allocations.marks.set(allocation, None)
+        allocations.mark_changed(record_place(allocation))
         return True
 
     def _would_have_record(self, mark: ReplicaMark) -> bool:
@@ -84,7 +86,7 @@ class Comparison:
         if skips != 1 or mark.partner is None or len(config.electors) > PAIR:
             return skips == 0
         # In a cluster of two, the other member has survived and passed the record on.
-        return is_present(mark.partner, self._neighbours) and mark.partner not in self._former
+        return is_present(mark.partner, self._membership) and mark.partner not in self._former
 
     def _compare(self, record: NameRecord, kept: Allocation) -> list[Step]:
         """Apply one record, if it is of this node."""
@@ -93,9 +95,9 @@ class Comparison:
         is_earlier = local.is_earlier(holder)
         if not is_earlier and not (record.origin == me.name and holder != me):
             return []
-        here = local.leases.at(record.ring, record.address.start)
+        here = local.allocations.at(record.ring, record.address.start)
         if here is not None and is_same(here, kept):
-            local.leases.marks.set(here, local.leases.marks.of(here) or self._unproven)
+            local.allocations.marks.set(here, local.allocations.marks.of(here) or self._unproven)
             return []
         if local.names.has_ended(record):
             return self._end(record) if is_earlier else []
@@ -106,27 +108,29 @@ class Comparison:
         )
         older, others = rivals_of(local, kept, local.foreign.includes)
         if others:
-            has_newer = any(is_durable_record(lease) and local.foreign.includes(lease) for lease in others)
+            has_newer = any(
+                is_durable_record(allocation) and local.foreign.includes(allocation) for allocation in others
+            )
             is_outdated = is_earlier and has_newer and not kept.name
             return self._end(record) if is_outdated else []
         steps = drop_outdated(local, older, self._now, record.place)
         if kept.name or any(local.rings.owns(ring, addresses) for ring, addresses in kept.ranges):
             return steps
-        local.receive_lease(adopted := as_inherited(kept, record.origin or me.name))
-        local.leases.marks.set(adopted, self._unproven)
+        local.receive_allocation(adopted := as_inherited(kept, record.origin or me.name))
+        local.allocations.marks.set(adopted, self._unproven)
         return [*steps, Persist((Leased(adopted),), (), Durability.HOST)]
 
     def _key_for(self, kept: Allocation, origin: str, *, is_earlier: bool) -> str:
         """The key of a record here. Equal keys of different nodes, or of unknown ones, are unrelated."""
         name = self._local.me.name
         key = kept.key if is_earlier else kept.key.removesuffix(renamed_key("", name))
-        while (lease := self._local.leases.get(kept.network, key)) is not None:
-            if (inherited_from(lease) or name) == origin:
+        while (allocation := self._local.allocations.get(kept.network, key)) is not None:
+            if (inherited_from(allocation) or name) == origin:
                 break
             key = renamed_key(key, origin or name)
         return key
 
     def _end(self, record: NameRecord) -> list[Step]:
         """End a record that an earlier identity has failed to end."""
-        self._local.leases.mark_changed(record.place)
+        self._local.allocations.mark_changed(record.place)
         return [*self._local.names.end([NameRecord(record.ring, record.address, record.token)])]

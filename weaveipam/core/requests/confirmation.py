@@ -21,11 +21,11 @@ from weaveipam.core.protocol.name_pools import range_in_words
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import Allocation, Assigned, Loan, MemberState, RingId
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView
+from weaveipam.core.state.membership_view import MembershipView
 from weaveipam.core.transfer.reclaim import Reclaimer
 
 
-class OwnerAnswer(IntEnum):
+class OwnerResponse(IntEnum):
     """The owners' verdict on the addresses of an allocation. Of several, the highest value counts."""
 
     CONFIRMED = auto()
@@ -41,23 +41,23 @@ class OwnerAnswer(IntEnum):
 class Confirmation:
     """Decides whether a key may go on using addresses that another daemon owns."""
 
-    def __init__(self, local: LocalState, reclaimer: Reclaimer, neighbours: MembershipView) -> None:
+    def __init__(self, local: LocalState, reclaimer: Reclaimer, membership: MembershipView) -> None:
         self._local = local
         self._reclaimer = reclaimer
-        self._neighbours = neighbours
+        self._membership = membership
 
-    def of(self, allocation: Allocation) -> OwnerAnswer:
+    def of(self, allocation: Allocation) -> OwnerResponse:
         """The owners' verdict on an allocation. Takes constant time if this daemon owns its addresses."""
-        if self._local.leases.marks.is_doubted(allocation):
-            return OwnerAnswer.AWAITED  # the electors may know of its release
+        if self._local.allocations.marks.is_doubted(allocation):
+            return OwnerResponse.AWAITED  # the electors may know of its release
         if not self._local.foreign.includes(allocation):
-            return OwnerAnswer.CONFIRMED
+            return OwnerResponse.CONFIRMED
         if allocation.waits:
-            return OwnerAnswer.LOST  # its name may have others by now, or the same ones elsewhere
+            return OwnerResponse.LOST  # its name may have others by now, or the same ones elsewhere
         loans = self._local.foreign.loans_of(allocation, self._local.rings)
-        answers = {self._of_owner(loan, owner) for loan, owner in loans}
-        answers |= {self._of_remainder(allocation, address, loans) for address in allocation.addresses}
-        return max(answers)
+        responses = {self._of_owner(loan, owner) for loan, owner in loans}
+        responses |= {self._of_remainder(allocation, address, loans) for address in allocation.addresses}
+        return max(responses)
 
     def ask(self, now: float) -> None:
         """Ask the owners at once: a client waits for their answer."""
@@ -78,31 +78,31 @@ class Confirmation:
         )
         return Refusal(Reason.NOT_READY, detail)
 
-    def _of_owner(self, loan: Loan, owner: Peer) -> OwnerAnswer:
+    def _of_owner(self, loan: Loan, owner: Peer) -> OwnerResponse:
         """The verdict on a foreign address: its owner's answer, or else whether the owner is reachable."""
         if self._reclaimer.conflicting_key(loan, owner):
-            return OwnerAnswer.LOST
+            return OwnerResponse.LOST
         if self._reclaimer.may_use(loan, owner):
-            return OwnerAnswer.CONFIRMED
-        state = self._neighbours.state_of(owner)
+            return OwnerResponse.CONFIRMED
+        state = self._membership.state_of(owner)
         gone = state is not None and state > MemberState.SUSPECT
         if gone and owner.name == self._local.me.name:
             # Admission brings all decisions. Before, the addresses may have another owner already.
             known = self._local.readiness.admitted and not self._local.trust.is_excluded(owner)
-            return OwnerAnswer.CONFIRMED if known else OwnerAnswer.AWAITED
-        return OwnerAnswer.UNREACHABLE if gone else OwnerAnswer.AWAITED
+            return OwnerResponse.CONFIRMED if known else OwnerResponse.AWAITED
+        return OwnerResponse.UNREACHABLE if gone else OwnerResponse.AWAITED
 
     def _of_remainder(
         self, allocation: Allocation, assigned: Assigned, loans: Sequence[tuple[Loan, Peer]]
-    ) -> OwnerAnswer:
+    ) -> OwnerResponse:
         """The verdict on the other addresses of a block: those whose owner is this daemon, or not known."""
         ring = RingId(allocation.network, assigned.family)
         rest = subtract([assigned.range], [loan.range for loan, _ in loans if loan.ring == ring])
         if all(self._local.has_received(ring, addresses) for addresses in rest):
-            return OwnerAnswer.CONFIRMED
+            return OwnerResponse.CONFIRMED
         # If a pool has the address, a grant may be on its way, or news of the owner.
         return (
-            OwnerAnswer.AWAITED
+            OwnerResponse.AWAITED
             if self._local.pools.range_at(ring, assigned.range.start)
-            else OwnerAnswer.LOST
+            else OwnerResponse.LOST
         )

@@ -23,7 +23,7 @@ from weaveipam.core.protocol.values import OF_SERVICES, Allocation
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.requests.resolve import AddressQuery
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import with_advice
+from weaveipam.core.state.membership_view import with_advice
 from weaveipam.core.state.sticky_names import is_name_address, sticky_name_of
 from weaveipam.core.transfer.space_query import Search
 from weaveipam.core.transfer.waiting_clients import WaitingClient
@@ -48,7 +48,7 @@ def _why_not_exact(
     lent = next(iter(local.loans.meeting(query.ring, addresses)), None)
     if lent is not None:
         return _in_use(shown, f"by key {lent.loan.key} at {lent.holder.name}")
-    here = local.leases.at(query.ring, addresses.start)
+    here = local.allocations.at(query.ring, addresses.start)
     if here is not None:
         return _in_use(shown, f"by key {here.key} at this node")
     run = local.rings[query.ring].at(addresses.start)

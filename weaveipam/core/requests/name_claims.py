@@ -41,8 +41,8 @@ from weaveipam.core.requests.stale_records import StaleRecords
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.membership_view import MembershipView, as_identity, display_name, is_present
 from weaveipam.core.state.name_store import Place
-from weaveipam.core.state.neighbours import MembershipView, as_identity, display_name, is_present
 from weaveipam.core.state.replicas import is_name_place
 from weaveipam.core.state.sticky_names import name_place, name_record
 from weaveipam.core.transfer.waiting_clients import WaitingClients
@@ -92,13 +92,13 @@ class NameClaims:
 
     def __init__(
         self,
-        neighbours: MembershipView,
+        membership: MembershipView,
         rng: Random,
         local: LocalState,
         waiting: WaitingClients,
         is_disk_current: Callable[[], bool],
     ) -> None:
-        self._neighbours = neighbours
+        self._membership = membership
         self._rng = rng
         self._local = local
         self._waiting = waiting
@@ -124,11 +124,11 @@ class NameClaims:
         """Those of them that are not sent yet. They pass all other changes, because clients wait."""
         self._nameless: set[Place] = set()
         """The keys of `_under_way` that belong to allocations without a name."""
-        self.replication = Replication(local, neighbours)
+        self.replication = Replication(local, membership)
         self._nameless_records = NamelessRecords(local, self.replication, self._begin)
-        self.recall = Recall(local, neighbours, rng, self._state, self._ask)
+        self.recall = Recall(local, membership, rng, self._state, self._ask)
         self.stale_records = StaleRecords(
-            local, neighbours, rng, self.replication, self._ask, self._check, is_disk_current
+            local, membership, rng, self.replication, self._ask, self._check, is_disk_current
         )
         self._unchecked: list[Place] = []
         """The records of this elector that it has not shown to their owners in this round."""
@@ -172,7 +172,7 @@ class NameClaims:
         del self._wanted[place]
         self._in_use.discard(place)
         self._beyond_limit.discard(place)
-        self._local.leases.mark_changed(place)  # it may be stored, and have got no addresses
+        self._local.allocations.mark_changed(place)  # it may be stored, and have got no addresses
 
     def may_answer(self, place: Place, now: float) -> bool:
         """Whether a client may learn the addresses of a name here. If not, they are being stored."""
@@ -243,7 +243,7 @@ class NameClaims:
         if under_way is None or under_way.is_concluded or place in self._in_use:
             return ""
         silent = sorted(self._state.electors - under_way.answered)
-        names = listed([display_name(elector, self._neighbours) for elector in silent])
+        names = listed([display_name(elector, self._membership) for elector in silent])
         return f"needs a majority of the electors, and {names} did not answer. Run weaveipam check"
 
     # Decisions
@@ -266,10 +266,10 @@ class NameClaims:
         elif has_skipped or (is_small and before.electors != state.electors):
             self._store_all()  # the marks are outdated
         elif before.electors != state.electors:
-            self._local.leases.mark_durable()  # no promise lists them, and 0.3.0 does not pass them on
+            self._local.allocations.mark_durable()  # no promise lists them, and 0.3.0 does not pass them on
             for place in self.replication.pending:
                 self._stored.pop(place, None)
-                self._local.leases.mark_changed(place)
+                self._local.allocations.mark_changed(place)
         records = [(sent.entry.action, sent.entry.record) for sent in self._under_way.values()]
         self._under_way, self._places = {}, {}  # only the answers of one set of electors count together
         self._nameless.clear()
@@ -280,15 +280,15 @@ class NameClaims:
 
     def _store_all(self) -> None:
         self._stored.clear()
-        self._local.leases.mark_names()
-        self._local.leases.mark_durable()
+        self._local.allocations.mark_names()
+        self._local.allocations.mark_durable()
 
     def follow_gains(self, gained: Collection[Place]) -> None:
         """Call it when addresses have arrived: allocations here may have waited for them."""
         are_places = all(addresses.size == 1 for _, addresses in gained)
         for place in gained if are_places else self._not_owned:
             if place in self._not_owned and self._local.has_received(*place):
-                self._local.leases.mark_changed(place)
+                self._local.allocations.mark_changed(place)
 
     @property
     def wanted(self) -> tuple[Place, ...]:
@@ -324,7 +324,7 @@ class NameClaims:
         """Mark an elector's records for `_reconcile`, which ends those of this daemon's unused names."""
         for record in records:
             if not self._nameless_records.is_sent(record.place) and self._local.rings.owns(*record.place):
-                self._local.leases.mark_changed(record.place)
+                self._local.allocations.mark_changed(record.place)
 
     def _answer(self, request: NameRequest) -> tuple[list[Step], NameReply | None]:
         if not self._local.readiness.voting or not self._state.stores_names():
@@ -432,10 +432,10 @@ class NameClaims:
 
     def _queues(self) -> tuple[tuple[dict[Place, None], int], ...]:
         """The changed names and the changed allocations without a name, each with how many may be sent."""
-        leases, nameless = self._local.leases, len(self._nameless)
+        allocations, nameless = self._local.allocations, len(self._nameless)
         return (
-            (leases.changed_names, UNDER_WAY_MAX - len(self._under_way) + nameless),
-            (leases.changed_durable, UNDER_WAY_MAX - nameless),
+            (allocations.changed_names, UNDER_WAY_MAX - len(self._under_way) + nameless),
+            (allocations.changed_durable, UNDER_WAY_MAX - nameless),
         )
 
     def wake(self, now: float) -> list[Step]:
@@ -448,7 +448,7 @@ class NameClaims:
         steps = self._show_records(now)
         due, self._released = self._released, []
         for place in due:
-            self._local.leases.changed_names.pop(place, None)
+            self._local.allocations.changed_names.pop(place, None)
         queues = self._queues()
         self.replication.note_queue(now, is_blocked=any(changed and room <= 0 for changed, room in queues))
         for changed, room in queues:
@@ -462,11 +462,11 @@ class NameClaims:
 
     def _follow_change(self, place: Place, now: float) -> list[Step]:
         """Begin to tell the electors what is under an address now."""
-        local, lease = self._local, self._local.leases.at(place[0], place[1].start)
+        local, allocation = self._local, self._local.allocations.at(place[0], place[1].start)
         self._not_owned.pop(place, None)
-        if lease is not None and not local.has_received(*place):
+        if allocation is not None and not local.has_received(*place):
             self._not_owned[place] = None
-        if lease is not None and local.leases.marks.is_doubted(lease):
+        if allocation is not None and local.allocations.marks.is_doubted(allocation):
             return []  # its record would hide a release
         if (end := local.names.end_of(place)) is not None and local.is_earlier(self._holder(place)):
             self._begin(NameAction.END, end)
@@ -496,7 +496,7 @@ class NameClaims:
         return [
             SendMessage(member.endpoint, NameRequest(self._state.config.number, tuple(entries)))
             for owner, entries in by_owner.items()
-            if owner is not None and (member := as_identity(owner, self._neighbours)) and member.present
+            if owner is not None and (member := as_identity(owner, self._membership)) and member.present
         ]
 
     def _check_wanted(self, now: float) -> None:
@@ -589,16 +589,16 @@ class NameClaims:
 
     def _ask(self, elector: Peer, request: NameRequest, now: float) -> list[Step]:
         if elector != self._local.me:
-            member = as_identity(elector, self._neighbours)
+            member = as_identity(elector, self._membership)
             return [] if member is None else [SendMessage(member.endpoint, request)]
         writes, reply = self._answer(request)
         return writes if reply is None else [*writes, *self._count(elector, reply, now)]
 
     def _is_used(self, place: Place) -> bool:
-        return self._local.leases.at(place[0], place[1].start) is not None
+        return self._local.allocations.at(place[0], place[1].start) is not None
 
     def _holder(self, place: Place) -> Peer | None:
         return self._local.holder_at(place[0], place[1].start)
 
     def _is_present(self, identity: Peer) -> bool:
-        return identity == self._local.me or is_present(identity, self._neighbours)
+        return identity == self._local.me or is_present(identity, self._membership)

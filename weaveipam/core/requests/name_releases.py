@@ -28,7 +28,7 @@ PATIENCE = 8
 class _Delayed(NamedTuple):
     name: str
     place: Place
-    answer: Step
+    response: Step
     refuse: Callable[[Refusal], Step]
     deadline: float
 
@@ -45,7 +45,7 @@ class NameReleases:
         self,
         request: Release,
         released: Released,
-        answer: Step,
+        response: Step,
         refuse: Callable[[Refusal], Step],
         now: float,
     ) -> list[Step]:
@@ -55,16 +55,16 @@ class NameReleases:
         Args:
             request: The release.
             released: Its result at this daemon.
-            answer: The step that reports this result.
+            response: The step that reports this result.
             refuse: Makes the step that replaces it, if the electors do not answer in time.
             now: Seconds on the monotonic clock.
         """
         place = released_place(request, released.allocations)
         if place is None or not self._claims.is_ending(place):
-            return [answer]
+            return [response]
         name = _released_name(request, released.allocations)
         deadline = now + PATIENCE * self._local.settings.donor_timeout_s
-        self._delayed.append(_Delayed(name, place, answer, refuse, deadline))
+        self._delayed.append(_Delayed(name, place, response, refuse, deadline))
         return []
 
     def cancel(self, request_id: int) -> None:
@@ -72,7 +72,7 @@ class NameReleases:
         self._delayed = [
             delayed
             for delayed in self._delayed
-            if not (isinstance(delayed.answer, Reply) and delayed.answer.request_id == request_id)
+            if not (isinstance(delayed.response, Reply) and delayed.response.request_id == request_id)
         ]
 
     @property
@@ -92,7 +92,7 @@ class NameReleases:
         """The answers for the names whose end the electors have stored."""
         if not self._delayed:
             return []
-        steps = [delayed.answer for delayed in self._delayed if not self._claims.is_ending(delayed.place)]
+        steps = [delayed.response for delayed in self._delayed if not self._claims.is_ending(delayed.place)]
         self._delayed = [delayed for delayed in self._delayed if self._claims.is_ending(delayed.place)]
         return steps
 

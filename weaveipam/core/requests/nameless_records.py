@@ -42,8 +42,10 @@ class NamelessRecords:
     def reconcile(self, place: Place, now: float) -> list[Step]:
         """Store or end the record of an allocation that has changed."""
         local = self._local
-        lease = local.leases.at(place[0], place[1].start)
-        is_used = lease is not None and is_durable_record(lease) and record_place(lease) == place
+        allocation = local.allocations.at(place[0], place[1].start)
+        is_used = (
+            allocation is not None and is_durable_record(allocation) and record_place(allocation) == place
+        )
         is_owned = local.has_received(*place)
         # Without a second disk there is nothing to do, unless a record is left from a larger cluster.
         is_needed = self._replication.holders != {local.me} or local.names.get(place) is not None
@@ -82,6 +84,6 @@ class NamelessRecords:
         if self._beyond_limit and len(self._sent) < self._local.settings.names_max:
             waiting = next(iter(self._beyond_limit))
             del self._beyond_limit[waiting]
-            self._local.leases.mark_changed(waiting)
+            self._local.allocations.mark_changed(waiting)
         self._replication.is_limited = bool(self._beyond_limit)
         return sent

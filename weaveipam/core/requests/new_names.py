@@ -20,7 +20,7 @@ from weaveipam.core.requests.resolve import AddressQuery, name_query
 from weaveipam.core.requests.shortage import Shortage
 from weaveipam.core.requests.supply import Supply, allocation_for
 from weaveipam.core.requests.swap import exchange, reusable
-from weaveipam.core.state.lease_manager import LeaseManager, Taken
+from weaveipam.core.state.allocation_manager import AllocationManager, Taken
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import as_reserved, lacks_name_pool, name_place, sticky_name_of
 from weaveipam.core.transfer.waiting_clients import WaitingClient
@@ -44,7 +44,7 @@ class NewNames:
         self._shortage = shortage
         self._names = names
         self._attempt = attempt
-        self._lease_manager = LeaseManager(local)
+        self._allocation_manager = AllocationManager(local)
 
     def allocate(
         self,
@@ -114,7 +114,7 @@ class NewNames:
             if self._local.has_received(*allocation.name_place):
                 steps += self._local.restate(*allocation.name_place, now)  # the name's new record must win
         steps.append(
-            self._lease_manager.lease(allocation, boot)
+            self._allocation_manager.add(allocation, boot)
             if replaced is None
             else exchange(self._local, replaced, allocation, now)
         )

@@ -32,8 +32,8 @@ from weaveipam.core.requests.record_fetch import RecordFetch
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.membership_view import MembershipView, display_name, is_present
 from weaveipam.core.state.name_store import NameList, Place, names_in_use
-from weaveipam.core.state.neighbours import MembershipView, display_name, is_present
 from weaveipam.core.state.replicas import is_durable_record, record_place
 from weaveipam.core.state.sticky_names import sticky_name_of
 
@@ -47,10 +47,10 @@ class Recall:
     """Fetches the records of the earlier identities once. `ask` sends a request to an elector."""
 
     def __init__(
-        self, local: LocalState, neighbours: MembershipView, rng: Random, state: AcceptorState, ask: Ask
+        self, local: LocalState, membership: MembershipView, rng: Random, state: AcceptorState, ask: Ask
     ) -> None:
         self._local = local
-        self._neighbours = neighbours
+        self._membership = membership
         self._rng = rng
         self._state = state
         self._ask = ask
@@ -72,7 +72,7 @@ class Recall:
         """Whether an earlier identity is known, and the electors have not answered. If so, they are asked."""
         local = self._local
         is_due = not self._is_done and (self._was_removed or any(map(local.is_earlier, local.rings.owners)))
-        if not (is_due or local.leases.marks.has_doubted):
+        if not (is_due or local.allocations.marks.has_doubted):
             return False
         if self._fetch is None:
             self._retry.at = -math.inf
@@ -85,15 +85,17 @@ class Recall:
         is_plain = not (request.dry_run or sticky_name_of(request) or request.key.startswith((GATEWAY, NODE)))
         return request.durable and is_plain and self._is_pending()
 
-    def _is_in_question(self, lease: Allocation) -> bool:
-        if self._local.leases.marks.is_doubted(lease):
+    def _is_in_question(self, allocation: Allocation) -> bool:
+        if self._local.allocations.marks.is_doubted(allocation):
             return True
-        return is_durable_record(lease) and self._local.foreign.includes(lease) and self._is_pending()
+        return (
+            is_durable_record(allocation) and self._local.foreign.includes(allocation) and self._is_pending()
+        )
 
     def why_waiting(self) -> str:
         """The sentence for a request that needs the answer of the electors."""
-        answered = () if self._fetch is None else (*self._fetch.answers, *self._fetch.unable)
-        silent = [display_name(peer, self._neighbours) for peer in sorted(self._state.electors - {*answered})]
+        answered = () if self._fetch is None else (*self._fetch.responses, *self._fetch.unable)
+        silent = [display_name(peer, self._membership) for peer in sorted(self._state.electors - {*answered})]
         waits = f"{listed(silent)} did not answer" if self._fetch and silent else "it is not admitted yet"
         return (
             f"{self._local.me.name} has a new identity, and its disk may be out of date. It serves durable "
@@ -108,29 +110,29 @@ class Recall:
         """
         local, key = self._local, request.key
         if key is not None:
-            lease = local.leases.get(request.network, key)
+            allocation = local.allocations.get(request.network, key)
         elif request.address is not None:
-            lease = local.leases.at(RingId(request.network, request.address[0]), request.address[1])
+            allocation = local.allocations.at(RingId(request.network, request.address[0]), request.address[1])
         else:
             return None
-        if lease is None:
+        if allocation is None:
             may_be_durable = key is not None and not key.startswith((CNI, GATEWAY, NODE))
             if may_be_durable and not local.readiness.serving:
                 # Until it has heard the members, a daemon cannot know whether its disk is new or outdated.
                 return f"{local.me.name} is still starting, and does not know key {key} yet. Try again."
             return self.why_waiting() if may_be_durable and self._is_pending() else None
-        if self._is_in_question(lease):
+        if self._is_in_question(allocation):
             return self.why_waiting()
-        if not (local.foreign.includes(lease) and local.leases.marks.is_confirmed(lease)):
+        if not (local.foreign.includes(allocation) and local.allocations.marks.is_confirmed(allocation)):
             return None
-        ring, address = record_place(lease)
+        ring, address = record_place(allocation)
         holder = local.holder_at(ring, address.start)
         if local.is_earlier(holder):
             is_listed = self._state.freezes_names  # this daemon's promise does not have the end
             return "a decision is being made about this key's record. Try again." if is_listed else None
-        if holder is None or holder == local.me or is_lost(lease):
+        if holder is None or holder == local.me or is_lost(allocation):
             return None
-        return f"{holder.name} has inherited key {lease.key}. Release it there, or wait for that daemon."
+        return f"{holder.name} has inherited key {allocation.key}. Release it there, or wait for that daemon."
 
     # The questions
 
@@ -174,7 +176,7 @@ class Recall:
         if self._is_done and any(map(local.is_earlier, local.rings.owners)):
             for end in local.names.snapshot().ended:
                 if local.is_earlier(local.holder_at(end.ring, end.address.start)):
-                    local.leases.mark_changed(end.place)
+                    local.allocations.mark_changed(end.place)
 
     def _ask_for_page(self, elector: Peer, now: float) -> list[Step]:
         if self._fetch is None or elector not in self._fetch.awaited:
@@ -197,12 +199,12 @@ class Recall:
         fetch, electors = self._fetch, self._state.electors
         if fetch is None:
             return []
-        if not RULES.is_majority(electors, fetch.answers):
-            may_answer = any(is_present(peer, self._neighbours) for peer in fetch.awaited)
-            has_replied = RULES.is_majority(electors, {*fetch.answers, *fetch.unable})
+        if not RULES.is_majority(electors, fetch.responses):
+            may_answer = any(is_present(peer, self._membership) for peer in fetch.awaited)
+            has_replied = RULES.is_majority(electors, {*fetch.responses, *fetch.unable})
             return self._conclude(None, now) if has_replied and not may_answer else []
         if self._places is None:
-            return self._conclude([*chain(*fetch.answers.values())], now)
+            return self._conclude([*chain(*fetch.responses.values())], now)
         self._fetch = RecordFetch(self._spans(self._places), electors, self._rng, is_brief=False)
         self._places = None
         self._retry.soon(now)
@@ -211,7 +213,7 @@ class Recall:
     def _spans(self, places: Iterable[Place]) -> Iterator[RingRanges]:
         """The addresses under which the records in question are filed."""
         local = self._local
-        for ring, address in chain(places, map(record_place, local.leases.marks.doubted())):
+        for ring, address in chain(places, map(record_place, local.allocations.marks.doubted())):
             yield RingRanges(ring, (address,))
         for peer in filter(local.is_earlier, local.rings.owners):
             for ring, runs in local.rings.all().items():
@@ -220,7 +222,7 @@ class Recall:
     def _conclude(self, lists: list[NameList] | None, now: float) -> list[Step]:
         """Compare the disk with the lists of a quorum. None: there are none, so the disk is all there is."""
         records = None if lists is None else names_in_use(lists)
-        steps = Comparison(self._local, self._neighbours, self._state.config, now).apply(records)
+        steps = Comparison(self._local, self._membership, self._state.config, now).apply(records)
         self._is_done, self._fetch = True, None
         self._retry.stop()
         self._local.changes.confirmed = self._local.changes.conditions = True

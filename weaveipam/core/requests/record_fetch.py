@@ -45,7 +45,7 @@ class RecordFetch:
         self._is_brief = is_brief
         self._origin = origin
         self._sources = {member: self._new_source() for member in sorted(members) if self._ranges}
-        self.answers: dict[Peer, list[NameList]] = {member: [] for member in members if not self._ranges}
+        self.responses: dict[Peer, list[NameList]] = {member: [] for member in members if not self._ranges}
         """The members that have sent their last page, with all pages. A brief fetch keeps none."""
         self.unable: set[Peer] = set()
         """COMPAT(0.4.0, running): members that have replied, but do not list their records."""
@@ -86,7 +86,7 @@ class RecordFetch:
         source.rest = source.rest[RANGES_MAX:] if last is None else ranges_after(source.rest, last)
         source.request = self._rng.getrandbits(63)
         if not source.rest:
-            self.answers[member] = self._sources.pop(member).pages
+            self.responses[member] = self._sources.pop(member).pages
         return page.names
 
 

@@ -8,13 +8,13 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Collect, Release, Released
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation, RingId
-from weaveipam.core.requests import shared_leases
-from weaveipam.core.requests.confirmation import Confirmation, OwnerAnswer
+from weaveipam.core.requests import shared_allocations
+from weaveipam.core.requests.confirmation import Confirmation, OwnerResponse
 from weaveipam.core.requests.explain import text_of
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.name_releases import released_place
 from weaveipam.core.requests.replies import Replies
-from weaveipam.core.state.lease_manager import LeaseManager
+from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.transfer.waiting_clients import WaitingClients
@@ -36,7 +36,7 @@ class Releases:
         self._replies = replies
         self._names = names
         self._confirmation = confirmation
-        self._lease_manager = LeaseManager(local)
+        self._allocation_manager = AllocationManager(local)
 
     def release(self, request_id: int, request: Release, now: float) -> list[Step]:
         """Release the addresses of a key, or one address."""
@@ -49,18 +49,18 @@ class Releases:
             return [*steps, Reply(request_id, Refusal(Reason.NOT_READY, why))]
         existing = None
         if request.key is not None:
-            existing = self._local.leases.get(request.network, request.key)
+            existing = self._local.allocations.get(request.network, request.key)
             others = (
                 None
                 if existing is None
-                else shared_leases.detach(self._local.leases, existing, [request.key])
+                else shared_allocations.detach(self._local.allocations, existing, [request.key])
             )
             if others is not None:
                 return [*steps, others, Reply(request_id, Released(()))]
         elif request.address is not None:
             family, address = request.address
             ring = RingId(request.network, family)
-            existing = self._local.leases.at(ring, address)
+            existing = self._local.allocations.at(ring, address)
             elsewhere = self._why_elsewhere(ring, address) if existing is None else ""
             if elsewhere:
                 return [Reply(request_id, Refusal(Reason.NOT_OWNER, f"{elsewhere}. Release it there."))]
@@ -75,10 +75,12 @@ class Releases:
         """Whether a name is in a grant from or to this daemon, so that neither of the two can release it."""
         local = self._local
         is_awaited = local.rings.owns(*name) and not local.has_received(*name)
-        return is_awaited or any(lease.name and lease.name_place == name for lease in local.grants.leases())
+        return is_awaited or any(
+            allocation.name and allocation.name_place == name for allocation in local.grants.allocations()
+        )
 
     def _is_lost(self, allocation: Allocation) -> bool:
-        return self._confirmation.of(allocation) is OwnerAnswer.LOST
+        return self._confirmation.of(allocation) is OwnerResponse.LOST
 
     def _why_elsewhere(self, ring: RingId, address: int) -> str:
         """A sentence that names the other node which uses or owns an address. Empty: there is none."""
@@ -90,11 +92,11 @@ class Releases:
     def collect(self, request_id: int, request: Collect, now: float) -> list[Step]:
         """Release all keys with a prefix, except those to keep. Addresses that are kept for names stay."""
         if request.boot:
-            unused, steps = self._lease_manager.of_earlier_boots(
+            unused, steps = self._allocation_manager.of_earlier_boots(
                 request.network, request.prefix, request.boot
             )
         else:
-            unused, steps = shared_leases.collected(self._local.leases, request)
+            unused, steps = shared_allocations.collected(self._local.allocations, request)
         ending = Ending.REBOOTED if request.boot else Ending.COLLECTED
         return [*steps, *self._release(request_id, unused, now, ending)]
 
@@ -106,7 +108,7 @@ class Releases:
         ending: Ending,
         name: Place | None = None,
     ) -> list[Step]:
-        steps = self._lease_manager.release(allocations, now, ending)
+        steps = self._allocation_manager.release(allocations, now, ending)
         steps.append(Reply(request_id, Released(allocations)))
         if name is not None:
             self._names.release(name, was_here=bool(allocations))
@@ -115,15 +117,15 @@ class Releases:
     @property
     def wake_at(self) -> float:
         """Seconds on the monotonic clock: when `wake` has something to do."""
-        return self._local.leases.expirations.wake_at
+        return self._local.allocations.expirations.wake_at
 
     def wake(self, now: float) -> list[Step]:
         """Release leases whose time is over, and kept addresses of names that another node owns now."""
-        over = self._lease_manager.take_expired(now)
+        over = self._allocation_manager.take_expired(now)
         lost = self._local.foreign.waiting()
         if not over and not lost:
             return []
-        steps = self._lease_manager.release((*over, *lost), now, Ending.EXPIRED)
+        steps = self._allocation_manager.release((*over, *lost), now, Ending.EXPIRED)
         for allocation in over:
             key, network, text = allocation.key, allocation.network, text_of(allocation)
             steps.append(Report.info("lease-expired", key=key, network=network, addresses=text))

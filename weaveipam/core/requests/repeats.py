@@ -6,15 +6,15 @@ from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
-from weaveipam.core.requests import shared_leases
-from weaveipam.core.requests.confirmation import Confirmation, OwnerAnswer
+from weaveipam.core.requests import shared_allocations
+from weaveipam.core.requests.confirmation import Confirmation, OwnerResponse
 from weaveipam.core.requests.explain import text_of, why_unused
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.new_names import NewNames
 from weaveipam.core.requests.replies import Attempt, Replies
 from weaveipam.core.requests.resolve import AddressQuery, repeated, resolve, satisfies
 from weaveipam.core.requests.supply import allocation_for
-from weaveipam.core.state.lease_manager import LeaseManager
+from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import is_reserved, sticky_name_of
 from weaveipam.core.transfer.waiting_clients import WaitingClient
@@ -38,15 +38,15 @@ class Repeats:
         self._names = names
         self._new_names = new_names
         self._attempt = attempt
-        self._lease_manager = LeaseManager(local)
+        self._allocation_manager = AllocationManager(local)
 
     def answer(self, waiting: WaitingClient, existing: Allocation, now: float) -> list[Step]:
         """Answer a request with an existing allocation, refuse it, or let it wait."""
         request, pools = waiting.request, self._local.pools
-        if (answer := self._confirmation.of(existing)) is not OwnerAnswer.CONFIRMED:
-            return self._doubt(waiting, existing, answer, now)
+        if (response := self._confirmation.of(existing)) is not OwnerResponse.CONFIRMED:
+            return self._doubt(waiting, existing, response, now)
         waiting.unconfirmed = False
-        if existing.key == shared_leases.key_for(request):
+        if existing.key == shared_allocations.key_for(request):
             queries = resolve(repeated(request, existing), pools)
         else:
             queries = resolve(request, pools, self._local.node_labels)
@@ -55,7 +55,7 @@ class Repeats:
         return self._give_again(waiting, existing, queries, now)
 
     def _doubt(
-        self, waiting: WaitingClient, existing: Allocation, answer: OwnerAnswer, now: float
+        self, waiting: WaitingClient, existing: Allocation, response: OwnerResponse, now: float
     ) -> list[Step]:
         """
         Handle a repeated request whose addresses belong to another daemon, which has not confirmed them.
@@ -64,36 +64,39 @@ class Repeats:
         shared allocation is in use already: if only the answer is missing, its request is refused instead.
         """
         stays = existing.durable or existing.ttl_s is not None or existing.shared
-        awaited = answer is OwnerAnswer.AWAITED or (stays and answer is OwnerAnswer.UNREACHABLE)
+        awaited = response is OwnerResponse.AWAITED or (stays and response is OwnerResponse.UNREACHABLE)
         if awaited and not waiting.late:
             if not waiting.unconfirmed:  # each answer about another address comes here again
                 self._confirmation.ask(now)
             waiting.unconfirmed = True
             return self._replies.wait(waiting)
-        if stays and answer is not OwnerAnswer.LOST:
+        if stays and response is not OwnerResponse.LOST:
             return self._replies.refuse(waiting, self._confirmation.why_not(existing))
-        if shared_leases.has_others(self._local.leases, existing, waiting.request):
+        if shared_allocations.has_others(self._local.allocations, existing, waiting.request):
             detail = (
                 f"an address of key {existing.key} was given to another key too. "
                 "To see both: weaveipam conflicts"
             )
             return self._replies.refuse(waiting, Refusal(Reason.CONFLICT, detail))
-        return [*self._lease_manager.release((existing,), now, Ending.CONFLICT), *self._attempt(waiting, now)]
+        return [
+            *self._allocation_manager.release((existing,), now, Ending.CONFLICT),
+            *self._attempt(waiting, now),
+        ]
 
     def _give_again(
         self, waiting: WaitingClient, existing: Allocation, queries: tuple[AddressQuery, ...], now: float
     ) -> list[Step]:
         """Answer with the addresses that the key has, or that are kept for its name."""
-        request, key = waiting.request, shared_leases.key_for(waiting.request)
+        request, key = waiting.request, shared_allocations.key_for(waiting.request)
         if request.wants:
             fits = satisfies(existing, queries)
         else:
             serving = {pool_slice.pool for query in queries for pool_slice in query.slices}
             fits = existing.key == key or all(assigned.pool in serving for assigned in existing.given)
-        users = shared_leases.users_elsewhere(self._local, existing) if existing.waits else ()
+        users = shared_allocations.users_elsewhere(self._local, existing) if existing.waits else ()
         if users and not (fits and request.shared):
             return self._replies.refuse(
-                waiting, Refusal(Reason.IN_USE, shared_leases.why_elsewhere(existing, users))
+                waiting, Refusal(Reason.IN_USE, shared_allocations.why_elsewhere(existing, users))
             )
         if (
             existing.waits
@@ -112,7 +115,7 @@ class Repeats:
         elif existing.key == key:
             if request.cluster_wide and request.durable and not self._names.may_make_durable(existing, now):
                 return self._replies.wait_for_electors(waiting)
-            allocation, persist = self._lease_manager.renew(
+            allocation, persist = self._allocation_manager.renew(
                 existing,
                 now,
                 durable=request.durable,
@@ -126,9 +129,9 @@ class Repeats:
             return self._replies.wait_for_electors(waiting)
         else:
             allocation = allocation_for(request, existing.addresses, existing.name)
-            persist = self._lease_manager.move_to_key(existing, allocation, request.boot)
-            self._local.leases.expirations.begin(now)
-        attached = shared_leases.attach(self._local.leases, allocation, request)
+            persist = self._allocation_manager.move_to_key(existing, allocation, request.boot)
+            self._local.allocations.expirations.begin(now)
+        attached = shared_allocations.attach(self._local.allocations, allocation, request)
         return [*filter(None, (persist, attached)), *self._replies.answer(waiting, allocation, now)]
 
 

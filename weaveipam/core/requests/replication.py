@@ -17,8 +17,8 @@ from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.membership_view import MembershipView, is_present
 from weaveipam.core.state.name_store import Place
-from weaveipam.core.state.neighbours import MembershipView, is_present
 from weaveipam.core.state.replicas import is_durable_record, replica_of
 
 OVERDUE_S = 30.0
@@ -32,9 +32,9 @@ SHOWN_MAX = 5
 class Replication:
     """The replication state of one daemon's records. It is not stored: a start sends all records again."""
 
-    def __init__(self, local: LocalState, neighbours: MembershipView) -> None:
+    def __init__(self, local: LocalState, membership: MembershipView) -> None:
         self._local = local
-        self._neighbours = neighbours
+        self._membership = membership
         self._electors: frozenset[Peer] = frozenset()
         self.standby: Peer | None = None
         self._skipped: set[Peer] = set()
@@ -85,25 +85,31 @@ class Replication:
 
     def mark(self, record: NameRecord, stored_by: Collection[Peer], number: int) -> None:
         """Mark a durable allocation whose record a quorum and another disk have, after `number` decisions."""
-        if (lease := self._durable_lease(record)) is None:
+        if (allocation := self._durable_allocation(record)) is None:
             return
-        marks, me = self._local.leases.marks, self._local.me
+        marks, me = self._local.allocations.marks, self._local.me
         is_pair = me in self._electors and len(self._electors) <= PAIR
         partner = min(peer for peer in stored_by if peer != me) if is_pair else None
-        old = marks.of(lease)
+        old = marks.of(allocation)
         if not (old and old.number and old.partner == partner and number - old.number < SURVIVORS_SKIP):
-            marks.set(lease, ReplicaMark(me.incarnation, number, partner))
+            marks.set(allocation, ReplicaMark(me.incarnation, number, partner))
 
     def lacks_mark(self, record: NameRecord) -> bool:
         """Whether a record is that of a durable allocation here, which could have a mark and has none."""
-        lease = self._durable_lease(record)
+        allocation = self._durable_allocation(record)
         has_second_disk = self.holders != {self._local.me}
-        return lease is not None and has_second_disk and self._local.leases.marks.of(lease) is None
+        return (
+            allocation is not None
+            and has_second_disk
+            and self._local.allocations.marks.of(allocation) is None
+        )
 
-    def _durable_lease(self, record: NameRecord) -> Allocation | None:
-        lease = self._local.leases.at(record.ring, record.address.start)
-        is_current = lease is not None and is_durable_record(lease) and replica_of(lease) == record.kept
-        return lease if is_current else None
+    def _durable_allocation(self, record: NameRecord) -> Allocation | None:
+        allocation = self._local.allocations.at(record.ring, record.address.start)
+        is_current = (
+            allocation is not None and is_durable_record(allocation) and replica_of(allocation) == record.kept
+        )
+        return allocation if is_current else None
 
     def note_queue(self, now: float, *, is_blocked: bool) -> None:
         """Note whether changed records wait behind others that lack a response."""
@@ -131,7 +137,7 @@ class Replication:
         if self._check_at == math.inf or self._check_at <= now:
             self._choose_standby()
             self._skipped &= self.holders
-            back = {member for member in self._skipped if is_present(member, self._neighbours)}
+            back = {member for member in self._skipped if is_present(member, self._membership)}
             self._skipped -= back
             is_watching = self._skipped or self._needs_standby
             self._check_at = now + self._local.settings.inquiry_s if is_watching else math.inf
@@ -140,9 +146,9 @@ class Replication:
 
     def _choose_standby(self) -> None:
         """Keep the standby while it runs. While no other member runs, keep it anyway: it may return."""
-        if not self._needs_standby or (self.standby and is_present(self.standby, self._neighbours)):
+        if not self._needs_standby or (self.standby and is_present(self.standby, self._membership)):
             return
-        running = (member.peer for member in self._neighbours.alive())
+        running = (member.peer for member in self._membership.alive())
         chosen = next((peer for peer in running if not self._local.trust.is_excluded(peer)), None)
         if chosen is not None:
             self.standby = chosen
@@ -159,10 +165,14 @@ class Replication:
         since = min(self._blocked_since, next(iter(self._pending.values()), math.inf))
         if is_alone or now < since + OVERDUE_S:
             return []
-        leases = self._local.leases
-        places = {**self._pending, **leases.changed_names, **leases.changed_durable}
-        found = (leases.at(ring, address.start) for ring, address in places)
-        keys = [lease.key for lease in found if lease is not None and (lease.durable or lease.name)]
+        allocations = self._local.allocations
+        places = {**self._pending, **allocations.changed_names, **allocations.changed_durable}
+        found = (allocations.at(ring, address.start) for ring, address in places)
+        keys = [
+            allocation.key
+            for allocation in found
+            if allocation is not None and (allocation.durable or allocation.name)
+        ]
         if not keys:
             return []
         shown = listed(keys[:SHOWN_MAX]) + (" and others" if len(keys) > SHOWN_MAX else "")

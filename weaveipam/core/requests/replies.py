@@ -26,7 +26,7 @@ class Replies:
     def answer(self, waiting: WaitingClient, allocation: Allocation, now: float) -> list[Step]:
         """Give a client its allocation."""
         self._waiting.drop(waiting.request_id)
-        left_s = self._local.leases.expirations.left_s(allocation, now)
+        left_s = self._local.allocations.expirations.left_s(allocation, now)
         lost = self._local.lost_names.tell(allocation)
         return [Reply(waiting.request_id, Allocated(allocation, left_s, lost=lost))]
 

@@ -20,7 +20,7 @@ from weaveipam.core.requests.record_fetch import RecordFetch
 from weaveipam.core.requests.replication import Replication
 from weaveipam.core.retry import Retry
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView, is_present
+from weaveipam.core.state.membership_view import MembershipView, is_present
 
 
 class StaleRecords:
@@ -33,7 +33,7 @@ class StaleRecords:
     def __init__(
         self,
         local: LocalState,
-        neighbours: MembershipView,
+        membership: MembershipView,
         rng: Random,
         replication: Replication,
         ask: Ask,
@@ -41,7 +41,7 @@ class StaleRecords:
         is_disk_current: Callable[[], bool],
     ) -> None:
         self._local = local
-        self._neighbours = neighbours
+        self._membership = membership
         self._rng = rng
         self._replication = replication
         self._ask = ask
@@ -77,7 +77,7 @@ class StaleRecords:
         self._retry.again(now)
         if not self._is_disk_current():
             return []  # to a disk that went back in time, the newest records would look stale
-        running = [member for member in awaited if member == me or is_present(member, self._neighbours)]
+        running = [member for member in awaited if member == me or is_present(member, self._membership)]
         requests = [(member, self._fetch.request_for(member, self.number)) for member in running]
         return [step for member, request in requests for step in self._ask(member, request, now)]
 

@@ -10,13 +10,13 @@ from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import Allocation, Assigned
-from weaveipam.core.requests import shared_leases
+from weaveipam.core.requests import shared_allocations
 from weaveipam.core.requests.explain import why_closed, why_unshared
 from weaveipam.core.requests.node_block_limits import NodeBlockLimits
 from weaveipam.core.requests.resolve import AddressQuery
 from weaveipam.core.requests.shortage import Shortage
+from weaveipam.core.state.allocation_manager import AllocationManager, Taken
 from weaveipam.core.state.gateways import GatewayReservations
-from weaveipam.core.state.lease_manager import LeaseManager, Taken
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.transfer.search import Searches
 from weaveipam.core.transfer.space_query import SpaceQuery
@@ -33,8 +33,8 @@ class Supply:
         self._searches = searches
         self._shortage = shortage
         self._block_limits = block_limits
-        self._lease_manager = LeaseManager(local)
-        self.gateways = GatewayReservations(local, self._lease_manager, block_limits.assigned)
+        self._allocation_manager = AllocationManager(local)
+        self.gateways = GatewayReservations(local, self._allocation_manager, block_limits.assigned)
 
     def allowed(
         self, queries: Sequence[AddressQuery], request: Allocate, *, sticky: bool
@@ -78,13 +78,13 @@ class Supply:
         """Commit the addresses to an allocation, and start its TTL."""
         self._local.changes.allocated.update((space.pool_slice, None) for space in taken)
         steps: list[Step] = [*self.gateways.reserve_first(request, allocation.given)]
-        self._local.leases.expirations.begin(now)
+        self._local.allocations.expirations.begin(now)
         return steps
 
     def put_back(self, taken: Iterable[Taken]) -> None:
         """Undo `take_all`."""
         for space in taken:
-            self._lease_manager.put_back(space)
+            self._allocation_manager.put_back(space)
 
     def _take(self, query: AddressQuery, waiting: WaitingClient) -> Taken | None:
         """Take addresses from the first slice that has some. None: search at other members first."""
@@ -103,8 +103,8 @@ class Supply:
             if not (cooling or waiting.late or self._searches.is_lowest(wanted, waiting)):
                 return None  # in a sequential pool, another member may have a lower address
             if query.ranged and len(query.within) > 1:
-                self._lease_manager.restore_position(pool_slice, query.within, waiting.request.key)
-            taken = self._lease_manager.take(
+                self._allocation_manager.restore_position(pool_slice, query.within, waiting.request.key)
+            taken = self._allocation_manager.take(
                 pool_slice, query.size, query.within, cooling=cooling and not query.later
             )
             if taken is not None:
@@ -122,7 +122,7 @@ class Supply:
 def allocation_for(request: Allocate, addresses: tuple[Assigned, ...], name: str = "") -> Allocation:
     """The allocation for a request, with the name that keeps its addresses."""
     return Allocation(
-        shared_leases.key_for(request),
+        shared_allocations.key_for(request),
         request.network,
         addresses,
         request.durable,

@@ -44,8 +44,8 @@ def exchange(local: LocalState, kept: Allocation, given: Allocation, now: float)
     """
     if not is_reserved(kept):
         local.lost_names.exchange(kept)
-    local.leases.remove(kept)
-    local.leases.add(given)
+    local.allocations.remove(kept)
+    local.allocations.add(given)
     for address in kept.addresses:
         if address not in given.addresses:
             local.release(RingId(kept.network, address.family), address, now)

@@ -91,11 +91,14 @@ def ring_view(local: LocalState, query: GetRing) -> RingView | Refusal:
 def lookup(local: LocalState, me: Peer, query: Lookup, now: float) -> LookupResult | Refusal:
     """The allocation of a key at this node, or the owner of any address."""
     if query.key is not None:
-        allocation = local.leases.get(query.network, query.key)
+        allocation = local.allocations.get(query.network, query.key)
         if allocation is None:
             return Refusal(Reason.NOT_FOUND, f"key {query.key} holds no address at this daemon")
         return LookupResult(
-            allocation, me, allocation.addresses[0].pool, local.leases.expirations.left_s(allocation, now)
+            allocation,
+            me,
+            allocation.addresses[0].pool,
+            local.allocations.expirations.left_s(allocation, now),
         )
     if query.address is None:
         return Refusal(Reason.INVALID, "a look-up names a key or an address")
@@ -108,8 +111,8 @@ def lookup(local: LocalState, me: Peer, query: Lookup, now: float) -> LookupResu
         return Refusal(Reason.NOT_FOUND, _in_no_pool(local, ring, address))
     run = local.rings[ring].at(address)
     owner = None if run is None else run.owner
-    allocation = local.leases.at(ring, address)
-    left_s = None if allocation is None else local.leases.expirations.left_s(allocation, now)
+    allocation = local.allocations.at(ring, address)
+    left_s = None if allocation is None else local.allocations.expirations.left_s(allocation, now)
     return LookupResult(allocation, owner, found[0], left_s)
 
 

@@ -47,11 +47,11 @@ def audit(local: LocalState, page: PoolPage | None = None) -> list[Problem]:
 def pod_problems(local: LocalState) -> list[Problem]:
     """Allocations of this node that seem to have no pod, and pods without an allocation."""
     problems: list[Problem] = []
-    for network in local.leases.networks():
+    for network in local.allocations.networks():
         found = [
             format_range(allocation.given[0].family, allocation.given[0].range)
             for key in local.vanished.keys
-            if (allocation := local.leases.get(network, key)) is not None
+            if (allocation := local.allocations.get(network, key)) is not None
         ]
         if not found:
             continue
@@ -107,7 +107,9 @@ def _accounts(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
         run for addresses in pool_space.assignable for run in ring.within(addresses) if run.owner == local.me
     ]
     mine = subtract((run.range for run in runs), local.awaited(runs))
-    leased = [part for each in pool_space.assignable for part in local.leases.taken_in(pool_slice.ring, each)]
+    leased = [
+        part for each in pool_space.assignable for part in local.allocations.taken_in(pool_slice.ring, each)
+    ]
     withheld = (local.loans.ranges, local.cooldowns.withheld)
     kept = (
         *leased,

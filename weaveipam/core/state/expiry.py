@@ -17,7 +17,7 @@ from typing import TypeAlias
 
 from weaveipam.core.protocol.values import Allocation
 
-LeaseKey: TypeAlias = tuple[str, str]
+AllocationKey: TypeAlias = tuple[str, str]
 """Network and key."""
 
 LOOKS_MAX = 16
@@ -34,10 +34,10 @@ class Expirations:
     """The end times of one daemon's allocations. Those without a `ttl` are ignored."""
 
     def __init__(self) -> None:
-        self._ends: dict[LeaseKey, float] = {}
-        self._heap: list[tuple[float, LeaseKey]] = []
+        self._ends: dict[AllocationKey, float] = {}
+        self._heap: list[tuple[float, AllocationKey]] = []
         """For each allocation an entry at its end or earlier, and some outdated ones."""
-        self._fresh: dict[LeaseKey, int] = {}
+        self._fresh: dict[AllocationKey, int] = {}
         """Allocations whose time has not begun, with their `ttl`; in the order in which they came."""
 
     def __len__(self) -> int:
@@ -93,7 +93,7 @@ class Expirations:
                 break
         return self._heap[0][0] if self._heap else math.inf
 
-    def take_expired(self, now: float, most: int) -> list[LeaseKey]:
+    def take_expired(self, now: float, most: int) -> list[AllocationKey]:
         """
         Remove and return the allocations whose time is over, the longest overdue first.
 
@@ -101,7 +101,7 @@ class Expirations:
             now: Seconds on the monotonic clock.
             most: The most entries to look at. If there are more, `wake_at` is not later than `now`.
         """
-        found: list[LeaseKey] = []
+        found: list[AllocationKey] = []
         for _ in range(most):
             if not self._heap or self._heap[0][0] > now:
                 break

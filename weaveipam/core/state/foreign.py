@@ -17,7 +17,7 @@ from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.core.protocol.name_pools import range_in_words
 from weaveipam.core.protocol.records import Lent, RecordKey
 from weaveipam.core.protocol.values import Allocation, Loan, RingId
-from weaveipam.core.state.leases import Leases
+from weaveipam.core.state.allocation_table import AllocationTable
 from weaveipam.core.state.rings import Rings
 
 Has: TypeAlias = Callable[[RingId, Range], bool]
@@ -30,9 +30,9 @@ LOANS_MAX = 1 << 16
 class ForeignAllocations:
     """The allocations of this daemon whose addresses others may own."""
 
-    def __init__(self, me: Peer, leases: Leases) -> None:
+    def __init__(self, me: Peer, allocations: AllocationTable) -> None:
         self._me = me
-        self._leases = leases
+        self._allocations = allocations
         self._held: dict[tuple[str, str], Allocation] = {}
         self.changed = False
         """Whether these allocations or their owners may have changed. The reader resets it."""
@@ -51,7 +51,7 @@ class ForeignAllocations:
 
     def waiting(self) -> tuple[Allocation, ...]:
         """The allocations that are only kept for a sticky name. The name may have other addresses by now."""
-        return tuple(lease for lease in self._held.values() if lease.waits)
+        return tuple(allocation for allocation in self._held.values() if allocation.waits)
 
     def remove(self, allocation: Allocation) -> None:
         """Remove an allocation that is being released, if it is one of these."""
@@ -60,20 +60,20 @@ class ForeignAllocations:
 
     def drop_owned(self, has: Has, ring: RingId, gained: Sequence[Range]) -> None:
         """Remove the allocations that this daemon owns in full again, since it has gained some ranges."""
-        for lease in self._near(ring, gained):
-            if is_owned_here(lease, has):
-                self._held.pop((lease.network, lease.key), None)
+        for allocation in self._near(ring, gained):
+            if is_owned_here(allocation, has):
+                self._held.pop((allocation.network, allocation.key), None)
 
     def _near(self, ring: RingId, ranges: Sequence[Range]) -> list[Allocation]:
         """At least those within some ranges. An heir returns thousands of addresses one at a time."""
         if not self._held or any(addresses.size > 1 for addresses in ranges):
             return [*self._held.values()]
-        found = (self._leases.at(ring, addresses.start) for addresses in ranges)
-        return [lease for lease in found if lease is not None and self.includes(lease)]
+        found = (self._allocations.at(ring, addresses.start) for addresses in ranges)
+        return [allocation for allocation in found if allocation is not None and self.includes(allocation)]
 
     def loans(self, rings: Rings) -> list[tuple[Loan, Peer]]:
         """The addresses that others own, with their owners."""
-        return [found for lease in self._held.values() for found in self.loans_of(lease, rings)]
+        return [found for allocation in self._held.values() for found in self.loans_of(allocation, rings)]
 
     def all(self) -> tuple[Allocation, ...]:
         """All these allocations."""
@@ -83,8 +83,8 @@ class ForeignAllocations:
         """The parts of a range that these allocations contain, also those of others."""
         return [
             both
-            for lease in self._near(ring, (addresses,))
-            for of_ring, allocated in lease.ranges
+            for allocation in self._near(ring, (addresses,))
+            for of_ring, allocated in allocation.ranges
             if of_ring == ring and (both := allocated.meet(addresses))
         ]
 
@@ -179,12 +179,12 @@ def is_owned_here(allocation: Allocation, has: Has) -> bool:
     return all(has(ring, addresses) for ring, addresses in allocation.ranges)
 
 
-def report_lost(ring: RingId, addresses: Range, rings: Rings, leases: Leases) -> Report:
+def report_lost(ring: RingId, addresses: Range, rings: Rings, allocations: AllocationTable) -> Report:
     """Report that another daemon owns addresses of this one now."""
     text = range_in_words(ring.family, addresses)
     run = rings[ring].at(addresses.start)
     owner = "nobody" if run is None else str(run.owner)
-    used = sum(loan.range.size for loan in leases.held_within(ring, addresses))
+    used = sum(loan.range.size for loan in allocations.held_within(ring, addresses))
     detail = f"{text} now belongs to {owner}; {used} of these addresses are in use on this node"
     level = Level.ERROR if used else Level.WARNING
     return Report(level, "ownership-lost", (("range", text), ("in_use", used), ("detail", detail)))

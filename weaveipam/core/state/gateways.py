@@ -17,7 +17,7 @@ from weaveipam.core.protocol.keys import gateway_key
 from weaveipam.core.protocol.requests.allocation import Allocate, first_of_link
 from weaveipam.core.protocol.values import Allocation, Assigned, RingId
 from weaveipam.core.retry import Retry
-from weaveipam.core.state.lease_manager import LeaseManager, Taken
+from weaveipam.core.state.allocation_manager import AllocationManager, Taken
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 
@@ -44,10 +44,13 @@ class GatewayReservations:
     """Reserves gateways among the addresses of one daemon."""
 
     def __init__(
-        self, local: LocalState, lease_manager: LeaseManager, assigned: Callable[[RingId, Range], Assigned]
+        self,
+        local: LocalState,
+        allocation_manager: AllocationManager,
+        assigned: Callable[[RingId, Range], Assigned],
     ) -> None:
         self._local = local
-        self._lease_manager = lease_manager
+        self._allocation_manager = allocation_manager
         self._assigned = assigned
         """Adds prefix length and gateway to an address."""
         self.claims: dict[tuple[RingId, int], GatewayClaim] = {}
@@ -74,9 +77,9 @@ class GatewayReservations:
         assigned = self._assigned(ring, taken.range)
         claim = self.claims.get((ring, address))
         if claim is not None and claim.is_due:  # it has arrived before the owner's answer
-            return self._lease(claim.network, ring, assigned)
+            return self._allocate(claim.network, ring, assigned)
         is_first = request.gateways.first and address == _gateway_of(assigned)
-        return self._lease(request.gateways.network, ring, assigned) if is_first else None
+        return self._allocate(request.gateways.network, ring, assigned) if is_first else None
 
     def reserve_first(self, request: Allocate, given: Iterable[Assigned]) -> list[Persist]:
         """
@@ -105,9 +108,9 @@ class GatewayReservations:
     def reserve(self, network: str, pool_slice: PoolSlice, address: int) -> Persist | None:
         """Reserve a gateway of a client's network. None: it is in use, or this daemon does not own it."""
         addresses = Range(address, address + 1)
-        if self._lease_manager.take(pool_slice, 1, (addresses,), cooling=True) is None:
+        if self._allocation_manager.take(pool_slice, 1, (addresses,), cooling=True) is None:
             return None
-        return self._lease(network, pool_slice.ring, self._assigned(pool_slice.ring, addresses))
+        return self._allocate(network, pool_slice.ring, self._assigned(pool_slice.ring, addresses))
 
     def _reserve(self, request: Allocate, family: Family, address: int) -> Persist | None:
         """Reserve a gateway if this daemon owns it, and otherwise note a claim."""
@@ -125,10 +128,10 @@ class GatewayReservations:
                 del self.claims[next(iter(self.claims))]
         return None
 
-    def _lease(self, network: str, ring: RingId, gateway: Assigned) -> Persist:
+    def _allocate(self, network: str, ring: RingId, gateway: Assigned) -> Persist:
         self.claims.pop((ring, gateway.range.start), None)
         key = gateway_key(network, gateway.family, gateway.range.start)
-        return self._lease_manager.lease(Allocation(key, ring.network, (gateway,), durable=True))
+        return self._allocation_manager.add(Allocation(key, ring.network, (gateway,), durable=True))
 
 
 def _gateway_of(assigned: Assigned) -> int | None:

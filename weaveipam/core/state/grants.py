@@ -18,7 +18,7 @@ from weaveipam.core.protocol.messages.transfer import Grant
 from weaveipam.core.protocol.records import PendingGrant, RecordKey
 from weaveipam.core.protocol.values import NAMES, Allocation
 from weaveipam.core.retry import Retry
-from weaveipam.core.state.neighbours import MembershipView, as_identity
+from weaveipam.core.state.membership_view import MembershipView, as_identity
 from weaveipam.core.state.rings import Rings
 from weaveipam.core.state.settings import AllocationSettings
 
@@ -58,7 +58,7 @@ class Grants:
     def restore(self, records: Iterable[PendingGrant], now: float) -> None:
         """Load the grants from the records of a store. They are repeated at once."""
         for record in records:
-            self._note_leases(record)
+            self._note_allocations(record)
             if record.acknowledged:
                 self._delivered.append(record)
             else:
@@ -73,9 +73,11 @@ class Grants:
         """The keys of all records, also of acknowledged grants that are kept for `receiver_of`."""
         return tuple(record.record_key for record in (*self.records(), *self._delivered))
 
-    def leases(self) -> tuple[Allocation, ...]:
+    def allocations(self) -> tuple[Allocation, ...]:
         """The allocations in grants under way."""
-        return tuple(lease for repeated in self._repeated.values() for lease in repeated.record.leases)
+        return tuple(
+            allocation for repeated in self._repeated.values() for allocation in repeated.record.allocations
+        )
 
     def records(self) -> tuple[PendingGrant, ...]:
         """The grants under way."""
@@ -83,7 +85,7 @@ class Grants:
 
     def add(self, record: PendingGrant, request: int, now: float) -> None:
         """Add a grant that is about to be written to disk and sent."""
-        self._note_leases(record)
+        self._note_allocations(record)
         self._repeat(record, request).start(now)
         if request != UNSOLICITED:
             self._answered[record.receiver, request] = record.grant
@@ -100,7 +102,9 @@ class Grants:
         if repeated is None or repeated.record.receiver != receiver:
             return []
         del self._repeated[grant]
-        if all(lease.waits for lease in repeated.record.leases):  # clients do not request these by key
+        if all(
+            allocation.waits for allocation in repeated.record.allocations
+        ):  # clients do not request these by key
             return [Persist((), (repeated.record.record_key,), Durability.PROCESS)]
         self._delivered.append(replace(repeated.record, acknowledged=True))
         return [Persist((self._delivered[-1],), (), Durability.PROCESS)]
@@ -120,7 +124,9 @@ class Grants:
 
     def includes_key(self, network: str, key: str) -> bool:
         """Whether a key's allocation is in a grant under way. The receiver may not have it yet."""
-        return any((lease.network, lease.key) == (network, key) for lease in self.leases())
+        return any(
+            (allocation.network, allocation.key) == (network, key) for allocation in self.allocations()
+        )
 
     def has_grant_to(self, receiver: Peer) -> bool:
         """Whether a grant to this identity is under way."""
@@ -132,8 +138,10 @@ class Grants:
             sorted(Counter(repeated.record.receiver.name for repeated in self._repeated.values()).items())
         )
 
-    def _note_leases(self, record: PendingGrant) -> None:
-        keys = ((lease.network, lease.key) for lease in record.leases if not lease.waits)
+    def _note_allocations(self, record: PendingGrant) -> None:
+        keys = (
+            (allocation.network, allocation.key) for allocation in record.allocations if not allocation.waits
+        )
         self._receivers.update(dict.fromkeys(keys, record.receiver))
 
     def apply_decision(
@@ -159,13 +167,15 @@ class Grants:
                 repeated.record = left
                 less.append(left)
         for key, receiver in [
-            ((lease.network, lease.key), record.receiver) for record in void for lease in record.leases
+            ((allocation.network, allocation.key), record.receiver)
+            for record in void
+            for allocation in record.allocations
         ]:
             if self._receivers.get(key) == receiver:  # else it was transferred again since
                 del self._receivers[key]
         return less, void
 
-    def wake(self, neighbours: MembershipView, now: float) -> list[SendMessage]:
+    def wake(self, membership: MembershipView, now: float) -> list[SendMessage]:
         """Repeat the grants that are due, if the receiver's endpoint is known."""
         tells = []
         for repeated in self._repeated.values():
@@ -173,7 +183,7 @@ class Grants:
                 continue
             repeated.retry.again(now)
             record = repeated.record
-            receiver = as_identity(record.receiver, neighbours)
+            receiver = as_identity(record.receiver, membership)
             if receiver is not None:
                 tells.append(SendMessage(receiver.endpoint, grant_message(record, repeated.request)))
         return tells
@@ -191,5 +201,5 @@ def _has_arrived(record: PendingGrant, rings: Rings) -> bool:
 
 def grant_message(record: PendingGrant, request: int) -> Grant:
     """The message for a grant."""
-    contents = (record.also, record.leases, record.cooling, record.lent)
+    contents = (record.also, record.allocations, record.cooling, record.lent)
     return Grant(record.grant, request, record.ring, record.runs, *contents)

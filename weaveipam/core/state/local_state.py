@@ -34,6 +34,7 @@ from weaveipam.core.protocol.records import (
 from weaveipam.core.protocol.requests.conflicts import ReportVanished
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, ClusterGenesis, Pool, RingId, RingRuns
+from weaveipam.core.state.allocation_table import AllocationTable, ranges_held
 from weaveipam.core.state.changes import Changes
 from weaveipam.core.state.coalescer import RUNS_MAX, Coalescer
 from weaveipam.core.state.cooldown import CooldownRecords
@@ -42,10 +43,9 @@ from weaveipam.core.state.extent import changed_ranges, merge_spans
 from weaveipam.core.state.foreign import ForeignAllocations, LentAddresses, is_owned_here, report_lost
 from weaveipam.core.state.grants import Grants
 from weaveipam.core.state.inspections import Inspections
-from weaveipam.core.state.leases import Leases, ranges_held
 from weaveipam.core.state.lost_names import LostNames
+from weaveipam.core.state.membership_view import Advise, no_advice
 from weaveipam.core.state.name_store import NameStore
-from weaveipam.core.state.neighbours import Advise, no_advice
 from weaveipam.core.state.pools import Pools, PoolSlice
 from weaveipam.core.state.readiness import Readiness
 from weaveipam.core.state.reuse_order import ReuseOrder
@@ -68,12 +68,12 @@ class LocalState:
         self.readiness = Readiness()
         self.pools = Pools((), settings.cooldown_s)
         self.rings = Rings(me, b"")
-        self.leases = Leases()
+        self.allocations = AllocationTable()
         self.grants = Grants(settings)
         """Addresses that were sent to others, which have not confirmed them yet."""
         self.loans = LentAddresses()
         """Addresses that this daemon owns and that are in use at others. They are not free."""
-        self.foreign = ForeignAllocations(me, self.leases)
+        self.foreign = ForeignAllocations(me, self.allocations)
         self.names = NameStore()
         """The names in use in the cluster, if this daemon is an elector."""
         self.lost_names = LostNames()
@@ -110,16 +110,16 @@ class LocalState:
 
     # Start
 
-    def join_cluster(self, birth: ClusterGenesis) -> list[Step]:
+    def join_cluster(self, genesis: ClusterGenesis) -> list[Step]:
         """Begin with the pools of a cluster, and the first division of their addresses."""
-        self.pools = self._pools_of(birth.pools, birth)
-        self.rings = Rings(self.me, digest_key(birth))
-        split = self._split(birth)
+        self.pools = self._pools_of(genesis.pools, genesis)
+        self.rings = Rings(self.me, digest_key(genesis))
+        split = self._split(genesis)
         self._fill_spaces()
         return split
 
     def restore(
-        self, birth: ClusterGenesis, pools: Iterable[Pool], records: Sequence[Record], now: float
+        self, genesis: ClusterGenesis, pools: Iterable[Pool], records: Sequence[Record], now: float
     ) -> list[Step]:
         """
         Load the state from the records of a store.
@@ -129,17 +129,17 @@ class LocalState:
         """
         leased = [record for record in records if isinstance(record, Leased)]
         records = [record for record in records if not isinstance(record, Leased)]
-        self.pools = self._pools_of(pools, birth)
-        self.rings = Rings(self.me, digest_key(birth))
+        self.pools = self._pools_of(pools, genesis)
+        self.rings = Rings(self.me, digest_key(genesis))
         self.rings.restore(record for record in records if isinstance(record, Owned))
         self.names = NameStore.restore(records)
         self.departing = {record.peer: record.attempt for record in records if isinstance(record, Departing)}
         for ring, run in self.rings.owned():
             self._coalescer.restore(ring, self.rings[ring], run.range, now)
-        split = self._split(birth)
+        split = self._split(genesis)
         for record in leased:
-            self.leases.add(record.allocation, record.boot, record.containers)
-        self.leases.marks.restore(leased, self.me)
+            self.allocations.add(record.allocation, record.boot, record.containers)
+        self.allocations.marks.restore(leased, self.me)
         for lent in (record for record in records if isinstance(record, Lent)):
             self.loans.keep(lent, now + self.settings.unrenewed_loan_s)
         self._fill_spaces()
@@ -151,21 +151,21 @@ class LocalState:
         ended = Persist((), tuple(record.record_key for record in frozen), Durability.PROCESS)
         return [*split, ended] if frozen else split
 
-    def _pools_of(self, pools: Iterable[Pool], birth: ClusterGenesis) -> Pools:
-        return Pools(pools, self.settings.cooldown_s, birth.pools)
+    def _pools_of(self, pools: Iterable[Pool], genesis: ClusterGenesis) -> Pools:
+        return Pools(pools, self.settings.cooldown_s, genesis.pools)
 
     def identity_keys(self) -> tuple[RecordKey, ...]:
         """The records that a new identity must delete: cooldowns, loans and names. Allocations stay."""
         return (*self.cooldowns.keys(), *self.loans.keys(), *self.names.keys())
 
-    def _split(self, birth: ClusterGenesis) -> list[Step]:
+    def _split(self, genesis: ClusterGenesis) -> list[Step]:
         steps: list[Step] = []
         for ring in self.pools.rings():
             domain = self.pools.domain(ring)
             gaps = subtract(domain, (run.range for run in self.rings[ring]))
             if not gaps:
                 continue
-            shares = Ring.of(run for addresses in domain for run in divide(addresses, birth.seeds))
+            shares = Ring.of(run for addresses in domain for run in divide(addresses, genesis.seeds))
             change = self.rings.merge(ring, Ring.of(run for gap in gaps for run in shares.within(gap)))
             steps += change.writes
         return steps
@@ -175,11 +175,13 @@ class LocalState:
         for ring, run in self.rings.owned():
             if not self._is_awaited(run):
                 self.pools.gain(ring, run.range)
-        taken = [(ring, addresses) for ring, ranges in self.leases.taken().items() for addresses in ranges]
+        taken = [
+            (ring, addresses) for ring, ranges in self.allocations.taken().items() for addresses in ranges
+        ]
         for ring, addresses in taken:  # joined, as there may be a million leases
             self.pools.mark_used(ring, addresses)
         if not all(self.has_received(ring, addresses) for ring, addresses in taken):
-            for allocation in self.leases:
+            for allocation in self.allocations:
                 self._note_foreign(allocation)
         for ring in self.pools.rings():
             for addresses in self.loans.ranges(ring):
@@ -203,7 +205,7 @@ class LocalState:
     def used_in(self, pool: str) -> int:
         """How many addresses of a pool clients use here; those that wait for a sticky name do not count."""
         spaces = (self.pools.spaces[pool_slice] for pool_slice in self.pools.slices_of(pool))
-        return sum(pool_space.used for pool_space in spaces) - self.leases.waiting[pool]
+        return sum(pool_space.used for pool_space in spaces) - self.allocations.waiting[pool]
 
     # Cooldowns
 
@@ -243,7 +245,7 @@ class LocalState:
         """
         parts: Sequence[Range] = (addresses,)
         if withheld:
-            leased = (loan.range for loan in self.leases.held_within(ring, addresses))
+            leased = (loan.range for loan in self.allocations.held_within(ring, addresses))
             parts = subtract(self.exclusive(ring, addresses), leased)
         for part in parts:
             for pool_space, piece in self.pools.spaces_in(ring, part):
@@ -337,20 +339,22 @@ class LocalState:
                 pool_space = self.pools.spaces[pool_slice]
                 pool_space.space.remove(piece)
                 pool_space.owned -= sum(owned.size for owned in self._received(ring, piece))
-                pool_space.used -= sum(loan.range.size for loan in self.leases.held_within(ring, piece))
+                pool_space.used -= sum(loan.range.size for loan in self.allocations.held_within(ring, piece))
 
     def _refill_spaces(self, span: RingRanges) -> None:
         """As `_fill_spaces`, after `_empty_spaces`."""
         ring, lent = span.ring, self.loans.ranges(span.ring)
-        in_use = self.leases.has_any(ring)
+        in_use = self.allocations.has_any(ring)
         for addresses in span.ranges:
             for owned in self._received(ring, addresses):
                 self.pools.gain(ring, owned)
-            taken = union(loan.range for loan in self.leases.held_within(ring, addresses)) if in_use else ()
+            taken = (
+                union(loan.range for loan in self.allocations.held_within(ring, addresses)) if in_use else ()
+            )
             for piece in taken:
                 self.pools.mark_used(ring, piece)
             if not all(self.has_received(ring, piece) for piece in taken):
-                for allocation in self.leases.within(ring, addresses):
+                for allocation in self.allocations.within(ring, addresses):
                     self._note_foreign(allocation)
             for piece in meeting(lent, addresses):
                 self.pools.remove_free(ring, piece)
@@ -361,7 +365,7 @@ class LocalState:
 
     def uses(self, spans: Sequence[RingRanges]) -> Iterator[AddressUse]:
         """The allocations within some ranges: here, in unconfirmed grants, and of lent addresses."""
-        yield from self.leases.uses(spans, self.grants.leases())
+        yield from self.allocations.uses(spans, self.grants.allocations())
         for span in spans:
             for loan in (lent.loan for lent in self.loans.of(span.ring)):
                 for both in meeting(span.ranges, loan.range):
@@ -377,7 +381,7 @@ class LocalState:
 
     def foreign_uses(self, spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
         """The foreign addresses within some ranges that are allocated here, or in unconfirmed grants."""
-        holders = (*self.foreign.all(), *self.grants.leases())
+        holders = (*self.foreign.all(), *self.grants.allocations())
         return merge_spans(
             RingRanges(
                 span.ring, tuple(both for addresses in span.ranges for both in meeting(in_use, addresses))
@@ -429,7 +433,7 @@ class LocalState:
             self.changes.lost = True
             for owned in subtract([lost], self.awaited(before.within(lost))):
                 self.pools.lose(ring, owned)
-            for allocation in self.leases.within(ring, lost):
+            for allocation in self.allocations.within(ring, lost):
                 self.foreign.add(allocation)
         self.foreign.changed = self.foreign.changed or bool(self.foreign and change.won)
         for gained in subtract(change.gained, self.awaited(change.won)):
@@ -510,7 +514,7 @@ class LocalState:
         """Start to use addresses that were awaited: their grant has arrived."""
         self._gain(ring, addresses)
         self.changes.gained.append((ring, addresses))
-        for loan in self.leases.held_within(ring, addresses):  # they may no longer count as foreign
+        for loan in self.allocations.held_within(ring, addresses):  # they may no longer count as foreign
             self.pools.remove_free(ring, loan.range)
         self.foreign.drop_owned(self.has_received, ring, (addresses,))
         self._coalescer.expect(ring, addresses, now)
@@ -523,16 +527,16 @@ class LocalState:
         since = int(now + offset_s)
         return allocation.idle_since(since) if allocation.waits else allocation._replace(since=since)
 
-    def receive_lease(self, allocation: Allocation, boot: str = "") -> None:
+    def receive_allocation(self, allocation: Allocation, boot: str = "") -> None:
         """Store an allocation that another daemon made, of addresses that are free here."""
-        self.leases.add(allocation, boot)
+        self.allocations.add(allocation, boot)
         for ring, addresses in allocation.ranges:
             self.pools.mark_used(ring, addresses)
         self._note_foreign(allocation)
 
-    def drop_lease(self, allocation: Allocation) -> tuple[RecordKey, ...]:
+    def drop_allocation(self, allocation: Allocation) -> tuple[RecordKey, ...]:
         """Delete an allocation that goes to another daemon, and return the records to delete."""
-        self.leases.remove(allocation, Ending.TRANSFERRED)
+        self.allocations.remove(allocation, Ending.TRANSFERRED)
         self.changes.lost = True
         for ring, addresses in allocation.ranges:
             self.pools.unmark_used(ring, addresses)
@@ -543,7 +547,10 @@ class LocalState:
         lost = (part for part in change.lost if part.start not in NAMES)  # decisions take unused ones
         for gained in change.gained:
             self._coalescer.expect(change.ring, gained, now)
-        return [*change.news, *(report_lost(change.ring, part, self.rings, self.leases) for part in lost)]
+        return [
+            *change.news,
+            *(report_lost(change.ring, part, self.rings, self.allocations) for part in lost),
+        ]
 
     def renew_tokens(self, at: float) -> None:
         """Have `coalesce` renew all tokens of this daemon that are older than a mark, by this time."""

@@ -14,7 +14,7 @@ from weaveipam.core.protocol.effects import Report, Step
 from weaveipam.core.protocol.name_pools import ranges_in_words
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
-from weaveipam.core.state.lease_manager import LeaseManager
+from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.replicas import is_durable_record, record_place, renamed_key
@@ -35,36 +35,42 @@ def rivals_of(local: LocalState, kept: Allocation, is_from_disk: Callable[[Alloc
     That identity has dated both with one clock, in seconds. A snapshot within the same second is unlikely,
     so on a tie a durable allocation on the disk wins, unless it is doubted.
     """
-    rivals = {lease.key: lease for ring, part in kept.ranges for lease in local.leases.within(ring, part)}
-    if (namesake := local.leases.get(kept.network, kept.key)) is not None:
+    rivals = {
+        allocation.key: allocation
+        for ring, part in kept.ranges
+        for allocation in local.allocations.within(ring, part)
+    }
+    if (namesake := local.allocations.get(kept.network, kept.key)) is not None:
         rivals[namesake.key] = namesake
     found = Rivalry([], [])
-    for lease in rivals.values():
-        wins_tie = is_durable_record(lease) and not local.leases.marks.is_doubted(lease)
-        is_older = is_from_disk(lease) and (lease.since, wins_tie) <= (kept.since, False)
-        (found.older if is_older else found.others).append(lease)
+    for allocation in rivals.values():
+        wins_tie = is_durable_record(allocation) and not local.allocations.marks.is_doubted(allocation)
+        is_older = is_from_disk(allocation) and (allocation.since, wins_tie) <= (kept.since, False)
+        (found.older if is_older else found.others).append(allocation)
     return found
 
 
-def is_same(lease: Allocation | None, kept: Allocation | None) -> bool:
+def is_same(allocation: Allocation | None, kept: Allocation | None) -> bool:
     """Whether a record is that of an allocation. An heir may have renamed the key of either."""
-    if lease is None or kept is None or kept.ranges != lease.ranges:
+    if allocation is None or kept is None or kept.ranges != allocation.ranges:
         return False
-    shorter, longer = sorted((lease.key, kept.key), key=len)
+    shorter, longer = sorted((allocation.key, kept.key), key=len)
     return shorter == longer or longer.startswith(renamed_key(shorter, ""))
 
 
 def drop_outdated(
-    local: LocalState, leases: Sequence[Allocation], now: float, newer: Place | None = None
+    local: LocalState, allocations: Sequence[Allocation], now: float, newer: Place | None = None
 ) -> list[Step]:
     """Delete allocations that had ended before this disk came back, but not the record under `newer`."""
-    for lease in leases:
-        if record_place(lease) == newer:
-            local.leases.marks.forget(lease)
-    return [*LeaseManager(local).release(leases, now, Ending.RELEASED), *_reports(leases)]
+    for allocation in allocations:
+        if record_place(allocation) == newer:
+            local.allocations.marks.forget(allocation)
+    return [*AllocationManager(local).release(allocations, now, Ending.RELEASED), *_reports(allocations)]
 
 
-def _reports(leases: Iterable[Allocation]) -> Iterable[Report]:
-    for lease in filter(is_durable_record, leases):
-        text = ranges_in_words(lease.ranges[: len(lease.given)])
-        yield Report.warning("allocation-outdated", key=lease.key, network=lease.network, range=text)
+def _reports(allocations: Iterable[Allocation]) -> Iterable[Report]:
+    for allocation in filter(is_durable_record, allocations):
+        text = ranges_in_words(allocation.ranges[: len(allocation.given)])
+        yield Report.warning(
+            "allocation-outdated", key=allocation.key, network=allocation.network, range=text
+        )

@@ -73,7 +73,10 @@ def name_place(request: Allocate) -> Place | None:
 def name_record(local: LocalState, place: Place, allocation: Allocation | None = None) -> NameRecord:
     """The record for an address whose owner is known: of an allocation, or of the one that is here."""
     ring, address = place
-    run, allocation = local.rings[ring].at(address.start), allocation or local.leases.at(ring, address.start)
+    run, allocation = (
+        local.rings[ring].at(address.start),
+        allocation or local.allocations.at(ring, address.start),
+    )
     assert run is not None, "the address of the name has an owner"
     if allocation is None:
         return NameRecord(ring, address, run.token)
@@ -101,18 +104,22 @@ def own_names(local: LocalState) -> Iterator[NameRecord]:
 
     The state may change between two records. Each is true when it is returned.
     """
-    marks = local.leases.marks
+    marks = local.allocations.marks
     for ring in local.pools.rings():
-        for lease in local.leases.each_in(ring, NAMES):
-            if lease.name and local.has_received(*lease.name_place) and not marks.is_doubted(lease):
-                yield name_record(local, lease.name_place, lease)
+        for allocation in local.allocations.each_in(ring, NAMES):
+            if (
+                allocation.name
+                and local.has_received(*allocation.name_place)
+                and not marks.is_doubted(allocation)
+            ):
+                yield name_record(local, allocation.name_place, allocation)
     for grant in tuple(local.grants.records()):
         sent = {part.ring: Ring.of(part.runs) for part in grant.parts}
-        for lease in grant.leases:
-            ring, address = place = lease.name_place
-            run = sent.get(ring, EMPTY).at(address.start) if lease.name else None
+        for allocation in grant.allocations:
+            ring, address = place = allocation.name_place
+            run = sent.get(ring, EMPTY).at(address.start) if allocation.name else None
             # If the ring has a later token, the receiver has got the name, and may have ended it.
-            if run is not None and run.token == (record := name_record(local, place, lease)).token:
+            if run is not None and run.token == (record := name_record(local, place, allocation)).token:
                 yield record
 
 
@@ -122,7 +129,7 @@ def can_keep(local: LocalState, kept: Allocation) -> bool:
         local.pools.is_unused(ring, addresses)
         or (
             local.has_received(ring, addresses)
-            and not local.leases.within(ring, addresses)
+            and not local.allocations.within(ring, addresses)
             and bool(local.loans.meeting(ring, addresses))
         )
         for ring, addresses in kept.ranges
@@ -132,13 +139,13 @@ def can_keep(local: LocalState, kept: Allocation) -> bool:
 def has_name(local: LocalState, kept: Allocation) -> bool:
     """Whether a key here has exactly the addresses that were kept, including that of the name."""
     ring, address = kept.name_place
-    here = local.leases.at(ring, address.start)
+    here = local.allocations.at(ring, address.start)
     return here is not None and here.ranges == kept.ranges
 
 
 def lose_name(local: LocalState, kept: Allocation) -> Report:
     """End the record of an allocation whose addresses another key uses, or no pool has any more."""
-    local.leases.mark_changed(record_place(kept))
+    local.allocations.mark_changed(record_place(kept))
     return local.lost_names.lose(kept)
 
 
@@ -149,7 +156,11 @@ def is_name_address(within: Sequence[Range]) -> bool:
 
 def requested_allocation(local: LocalState, request: SpaceRequest) -> Allocation | None:
     """The allocation of the name that a member asks for. None: it has none here, or no name is asked for."""
-    return local.leases.at(request.ring, request.within[0].start) if is_name_address(request.within) else None
+    return (
+        local.allocations.at(request.ring, request.within[0].start)
+        if is_name_address(request.within)
+        else None
+    )
 
 
 def grantable_allocation(local: LocalState, request: SpaceRequest) -> Allocation | None:
@@ -158,17 +169,21 @@ def grantable_allocation(local: LocalState, request: SpaceRequest) -> Allocation
 
     Addresses that a decision may remove from their pool stay here. The requesting daemon would refuse them.
     """
-    lease = requested_allocation(local, request)
-    if lease is None or not lease.waits or not can_move(local, lease):
+    allocation = requested_allocation(local, request)
+    if allocation is None or not allocation.waits or not can_move(local, allocation):
         return None
-    return None if any(local.loans.meeting(ring, addresses) for ring, addresses in lease.ranges) else lease
+    return (
+        None
+        if any(local.loans.meeting(ring, addresses) for ring, addresses in allocation.ranges)
+        else allocation
+    )
 
 
-def can_move(local: LocalState, lease: Allocation) -> bool:
+def can_move(local: LocalState, allocation: Allocation) -> bool:
     """Whether this daemon owns all addresses of a name and can transfer them, in use or not."""
     return all(
         local.has_received(ring, addresses) and not meeting(local.cooldowns.withheld(ring), addresses)
-        for ring, addresses in lease.ranges
+        for ring, addresses in allocation.ranges
     )
 
 
@@ -178,11 +193,17 @@ def shared_allocation(local: LocalState, request: SpaceRequest) -> Allocation | 
 
     These are the allocations that containers share, under their common key.
     """
-    lease = requested_allocation(local, request)
-    if lease is None or not lease.name:
+    allocation = requested_allocation(local, request)
+    if allocation is None or not allocation.name:
         return None
-    key = shared_key(lease.name)
+    key = shared_key(allocation.name)
     lent = [
-        lent.loan.key for ring, addresses in lease.ranges for lent in local.loans.meeting(ring, addresses)
+        lent.loan.key
+        for ring, addresses in allocation.ranges
+        for lent in local.loans.meeting(ring, addresses)
     ]
-    return lease._replace(key=key, durable=False) if lease.shared or (lease.waits and key in lent) else None
+    return (
+        allocation._replace(key=key, durable=False)
+        if allocation.shared or (allocation.waits and key in lent)
+        else None
+    )

@@ -26,7 +26,7 @@ from weaveipam.core.protocol.messages.transfer import (
 )
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.transfer.block_candidates import BlockPiece, Candidate, candidates
-from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests, Requester
+from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, PeerResponse, Requester
 from weaveipam.core.transfer.space_query import Search
 
 WAVE_PIECES = 128
@@ -89,16 +89,16 @@ class Assembly:
         """Let this daemon give addresses of the block to others again."""
         self._pool_space.collecting = None
 
-    def answered(self, request: PeerRequest, answer: PeerAnswer | None, now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
         """Handle an owner's answer about its pieces, or to the request for one."""
         owner = request.peer
-        if isinstance(answer, PieceFindings):
-            self._free.update(BlockPiece(addresses, owner) for addresses in answer.free)
-        elif not isinstance(answer, Grant):
-            if answer is None or answer.reason is RefusalReason.NOT_READY:
+        if isinstance(response, PieceFindings):
+            self._free.update(BlockPiece(addresses, owner) for addresses in response.free)
+        elif not isinstance(response, Grant):
+            if response is None or response.reason is RefusalReason.NOT_READY:
                 self._search.silent.append(owner)
             if self._target is not None:
-                why = "did not answer" if answer is None else "refused"
+                why = "did not answer" if response is None else "refused"
                 return self._fail(self._target, f"{owner} {why}")
         return self.advance(now)
 

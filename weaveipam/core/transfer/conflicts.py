@@ -41,7 +41,7 @@ def all_conflicts(local: LocalState, reclaimer: Reclaimer) -> Conflicts:
             if not local.rings.owns(ring, loan.range):
                 continue
             lent.append(LentOut(ring, loan.range, KeyHolder(loan.key, holder)))
-            for allocation in local.leases.within(ring, loan.range):
+            for allocation in local.allocations.within(ring, loan.range):
                 if not is_shared(allocation.key, loan.key):
                     holders = KeyHolder(loan.key, holder), KeyHolder(allocation.key, local.me)
                     twice.append(UsedTwice(ring, loan.range, *holders))

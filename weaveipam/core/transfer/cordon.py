@@ -25,9 +25,9 @@ from weaveipam.core.protocol.messages.transfer import CordonNotice, CordonNotice
 from weaveipam.core.retry import Retry
 from weaveipam.core.state.grants import UNSOLICITED
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView, Neighbour
+from weaveipam.core.state.membership_view import MembershipView, MemberView
 from weaveipam.core.transfer.cordon_plan import bundles, idle_names, ring_neighbours, spare_ranges
-from weaveipam.core.transfer.give import Donor
+from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.leave import Leaver
 
 ASKED = 4
@@ -46,9 +46,9 @@ class Cordon:
     """Gives this daemon's spare addresses away while it is cordoned, and answers members that are."""
 
     def __init__(
-        self, neighbours: MembershipView, rng: Random, local: LocalState, donor: Donor, leaver: Leaver
+        self, membership: MembershipView, rng: Random, local: LocalState, donor: Donor, leaver: Leaver
     ) -> None:
-        self._neighbours = neighbours
+        self._membership = membership
         self._rng = rng
         self._local = local
         self._donor = donor
@@ -80,7 +80,7 @@ class Cordon:
             detail = "this node may go soon, so the daemon gives its free addresses to nodes that stay"
             return [Report.info("cordoned", detail=detail)]
         self.wake_at = math.inf
-        members = (member for member in self._neighbours.alive() if member.peer in told)
+        members = (member for member in self._membership.alive() if member.peer in told)
         notices = (SendMessage(member.endpoint, CordonNotice(cordoned=False)) for member in members)
         return [Report.info("uncordoned"), *notices]
 
@@ -121,8 +121,8 @@ class Cordon:
         if not receivers:
             return []
         steps: list[Step] = []
-        for lease, receiver in zip(idle_names(self._local)[:NAMES_MAX], cycle(receivers)):
-            steps += donor.move_name(lease, receiver, now, UNSOLICITED)
+        for allocation, receiver in zip(idle_names(self._local)[:NAMES_MAX], cycle(receivers)):
+            steps += donor.move_name(allocation, receiver, now, UNSOLICITED)
         for bundle in bundles(self._local, receivers):
             steps += donor.transfer(bundle, now, event="space-spared")
         if steps:
@@ -149,12 +149,12 @@ class Cordon:
 
     def _tell(self, others: int) -> list[Step]:
         """Send the notice to the owners of neighbouring ranges, and to so many other members."""
-        beside, alive = ring_neighbours(self._local), self._neighbours.alive()
+        beside, alive = ring_neighbours(self._local), self._membership.alive()
         near = self._some([member for member in alive if member.peer in beside], ASKED_MAX)
         far = self._some([member for member in alive if member.peer not in beside], others)
         self._told.intersection_update(member.peer for member in alive)
         self._told.update(member.peer for member in (*near, *far))
         return [SendMessage(member.endpoint, CordonNotice()) for member in (*near, *far)]
 
-    def _some(self, members: list[Neighbour], most: int) -> list[Neighbour]:
+    def _some(self, members: list[MemberView], most: int) -> list[MemberView]:
         return self._rng.sample(members, min(len(members), most))

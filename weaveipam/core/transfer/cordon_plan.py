@@ -17,8 +17,8 @@ from weaveipam.core.protocol.values import NAMES, Allocation, RingId, by_ring
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import can_move
 from weaveipam.core.transfer.defragment import own_blocks
+from weaveipam.core.transfer.grant_selection import SHARE_MIN
 from weaveipam.core.transfer.leave_plan import RangeBundle, transferable
-from weaveipam.core.transfer.range_to_give import SHARE_MIN
 
 FRAGMENTS_MAX = 16
 """
@@ -33,16 +33,16 @@ LARGE = 64
 def idle_names(local: LocalState) -> list[Allocation]:
     """The allocations of sticky names that no pod uses, and that can be transferred now."""
     return [
-        lease
-        for lease in local.leases
-        if lease.waits and can_move(local, lease)
-        if not any(local.loans.meeting(ring, addresses) for ring, addresses in lease.ranges)
+        allocation
+        for allocation in local.allocations
+        if allocation.waits and can_move(local, allocation)
+        if not any(local.loans.meeting(ring, addresses) for ring, addresses in allocation.ranges)
     ]
 
 
 def spare_ranges(local: LocalState) -> dict[RingId, list[Range]]:
     """The ranges to give away, in which nothing is in use; sorted. Rings without any are left out."""
-    taken = local.leases.taken()
+    taken = local.allocations.taken()
     spare: dict[RingId, list[Range]] = {}
     for ring, ranges in by_ring(transferable(local)).items():
         kept = union((*taken.get(ring, ()), *local.loans.ranges(ring), *_blocks(local, ring)))

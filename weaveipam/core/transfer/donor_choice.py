@@ -15,15 +15,15 @@ from ring.ring import Peer, Ring
 from weaveipam.core.protocol.messages.transfer import Need
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView, reachable
+from weaveipam.core.state.membership_view import MembershipView, reachable
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
 
 class DonorChoice:
     """Chooses the members that this daemon asks for addresses."""
 
-    def __init__(self, neighbours: MembershipView, rng: Random, local: LocalState) -> None:
-        self._neighbours = neighbours
+    def __init__(self, membership: MembershipView, rng: Random, local: LocalState) -> None:
+        self._membership = membership
         self._rng = rng
         self._local = local
         self._owners_in: dict[RingId, tuple[Ring, frozenset[Peer]]] = {}
@@ -40,7 +40,7 @@ class DonorChoice:
         owners = self._owners(query)
         free = {
             neighbour.peer: self._free_at(neighbour.peer, query)
-            for neighbour in self._neighbours.alive()
+            for neighbour in self._membership.alive()
             if neighbour.peer in owners
         }
         if search.need is Need.REFILL and query.is_refill:
@@ -74,19 +74,19 @@ class DonorChoice:
                     break
                 if run.owner != self._local.me:
                     owners[run.owner] = None
-        alive = {neighbour.peer for neighbour in self._neighbours.alive()} if owners else ()
+        alive = {neighbour.peer for neighbour in self._membership.alive()} if owners else ()
         return [owner for owner in owners if owner in alive]
 
     def reachable(self) -> frozenset[Peer]:
         """The members that seem to be reachable, and this daemon."""
-        return reachable(self._local.me, self._neighbours)
+        return reachable(self._local.me, self._membership)
 
     def _free_at(self, peer: Peer, query: SpaceQuery) -> int:
         """Roughly how many addresses of the pool a member has free, as it last reported."""
         pool_slice = query.pool_slice
         return sum(
             (1 << hint.bucket) >> 1
-            for hint in self._neighbours.hints_of(peer)
+            for hint in self._membership.hints_of(peer)
             if (hint.pool, hint.family) == (pool_slice.pool, pool_slice.ring.family)
         )
 

@@ -15,7 +15,7 @@ from weaveipam.core.protocol.messages.transfer import Need, RefusalReason, Space
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.gateways import GatewayClaim, GatewayReservations
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, PeerResponse
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 
@@ -42,7 +42,7 @@ class GatewayClaims:
         due = [(at, claim) for at, claim in self._claims.items() if claim.is_due and claim.retry.at <= now]
         return [step for (ring, address), claim in due for step in self._advance(ring, address, claim, now)]
 
-    def answered(self, request: PeerRequest, answer: PeerAnswer | None, now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
         """Handle an owner's answer; see `Requester`."""
         ring, (addresses,) = request.query.pool_slice.ring, request.query.within
         claim = self._claims.get((ring, addresses.start))
@@ -50,7 +50,7 @@ class GatewayClaims:
             return []
         if self._local.rings.owns(ring, addresses):
             return self._advance(ring, addresses.start, claim, now)
-        if isinstance(answer, SpaceRefusal) and answer.reason is RefusalReason.TAKEN:
+        if isinstance(response, SpaceRefusal) and response.reason is RefusalReason.TAKEN:
             claim.is_due = False
             claim.retry.late(now)
         else:

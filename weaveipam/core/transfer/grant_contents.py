@@ -37,7 +37,7 @@ class TransferredContents:
 
     changes: tuple[RingChange, ...]
     """One for each ring."""
-    leases: tuple[Allocation, ...]
+    allocations: tuple[Allocation, ...]
     cooling: tuple[CoolingRange, ...]
     persist: Persist
     """Write this in one commit with the grant."""
@@ -47,12 +47,12 @@ def take_contents(
     local: LocalState, parts: Mapping[RingId, Sequence[Range]], receiver: Peer
 ) -> TransferredContents:
     """Take ranges with their allocations and cooldowns out of this daemon's state."""
-    leases: dict[tuple[str, str], Allocation] = {}
+    allocations: dict[tuple[str, str], Allocation] = {}
     cooling: list[CoolingRange] = []
     for ring, ranges in parts.items():
         for addresses in ranges:
-            for allocation in local.leases.within(ring, addresses):
-                leases[allocation.network, allocation.key] = allocation
+            for allocation in local.allocations.within(ring, addresses):
+                allocations[allocation.network, allocation.key] = allocation
             for pool_space, piece in local.pools.spaces_in(ring, addresses):
                 cooling += [CoolingRange(ring, part) for part in pool_space.space.cooling_within(piece)]
             cooling += [CoolingRange(ring, loan) for loan in meeting(local.loans.ranges(ring), addresses)]
@@ -60,11 +60,11 @@ def take_contents(
                 if lent.holder == receiver and addresses.covers(lent.loan.range):
                     local.loans.release(receiver, lent.request)  # the receiver will not say when it ends
             local.pools.lose(ring, addresses)
-    is_of_name = any(lease.name for lease in leases.values())
+    is_of_name = any(lease.name for lease in allocations.values())
     changes = [_restate(local, ring, ranges, receiver, marked=is_of_name) for ring, ranges in parts.items()]
-    dropped = tuple(key for lease in leases.values() for key in local.drop_lease(lease))
+    dropped = tuple(key for lease in allocations.values() for key in local.drop_allocation(lease))
     persist = combine(*(change.persist for change in changes), Persist((), dropped, Durability.HOST))
-    return TransferredContents(tuple(changes), tuple(leases.values()), tuple(cooling), persist)
+    return TransferredContents(tuple(changes), tuple(allocations.values()), tuple(cooling), persist)
 
 
 def note_departing(local: LocalState, peer: Peer, attempt: int) -> list[Step]:
@@ -109,15 +109,15 @@ def end_stale_waits(local: LocalState, now: float) -> list[Step]:
     COMPAT(0.2.0, stored): it accepted their grants without restating them.
     """
 
-    def has_its_name(lease: Allocation) -> bool:
-        return bool(lease.name) and local.has_received(*lease.name_place)
+    def has_its_name(allocation: Allocation) -> bool:
+        return bool(allocation.name) and local.has_received(*allocation.name_place)
 
     awaited = [(ring, run) for ring, run in local.rings.owned() if local.awaited([run])]
     donors = {run.author for _, run in awaited if run.start in NAMES}.union(local.departing)
     stale = [
         (ring, run.range)
         for ring, run in awaited
-        if run.author not in donors or any(map(has_its_name, local.leases.within(ring, run.range)))
+        if run.author not in donors or any(map(has_its_name, local.allocations.within(ring, run.range)))
     ]
     changes = [_restate(local, ring, [addresses], local.me) for ring, addresses in stale]
     for ring, addresses in stale:
@@ -153,8 +153,8 @@ def is_withheld(local: LocalState, message: Grant) -> bool:
     """
     return any(
         meeting(local.cooldowns.withheld(ring), addresses)
-        for lease in message.leases
-        for ring, addresses in lease.ranges
+        for allocation in message.allocations
+        for ring, addresses in allocation.ranges
     )
 
 
@@ -181,8 +181,8 @@ def accept_contents(
         for addresses in awaited:
             local.receive_awaited(part.ring, addresses, now)
         fresh[part.ring] += awaited
-    for allocation in message.leases:
-        received, said = _receive_lease(local, allocation, donor, fresh, now)
+    for allocation in message.allocations:
+        received, said = _receive_allocation(local, allocation, donor, fresh, now)
         kept += [] if received is None else [Leased(received)]
         reports += said
     for cooling in _cooling(message, local.me):
@@ -190,8 +190,8 @@ def accept_contents(
             both = cooling.range.meet(gained)
             if both is not None:
                 local.start_cooldown(cooling.ring, both, now)
-    leases = Persist(tuple(kept), (), Durability.HOST) if kept else None
-    return [*_commit(restated, leases), *reports]
+    allocations = Persist(tuple(kept), (), Durability.HOST) if kept else None
+    return [*_commit(restated, allocations), *reports]
 
 
 def _cooling(message: Grant, me: Peer) -> list[CoolingRange]:
@@ -216,7 +216,7 @@ def _awaited(local: LocalState, ring: RingId, runs: Iterable[Run]) -> list[Range
     return local.awaited(pieces)
 
 
-def _receive_lease(
+def _receive_allocation(
     local: LocalState, allocation: Allocation, donor: str, fresh: Mapping[RingId, Sequence[Range]], now: float
 ) -> tuple[Allocation | None, list[Report]]:
     """Accept a transferred allocation, if its addresses are new here."""
@@ -228,25 +228,25 @@ def _receive_lease(
         return None, [] if has_name(local, allocation) else [lose_name(local, allocation)]
     if allocation.lacks_idle_date:  # COMPAT(0.3.0, running): its donors send no date
         allocation = local.dated(allocation, now)
-    return keep_lease(local, allocation, donor)
+    return keep_allocation(local, allocation, donor)
 
 
-def keep_lease(
+def keep_allocation(
     local: LocalState, allocation: Allocation, donor: str
 ) -> tuple[Allocation | None, list[Report]]:
     """Keep an allocation that another daemon had. If its key is in use here, it gets another one."""
     ranges = allocation.ranges
-    if any(local.leases.within(ring, addresses) for ring, addresses in ranges):
+    if any(local.allocations.within(ring, addresses) for ring, addresses in ranges):
         text = ranges_in_words(ranges)
         detail = (
             f"{text} is in use twice: by key {allocation.key}, transferred from {donor}, and by a key here"
         )
         return None, [Report.error("address-in-use-twice", range=text, detail=detail)]
     key = allocation.key
-    while local.leases.get(allocation.network, key) is not None:
+    while local.allocations.get(allocation.network, key) is not None:
         key = renamed_key(key, donor)
     kept = allocation._replace(key=key)
-    local.receive_lease(kept)
+    local.receive_allocation(kept)
     if kept == allocation:
         return kept, []
     detail = f"{donor} transferred key {allocation.key}, which is in use here. The new key is {key}"

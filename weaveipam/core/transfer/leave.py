@@ -41,11 +41,11 @@ from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.membership import LeaveProgress, PlannedTransfer
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.core.protocol.wording import listed
-from weaveipam.core.state.lease_manager import LeaseManager
+from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView, with_advice
+from weaveipam.core.state.membership_view import MembershipView, with_advice
 from weaveipam.core.transfer.defragment import GIFTS_MAX
-from weaveipam.core.transfer.give import Donor
+from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.grant_contents import forget_departed, note_departing
 from weaveipam.core.transfer.leave_obstacles import obstacles, owned, why_not_begin, why_not_end, why_not_give
 from weaveipam.core.transfer.leave_plan import plan
@@ -63,12 +63,12 @@ class Leaver:
 
     def __init__(
         self,
-        neighbours: MembershipView,
+        membership: MembershipView,
         rng: Random,
         local: LocalState,
         donor: Donor,
     ) -> None:
-        self._neighbours = neighbours
+        self._membership = membership
         self._rng = rng
         self._local = local
         self._donor = donor
@@ -124,7 +124,7 @@ class Leaver:
     def transferred(self, network: str, key: str) -> Refusal | None:
         """Why a key's request is refused here: its allocation was transferred. None if it was not."""
         receiver = self._donor.grants.receiver_of(network, key)
-        if receiver is None or self._local.leases.get(network, key) is not None:
+        if receiver is None or self._local.allocations.get(network, key) is not None:
             return None
         if self._donor.grants.includes_key(network, key):
             detail = f"key {key} is being transferred to {receiver.name}. Try again in a moment"
@@ -135,7 +135,7 @@ class Leaver:
     def refuses(self, request: Allocate) -> Refusal | None:
         """Why an allocation is refused: this daemon leaves, or has transferred the key's allocation."""
         refusal = None if request.sticky else self.transferred(request.network, request.key)
-        allocation = self._local.leases.get(request.network, request.key)
+        allocation = self._local.allocations.get(request.network, request.key)
         if refusal is not None or not self.leaving or allocation is not None:
             return refusal
         return Refusal(Reason.NOT_READY, WHY_LEFT if self.left else WHY_LEAVING)
@@ -154,8 +154,12 @@ class Leaver:
         steps: list[Step] = [Persist((Leaving(self._attempt),), (), Durability.HOST)]
         detail = "this daemon leaves the cluster: it allocates nothing, and transfers its ranges"
         steps.append(Report.info("leaving", detail=detail))
-        own = [lease for lease in self._local.leases if is_of_node(lease.key, self._local.me.name)]
-        steps += LeaseManager(self._local).release(own, now)
+        own = [
+            allocation
+            for allocation in self._local.allocations
+            if is_of_node(allocation.key, self._local.me.name)
+        ]
+        steps += AllocationManager(self._local).release(own, now)
         return [*steps, *self._repeat(now), Reply(request_id, self.departure())]
 
     def stay(self, request_id: int) -> list[Step]:
@@ -168,7 +172,7 @@ class Leaver:
             self.leaving, self._wake_at, self._local.changes.conditions = False, math.inf, True
             steps.append(Persist((Leaving(self._attempt, stays=True),), (), Durability.HOST))
             steps.append(Report.info("staying"))
-            for neighbour in self._neighbours.alive():
+            for neighbour in self._membership.alive():
                 steps += self._tell_staying(neighbour.peer, neighbour.endpoint, self._attempt)
         return [*steps, Reply(request_id, self.departure())]
 
@@ -192,7 +196,9 @@ class Leaver:
             obstacles=tuple(obstacles(self._local)),
             addresses=sum(map(size_without_names, ranges)),
             ranges=sum(size_without_names(addresses) > 0 for addresses in ranges),
-            gifts=tuple(PlannedTransfer(*gift, len(self._local.leases.within(*gift[1:]))) for gift in gifts),
+            gifts=tuple(
+                PlannedTransfer(*gift, len(self._local.allocations.within(*gift[1:]))) for gift in gifts
+            ),
             unacknowledged=self._donor.grants.count_by_receiver(),
             unheard=tuple(self._unheard()) if self.leaving else (),
         )
@@ -267,7 +273,7 @@ class Leaver:
             return [] if now < self._stop_at else [Stop()]
         self._wake_at = now + self._local.settings.repeat_s
         unconfirmed = [
-            neighbour for neighbour in self._neighbours.alive() if not self._accepts.get(neighbour.peer)
+            neighbour for neighbour in self._membership.alive() if not self._accepts.get(neighbour.peer)
         ]
         steps: list[Step] = [
             SendMessage(neighbour.endpoint, LeaveNotice(self._attempt))
@@ -306,7 +312,7 @@ class Leaver:
     def _members(self) -> list[Peer]:
         return [
             neighbour.peer
-            for neighbour in self._neighbours.alive()
+            for neighbour in self._membership.alive()
             if not self._local.trust.is_excluded(neighbour.peer)
         ]
 
@@ -350,12 +356,12 @@ class Leaver:
         attempt = self._local.departing[peer]
         return [SendMessage(endpoint, LeaveNoticeAck(attempt, self.wants_ranges))]
 
-    def _confirmed(self, header: Header, answer: LeaveNoticeAck, now: float) -> list[Step]:
+    def _confirmed(self, header: Header, response: LeaveNoticeAck, now: float) -> list[Step]:
         if not self.leaving:
-            return self._tell_staying(header.sender, header.endpoint, answer.attempt)
-        if answer.attempt != self._attempt:
+            return self._tell_staying(header.sender, header.endpoint, response.attempt)
+        if response.attempt != self._attempt:
             return []
-        self._accepts[header.sender] = answer.takes
+        self._accepts[header.sender] = response.takes
         return self.advance(now)
 
     def _tell_staying(self, peer: Peer, endpoint: Endpoint, attempt: int) -> list[Step]:
@@ -383,11 +389,11 @@ class Leaver:
     def _forget_left(self, now: float) -> list[Step]:
         """Delete the records of members that have left, and ask the others whether they still leave."""
         departing = self._local.departing
-        left = [peer for peer in departing if self._neighbours.state_of(peer) is MemberState.LEFT]
+        left = [peer for peer in departing if self._membership.state_of(peer) is MemberState.LEFT]
         steps = [step for peer in left for step in self._forget(peer, now)]
         if departing and now >= self._ask_at:
             self._ask_at = now + self._local.settings.member_check_s
-            for neighbour in self._neighbours.alive():
+            for neighbour in self._membership.alive():
                 if neighbour.peer in departing:  # its cancellation may have been lost
                     steps += self.confirm_leaving(neighbour.peer, neighbour.endpoint)
         return steps

@@ -29,9 +29,10 @@ def obstacles(local: LocalState) -> list[Allocation]:
     """
     owns = local.rings.owns
     return [
-        lease
-        for lease in local.leases
-        if not (lease.durable and is_owned_here(lease, owns)) and not is_of_node(lease.key, local.me.name)
+        allocation
+        for allocation in local.allocations
+        if not (allocation.durable and is_owned_here(allocation, owns))
+        and not is_of_node(allocation.key, local.me.name)
     ]
 
 

@@ -18,7 +18,7 @@ from ring.address import Range, meeting, subtract, union
 from ring.changes import new_owners
 from ring.ring import Peer
 from weaveipam.core.protocol.values import RingId, by_ring
-from weaveipam.core.state.leases import ranges_held
+from weaveipam.core.state.allocation_table import ranges_held
 from weaveipam.core.state.local_state import LocalState
 
 
@@ -41,7 +41,7 @@ def transferable(local: LocalState) -> list[tuple[RingId, Range]]:
     for ring in local.pools.rings():
         runs = tuple(local.rings[ring].owned_by(local.me))
         pinned = union((*local.awaited(runs), *local.cooldowns.withheld(ring)))
-        allocated = ranges_held(ring, local.leases)
+        allocated = ranges_held(ring, local.allocations)
         found += [
             (ring, addresses)
             for addresses in subtract((run.range for run in runs), pinned)
@@ -71,28 +71,30 @@ def plan(local: LocalState, receivers: Sequence[Peer], most: int) -> list[RangeB
             if (both := part.meet(addresses))
         ]
         undivided = RangeBundle(parts[0].receiver, ((ring, addresses),))
-        leases = local.leases.within(ring, addresses)
-        if any(len(lease.addresses) > 1 for lease in leases):
+        allocations = local.allocations.within(ring, addresses)
+        if any(len(allocation.addresses) > 1 for allocation in allocations):
             tied.append(undivided)
-        elif any(lease.addresses[0].range.size > 1 for lease in leases):  # a border could divide a block
+        elif any(
+            allocation.addresses[0].range.size > 1 for allocation in allocations
+        ):  # a border could divide a block
             bundles.append(undivided)
         else:
             bundles += parts
-    if tied and _contain_whole_leases(local, tied):
+    if tied and _contain_whole_allocations(local, tied):
         bundles.insert(
             0, RangeBundle(tied[0].receiver, tuple(part for bundle in tied for part in bundle.parts))
         )
     return bundles[:most]
 
 
-def _contain_whole_leases(local: LocalState, bundles: Sequence[RangeBundle]) -> bool:
+def _contain_whole_allocations(local: LocalState, bundles: Sequence[RangeBundle]) -> bool:
     """Whether all keys with several addresses have all of them in some bundles."""
     ranges = by_ring(part for bundle in bundles for part in bundle.parts)
     return all(
         meeting(ranges.get(ring, ()), addresses) == (addresses,)
-        for lease in local.leases
-        if len(lease.addresses) > 1
-        for ring, addresses in lease.ranges
+        for allocation in local.allocations
+        if len(allocation.addresses) > 1
+        for ring, addresses in allocation.ranges
     )
 
 

@@ -19,10 +19,10 @@ from ring.ring import Ring
 from weaveipam.core.protocol.effects import Report, Step
 from weaveipam.core.protocol.messages.transfer import Grant, RefusalReason, SpaceRefusal
 from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.state.allocation_table import ranges_held
 from weaveipam.core.state.home_ranges import selects_node
-from weaveipam.core.state.leases import ranges_held
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView, reachable
+from weaveipam.core.state.membership_view import MembershipView, reachable
 from weaveipam.core.state.node_blocks import (
     block_of,
     block_size,
@@ -35,7 +35,7 @@ from weaveipam.core.state.node_blocks import (
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.replicas import inherited_from, is_durable_record
 from weaveipam.core.transfer.leave import Leaver
-from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, PeerResponse
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 LOOK_S = 5.0
@@ -51,13 +51,13 @@ class NodeBlockClaims:
 
     def __init__(
         self,
-        neighbours: MembershipView,
+        membership: MembershipView,
         rng: Random,
         local: LocalState,
         leaver: Leaver,
         requests: PeerRequests,
     ) -> None:
-        self._neighbours = neighbours
+        self._membership = membership
         self._rng = rng
         self._local = local
         self._leaver = leaver
@@ -140,12 +140,12 @@ class NodeBlockClaims:
         self._look_at = min(self._look_at, look_at) if lacking else math.inf
         return steps
 
-    def answered(self, request: PeerRequest, answer: PeerAnswer | None, now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
         """Handle an owner's answer; see `Requester`."""
-        if isinstance(answer, Grant):
+        if isinstance(response, Grant):
             return self.follow(now)
-        if isinstance(answer, SpaceRefusal) and (
-            answer.reason is RefusalReason.NOT_READY or self._awaits_keys(request.query.pool_slice, now)
+        if isinstance(response, SpaceRefusal) and (
+            response.reason is RefusalReason.NOT_READY or self._awaits_keys(request.query.pool_slice, now)
         ):
             self._look_at = now + self._local.settings.round_pause_s
             return []
@@ -156,17 +156,17 @@ class NodeBlockClaims:
         """Whether the owner may have refused a block only because it has yet to return this node's keys."""
         target = self._target(pool_slice)
         if target is None or not any(
-            map(self._is_own_record, self._local.leases.within(pool_slice.ring, target))
+            map(self._is_own_record, self._local.allocations.within(pool_slice.ring, target))
         ):
             return False
         return now < self._awaited_until.setdefault(pool_slice, now + RETURN_S)
 
-    def _is_own_record(self, lease: Allocation) -> bool:
+    def _is_own_record(self, allocation: Allocation) -> bool:
         """Whether an allocation is a durable key that this node does not just keep for another node."""
-        return is_durable_record(lease) and not self._is_kept_for_other(lease)
+        return is_durable_record(allocation) and not self._is_kept_for_other(allocation)
 
-    def _is_kept_for_other(self, lease: Allocation) -> bool:
-        return inherited_from(lease) not in {"", self._local.me.name}
+    def _is_kept_for_other(self, allocation: Allocation) -> bool:
+        return inherited_from(allocation) not in {"", self._local.me.name}
 
     def _may_take(self) -> bool:
         leaves = self._leaver.leaving or self._leaver.is_back
@@ -276,7 +276,7 @@ class NodeBlockClaims:
         ring, size = self._local.rings[pool_slice.ring], self._parts[pool_slice]
         areas = self._areas(pool_slice)
         have = blocks_of(ring, areas, size)
-        there = reachable(self._local.me, self._neighbours)
+        there = reachable(self._local.me, self._membership)
         self._skipped = {key: until for key, until in self._skipped.items() if until > now}
         skipped = [block for place, block in self._skipped if place == pool_slice]
         if self._local.pools[pool_slice.pool].pod_cidr:
@@ -284,11 +284,15 @@ class NodeBlockClaims:
             if assigned is None or assigned.size != size or not any(area.covers(assigned) for area in areas):
                 return None
             return next(spare_blocks(ring, [assigned], size, skipped, there), None)
-        leases = [lease for area in areas for lease in self._local.leases.within(pool_slice.ring, area)]
+        allocations = [
+            allocation
+            for area in areas
+            for allocation in self._local.allocations.within(pool_slice.ring, area)
+        ]
         # This node could not return an inherited key without losing the block that contains it.
-        inherited = self._blocks_with(pool_slice, filter(self._is_kept_for_other, leases))
+        inherited = self._blocks_with(pool_slice, filter(self._is_kept_for_other, allocations))
         taken = [*have.values(), *skipped, *inherited]
-        own = (*self._local.foreign.all(), *filter(self._is_own_record, leases))
+        own = (*self._local.foreign.all(), *filter(self._is_own_record, allocations))
         pool, me = self._local.pools[pool_slice.pool], self._local.me
         held = {each.node: each.range for each in pool.held_blocks if each.family is pool_slice.ring.family}
         for preferred in (self._blocks_with(pool_slice, own), [held[me.name]] if me.name in held else []):
@@ -305,10 +309,10 @@ class NodeBlockClaims:
                 return found[-1]
         return None
 
-    def _blocks_with(self, pool_slice: PoolSlice, leases: Iterable[Allocation]) -> list[Range]:
+    def _blocks_with(self, pool_slice: PoolSlice, allocations: Iterable[Allocation]) -> list[Range]:
         """The usable blocks in which these allocations have addresses, in order."""
         size, areas = self._parts[pool_slice], self._areas(pool_slice)
-        starts = {addresses.start // size * size for addresses in ranges_held(pool_slice.ring, leases)}
+        starts = {addresses.start // size * size for addresses in ranges_held(pool_slice.ring, allocations)}
         blocks = (Range(start, start + size) for start in sorted(starts))
         inside = (block for block in blocks if any(area.covers(block) for area in areas))
         return [block for block in inside if self._may_have(pool_slice, block)]

@@ -25,12 +25,12 @@ from weaveipam.core.protocol.messages.transfer import (
     SpaceRequest,
 )
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView, as_identity
+from weaveipam.core.state.membership_view import MembershipView, as_identity
 from weaveipam.core.transfer.block_candidates import pieces_of
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 PeerMessage: TypeAlias = PieceSurvey | PieceRequest | SpaceRequest
-PeerAnswer: TypeAlias = Grant | PieceFindings | SpaceRefusal
+PeerResponse: TypeAlias = Grant | PieceFindings | SpaceRefusal
 
 REFILL_PATIENCE = 8
 """
@@ -43,7 +43,7 @@ A donor that is late still grants. If others were asked meanwhile, all of them w
 class Requester(Protocol):
     """A part of this package that sends requests to owners."""
 
-    def answered(self, request: PeerRequest, answer: PeerAnswer | None, now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
         """Handle an answer; None if the owner gave none. A grant is on disk and in the ring already."""
 
 
@@ -64,8 +64,8 @@ class PeerRequest:
 class PeerRequests:
     """The unanswered requests of this daemon."""
 
-    def __init__(self, neighbours: MembershipView, rng: Random, local: LocalState) -> None:
-        self._neighbours = neighbours
+    def __init__(self, membership: MembershipView, rng: Random, local: LocalState) -> None:
+        self._membership = membership
         self._rng = rng
         self._local = local
         self._open: dict[int, PeerRequest] = {}
@@ -105,7 +105,7 @@ class PeerRequests:
             now: Seconds on the monotonic clock.
             tries: How often to send it at most. None: `donor_tries` of the settings.
         """
-        member = as_identity(owner, self._neighbours)
+        member = as_identity(owner, self._membership)
         if member is None or not member.present:
             return []
         number = self.last_number = self._rng.getrandbits(63)
@@ -130,13 +130,13 @@ class PeerRequests:
         request = PieceRequest(0, pool_slice.pool, pool_slice.ring, piece.addresses)
         return self.ask(requester, query, piece.owner, request, now)
 
-    def receive(self, sender: Peer, answer: PeerAnswer, now: float) -> list[Step]:
+    def receive(self, sender: Peer, response: PeerResponse, now: float) -> list[Step]:
         """Handle an answer. Late and repeated answers, and those of other members, are ignored."""
-        request = self._open.get(answer.request)
+        request = self._open.get(response.request)
         if request is None or request.peer != sender:
             return []
-        del self._open[answer.request]
-        return request.requester.answered(request, answer, now)
+        del self._open[response.request]
+        return request.requester.answered(request, response, now)
 
     def wake(self, now: float) -> list[Step]:
         """Repeat the requests that are due. Give up those without repeats left, or whose owner is gone."""
@@ -144,7 +144,7 @@ class PeerRequests:
         for number, request in list(self._open.items()):
             if request.wake_at > now or number not in self._open:
                 continue
-            member = as_identity(request.peer, self._neighbours)
+            member = as_identity(request.peer, self._membership)
             if member is None or request.repeats_left <= 0:
                 del self._open[number]
                 steps += request.requester.answered(request, None, now)

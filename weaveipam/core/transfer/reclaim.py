@@ -39,13 +39,13 @@ from weaveipam.core.protocol.requests.conflicts import KeyHolder, UsedTwice
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, Loan, MemberState, RingId
 from weaveipam.core.retry import Retry
-from weaveipam.core.state.lease_manager import LeaseManager
+from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView, as_identity
+from weaveipam.core.state.membership_view import MembershipView, as_identity
 from weaveipam.core.state.replicas import inherited_from, renamed_key
 from weaveipam.core.state.sticky_names import can_move
 from weaveipam.core.transfer.defragment import own_blocks
-from weaveipam.core.transfer.give import Donor, refuse
+from weaveipam.core.transfer.donor import Donor, refuse
 
 ENDS_NAMES_SINCE = 4
 """The wire version from which a daemon understands that the name of its key was released."""
@@ -62,12 +62,12 @@ class Reclaimer:
 
     def __init__(
         self,
-        neighbours: MembershipView,
+        membership: MembershipView,
         rng: Random,
         local: LocalState,
         donor: Donor,
     ) -> None:
-        self._neighbours = neighbours
+        self._membership = membership
         self._rng = rng
         self._local = local
         self._donor = donor
@@ -142,7 +142,7 @@ class Reclaimer:
         steps: list[Step] = []
         for number, wanted in list(self._asked.items()):
             loan = wanted[0]
-            here = self._local.leases.within(loan.ring, loan.range)
+            here = self._local.allocations.within(loan.ring, loan.range)
             if all(allocation.key != loan.key for allocation in here):
                 del self._asked[number]
                 steps += self._tell(number, wanted, (), Need.LOOK)
@@ -151,12 +151,12 @@ class Reclaimer:
     def _tell(self, number: int, wanted: _Wanted, within: tuple[Range, ...], need: Need) -> list[Step]:
         """Send a request for an address in use to its owner, if the owner is known."""
         loan, owner = wanted
-        member = as_identity(owner, self._neighbours)
+        member = as_identity(owner, self._membership)
         found = self._local.pools.range_at(loan.ring, loan.range.start)
         if member is None or found is None:
             return []
-        lease = self._local.leases.get(loan.ring.network, loan.key)
-        name = "" if lease is None or lease.waits or lease.shared else lease.name
+        allocation = self._local.allocations.get(loan.ring.network, loan.key)
+        name = "" if allocation is None or allocation.waits or allocation.shared else allocation.name
         request = SpaceRequest(number, found[0], loan.ring, within, 1, need, loan.key, name=name)
         return [SendMessage(member.endpoint, request)]
 
@@ -167,15 +167,15 @@ class Reclaimer:
             return None
         loan, self._local.changes.confirmed = wanted[0], True
         key = "" if refusal.held is None else refusal.held.key
-        allocation = self._local.leases.get(loan.ring.network, loan.key)
+        allocation = self._local.allocations.get(loan.ring.network, loan.key)
         is_of_name = allocation and allocation.name and allocation.name_place == (loan.ring, loan.range)
         if allocation and is_of_name and refusal.reason is RefusalReason.NONE_FREE:
-            return [LeaseManager(self._local).remove_name(allocation)]
+            return [AllocationManager(self._local).remove_name(allocation)]
         is_copy = key in {loan.key, renamed_key(loan.key, self._local.me.name)} and not is_shared(
             key, loan.key
         )
         if allocation is not None and is_copy:  # it was transferred, and then an old disk was restored here
-            return LeaseManager(self._local).release([allocation], now, Ending.TRANSFERRED)
+            return AllocationManager(self._local).release([allocation], now, Ending.TRANSFERRED)
         return self._note_answer(wanted, key)
 
     def _note_answer(self, wanted: _Wanted, key: str) -> list[Step]:
@@ -228,7 +228,7 @@ class Reclaimer:
 
     def _hand_back(self, allocation: Allocation, user: Peer, request: int, now: float) -> list[Step]:
         """Delete an inherited allocation, and grant its addresses to the daemon that still has it."""
-        steps: list[Step] = [Persist((), self._local.drop_lease(allocation), Durability.HOST)]
+        steps: list[Step] = [Persist((), self._local.drop_allocation(allocation), Durability.HOST)]
         for ring, addresses in allocation.ranges:
             steps += self._donor.grant(ring, addresses, user, request, now, [CoolingRange(ring, addresses)])
         return steps
@@ -236,9 +236,9 @@ class Reclaimer:
     def _prolong_loans(self, now: float) -> None:
         """Extend the loans of daemons that are down. They cannot renew them, and their pods still run."""
         for lent in self._local.loans.due(now):
-            user = self._neighbours.get(lent.holder.name)
+            user = self._membership.get(lent.holder.name)
             runs = user is not None and user.present
-            left = self._neighbours.state_of(lent.holder) is MemberState.LEFT
+            left = self._membership.state_of(lent.holder) is MemberState.LEFT
             if not (runs or left or self._local.trust.is_removed(lent.holder)):
                 self._local.loans.keep(lent, now + self._local.settings.unrenewed_loan_s)
 
@@ -248,7 +248,7 @@ class Reclaimer:
         return is_sticky and self._local.readiness.serving and self._local.has_received(loan.ring, loan.range)
 
     def _local_user(self, loan: Loan) -> Allocation | None:
-        return next(iter(self._local.leases.within(loan.ring, loan.range)), None)
+        return next(iter(self._local.allocations.within(loan.ring, loan.range)), None)
 
     def _can_grant(self, loan: Loan) -> bool:
         """Whether this daemon may grant an unused address. With `per_node`, it moves only with its block."""

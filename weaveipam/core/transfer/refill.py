@@ -11,7 +11,7 @@ from random import Random
 
 from weaveipam.core.state.home_ranges import HomeRanges
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.neighbours import MembershipView
+from weaveipam.core.state.membership_view import MembershipView
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.leave import Leaver
 from weaveipam.core.transfer.space_query import SpaceQuery
@@ -37,13 +37,13 @@ class Refiller:
 
     def __init__(
         self,
-        neighbours: MembershipView,
+        membership: MembershipView,
         rng: Random,
         local: LocalState,
         home_ranges: HomeRanges,
         leaver: Leaver,
     ) -> None:
-        self._neighbours = neighbours
+        self._membership = membership
         self._rng = rng
         self._local = local
         self._home_ranges = home_ranges
@@ -61,7 +61,7 @@ class Refiller:
         """When a new refill begins: now, or at a random time for the first addresses of a pool slice."""
         if self._turns_end is None or query.within or self._local.pools.spaces[query.pool_slice].owned:
             return now
-        turns_s = self._local.settings.turns_s(1 + len(self._neighbours.alive()))
+        turns_s = self._local.settings.turns_s(1 + len(self._membership.alive()))
         self._turns_end = max(self._turns_end, now) + turns_s
         return self._turns_end - turns_s * self._rng.random()
 

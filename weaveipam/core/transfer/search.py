@@ -23,7 +23,7 @@ from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.block_assembly import Assembly, AssemblyOutcome
 from weaveipam.core.transfer.donor_choice import DonorChoice
 from weaveipam.core.transfer.paused_refills import PausedRefills
-from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests
+from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, PeerResponse
 from weaveipam.core.transfer.refill import HOME_DOUBLINGS_MAX, REFILL_DOUBLINGS_MAX, Refiller
 from weaveipam.core.transfer.sequential_search import SequentialSearches
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
@@ -176,17 +176,17 @@ class Searches:
 
     # Responses and further rounds
 
-    def answered(self, request: PeerRequest, answer: PeerAnswer | None, now: float) -> list[Step]:
+    def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
         """Handle an owner's answer; see `Requester`."""
         query = request.query
         if query in self._sequential:
-            self._sequential.answered(request, answer)
+            self._sequential.answered(request, response)
             return self._ask_lower(query, now)
         search, assembly = self._searches[query], self._assemblies.get(query)
         if assembly is not None and (self._waiting.awaits(query) or assembly.is_whole):
-            return self._continue_assembly(search, assembly, assembly.answered(request, answer, now), now)
-        if not isinstance(answer, Grant):
-            reason = answer.reason if isinstance(answer, SpaceRefusal) else None
+            return self._continue_assembly(search, assembly, assembly.answered(request, response, now), now)
+        if not isinstance(response, Grant):
+            reason = response.reason if isinstance(response, SpaceRefusal) else None
             search.refused(request.peer, reason, self._local.settings.donor_tries)
             if reason is RefusalReason.TAKEN:
                 search.taken = (request.peer, request.message.request)

@@ -20,7 +20,7 @@ from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.messages.transfer import Grant, Need, PieceFindings, SpaceRequest
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.transfer.donor_choice import DonorChoice
-from weaveipam.core.transfer.peer_requests import PeerAnswer, PeerRequest, PeerRequests, Requester
+from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, PeerResponse, Requester
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
 DIRECT_MAX = 2
@@ -99,13 +99,13 @@ class SequentialSearches:
                     return request
         return None
 
-    def answered(self, request: PeerRequest, answer: PeerAnswer | None) -> None:
+    def answered(self, request: PeerRequest, response: PeerResponse | None) -> None:
         """Note from an owner's answer below which address it has nothing free."""
         free_from = self._free_from[request.query]
-        if isinstance(answer, PieceFindings) and answer.free:
-            free_from[request.peer] = answer.free[0].start
-        elif isinstance(answer, Grant):  # a client may have been given the address already
-            free_from[request.peer] = answer.runs[0].start
+        if isinstance(response, PieceFindings) and response.free:
+            free_from[request.peer] = response.free[0].start
+        elif isinstance(response, Grant):  # a client may have been given the address already
+            free_from[request.peer] = response.runs[0].start
 
     def end(self, query: SpaceQuery) -> None:
         """End the search for a query, and ignore late answers."""

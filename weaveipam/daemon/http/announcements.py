@@ -9,9 +9,9 @@ from typing import NamedTuple, TypeAlias
 
 from aiohttp import web
 
-from weaveipam.client import answers
+from weaveipam.client import responses
 from weaveipam.client.documents import is_outage
-from weaveipam.core.protocol.abilities import Abilities, abilities_of
+from weaveipam.core.protocol.node_profile import NodeProfile, profile_from_document
 from weaveipam.daemon.http.documents import without_version
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
@@ -19,16 +19,16 @@ from weaveipam.daemon.http.replies import versioned
 from weaveipam.errors import RequestError
 
 
-class EncodedAnswer(NamedTuple):
+class EncodedResponse(NamedTuple):
     """An answer as text."""
 
     version: str
     body: bytes
-    outages: Sequence[answers.Announcement] | None = None
+    outages: Sequence[responses.Announcement] | None = None
     """The addresses for which `is_outage` holds. None: they are not known."""
 
 
-PollAnnouncements: TypeAlias = Callable[[Abilities | None, str | None, float], Awaitable[EncodedAnswer]]
+PollAnnouncements: TypeAlias = Callable[[NodeProfile | None, str | None, float], Awaitable[EncodedResponse]]
 """
 Takes a report of `weaveipam routes` (None: the last one counts), a version and seconds.
 
@@ -43,17 +43,17 @@ def routes() -> list[web.RouteDef]:
     return routes_of(get_announcements=_announcements, report_node=_report)
 
 
-def encoded_answer(
+def encoded_response(
     name: str,
-    addresses: Sequence[answers.Announcement] | None = None,
+    addresses: Sequence[responses.Announcement] | None = None,
     members: str = "",
     why: str = "",
     in_use: Mapping[str, str] | None = None,
-    watched: Sequence[answers.WatchedLink] = (),
-    calico: Sequence[answers.CalicoDetection] = (),
-) -> EncodedAnswer:
+    watched: Sequence[responses.WatchedLink] = (),
+    calico: Sequence[responses.CalicoDetection] = (),
+) -> EncodedResponse:
     """The answer with these fields. `addresses` is None if they are not known."""
-    document: answers.Announcements = {
+    document: responses.Announcements = {
         "version": "",
         "name": name,
         "known": addresses is not None,
@@ -66,32 +66,34 @@ def encoded_answer(
     }
     text = json.dumps(without_version(document))
     outages = None if addresses is None else tuple(filter(is_outage, addresses))
-    return EncodedAnswer(*versioned(text), outages)
+    return EncodedResponse(*versioned(text), outages)
 
 
 async def _announcements(request: web.Request, query: Fields) -> web.Response:
     wait_s, links = query["wait"], query["links"]
-    return await _reply(request, None if links is None else Abilities(links), query["after"], wait_s)
+    return await _reply(request, None if links is None else NodeProfile(links), query["after"], wait_s)
 
 
 async def _report(request: web.Request, _query: Fields) -> web.Response:
     try:
-        report = abilities_of(json.loads(await request.read()))
+        report = profile_from_document(json.loads(await request.read()))
     except (ValueError, RecursionError) as error:
         raise RequestError(f"the body is no report of `weaveipam routes`: {error}") from None
     return await _reply(request, report, None, 0)
 
 
 async def _reply(
-    request: web.Request, report: Abilities | None, after: str | None, wait_s: float
+    request: web.Request, report: NodeProfile | None, after: str | None, wait_s: float
 ) -> web.Response:
-    answer = await request.app.get(ANNOUNCEMENTS, without_kubernetes)(report, after, wait_s)
-    return web.Response(body=answer.body, content_type="application/json")
+    response = await request.app.get(ANNOUNCEMENTS, without_kubernetes)(report, after, wait_s)
+    return web.Response(body=response.body, content_type="application/json")
 
 
-async def without_kubernetes(_report: Abilities | None, after: str | None, wait_s: float) -> EncodedAnswer:
+async def without_kubernetes(
+    _report: NodeProfile | None, after: str | None, wait_s: float
+) -> EncodedResponse:
     """The `PollAnnouncements` of a daemon that knows no Services."""
-    answer = encoded_answer("", [], why="this daemon runs without --kubernetes, so it knows no Services")
-    if after == answer.version:
+    response = encoded_response("", [], why="this daemon runs without --kubernetes, so it knows no Services")
+    if after == response.version:
         await asyncio.sleep(wait_s)
-    return answer
+    return response

@@ -20,10 +20,10 @@ from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage
 
 from ring.address import Family
-from weaveipam.client import answers
+from weaveipam.client import responses
 from weaveipam.config.file_formats import parse_body
 from weaveipam.core.protocol.name_pools import is_for_names
-from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.conflicts import GetCheck, GetConflicts
 from weaveipam.core.protocol.requests.membership import GetDecisionProgress, GetLeaveProgress, Leave, Stay
@@ -39,12 +39,10 @@ from weaveipam.daemon.http.check import routes as check_routes
 from weaveipam.daemon.http.cluster import routes as cluster_routes
 from weaveipam.daemon.http.config import routes as config_routes
 from weaveipam.daemon.http.connections import LIMITS, Connection, ConnectionLimit, Limits, LogSink, attended
-from weaveipam.daemon.http.documents import answer_document, problem
+from weaveipam.daemon.http.documents import problem, response_document
 from weaveipam.daemon.http.events import routes as event_routes
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import OPERATIONS, Handler, routes_of
-from weaveipam.daemon.http.page import Login
-from weaveipam.daemon.http.page import routes as page_routes
 from weaveipam.daemon.http.pool_guard import guarded
 from weaveipam.daemon.http.pools import routes as pool_routes
 from weaveipam.daemon.http.release import routes as release_routes
@@ -54,6 +52,8 @@ from weaveipam.daemon.http.scopes import SCOPE, ForbiddenError, Scope
 from weaveipam.daemon.http.tls import Certificate, TlsServer
 from weaveipam.daemon.http.tokens import PER_DAEMON, UNKNOWN, Tokens
 from weaveipam.daemon.http.tokens import routes as token_routes
+from weaveipam.daemon.http.web_ui import Login
+from weaveipam.daemon.http.web_ui import routes as page_routes
 from weaveipam.daemon.keyring import KeyringEditor
 from weaveipam.daemon.metrics import CONTENT_TYPE
 from weaveipam.daemon.reload import Reloader
@@ -248,7 +248,7 @@ def _logger() -> logging.Logger:
     return logger
 
 
-def _answering(ask: Callable[[], Awaitable[Answer]]) -> Handler:
+def _answering(ask: Callable[[], Awaitable[Response]]) -> Handler:
     """Returns the handler of a route without parameters and body."""
 
     async def handle(_request: web.Request, _query: Fields) -> web.Response:
@@ -257,7 +257,7 @@ def _answering(ask: Callable[[], Awaitable[Answer]]) -> Handler:
     return handle
 
 
-def _taking(read: Callable[[dict[str, Any]], T], ask: Callable[[T], Awaitable[Answer]]) -> Handler:
+def _taking(read: Callable[[dict[str, Any]], T], ask: Callable[[T], Awaitable[Response]]) -> Handler:
     """Returns the handler of a route with a body. `read` converts its JSON to the argument of `ask`."""
 
     async def handle(request: web.Request, _query: Fields) -> web.Response:
@@ -291,10 +291,10 @@ class _Handlers:
             rings = {RingId(network, family or Family.V4)}
         runs: list[object] = []
         for ring in sorted(rings):
-            answer = await self.ask(GetRing(ring))
-            if isinstance(answer, Refusal):
-                return await reply(answer)
-            runs += answer_document(answer)
+            response = await self.ask(GetRing(ring))
+            if isinstance(response, Refusal):
+                return await reply(response)
+            runs += response_document(response)
         return as_json(runs)
 
     async def allocations(self, _request: web.Request, query: Fields) -> web.Response:
@@ -336,14 +336,14 @@ class _Handlers:
     async def healthz(self, _request: web.Request, _query: Fields) -> web.Response:
         """A daemon that answers is healthy, even if it is not ready."""
         await self.ask(GetStatus(only_pools=()))
-        return as_json(answers.Health(status="ok"))
+        return as_json(responses.Health(status="ok"))
 
     async def readyz(self, _request: web.Request, _query: Fields) -> web.Response:
         status = await self.ask(GetStatus(only_pools=()))
         if not isinstance(status, Status):
             return await reply(status)  # the daemon is stopping
         if status.ready:
-            return as_json(answers.Readiness(ready=True, state=status.state))
+            return as_json(responses.Readiness(ready=True, state=status.state))
         return await reply(Refusal(Reason.NOT_READY, f"{status.state}: {status.why_not_ready}"))
 
     async def metrics(self, _request: web.Request, _query: Fields) -> web.Response:
@@ -383,7 +383,7 @@ async def _answer_or_problem(
         return problem_reply({"type": "internal", "title": "Internal error", "status": 500, "detail": detail})
 
 
-def _of_http(request: web.Request, error: web.HTTPException) -> answers.Refusal:
+def _of_http(request: web.Request, error: web.HTTPException) -> responses.Refusal:
     """The problem document for an error that aiohttp found."""
     details = {
         404: (Reason.NOT_FOUND, f"there is no route {request.path}"),
@@ -432,7 +432,7 @@ def _authorization(
             detail = f"the token is wrong or revoked. {PER_DAEMON}; {detail}"
             if tokens is not None:
                 tokens.note_rejected(request, UNKNOWN)
-        document = answers.Refusal(type="unauthorized", title="Unauthorized", status=401, detail=detail)
+        document = responses.Refusal(type="unauthorized", title="Unauthorized", status=401, detail=detail)
         return problem_reply(document, {"WWW-Authenticate": "Bearer"})
 
     return check

@@ -10,7 +10,7 @@ from functools import partial
 from aiohttp import web
 
 from ring.ring import Peer
-from weaveipam.client import answers
+from weaveipam.client import responses
 from weaveipam.config.file_formats import parse_body
 from weaveipam.core.protocol.decisions import RecordPage
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
@@ -20,7 +20,7 @@ from weaveipam.core.protocol.requests.remote import (
     ClaimResults,
     Claims,
     GetReplicas,
-    MemberAnswers,
+    MemberResponses,
 )
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.rules import RULES
@@ -47,15 +47,15 @@ async def _restore(ask: Ask, request: web.Request, asked: Fields) -> web.Respons
         tuple(json.dumps(each).encode() for each in documents), asked["dry_run"], asked["release"]
     )
     names = (asked["node"],) if asked["node"] else ()
-    replies = await answer_of(ask, AskMembers(claims, names, asked["wait"]), MemberAnswers)
-    refused: list[answers.RefusedClaim] = [
+    replies = await answer_of(ask, AskMembers(claims, names, asked["wait"]), MemberResponses)
+    refused: list[responses.RefusedClaim] = [
         {"index": index, "type": refusal.reason, "detail": refusal.detail}
-        for reply in replies.answers
-        if isinstance(reply.answer, ClaimResults)
-        for index, refusal in enumerate(reply.answer.refusals)
+        for reply in replies.responses
+        if isinstance(reply.response, ClaimResults)
+        for index, refusal in enumerate(reply.response.refusals)
         if refusal is not None
     ]
-    return as_json(answers.Restored(refused=refused, unanswered=unanswered_of(replies)))
+    return as_json(responses.Restored(refused=refused, unanswered=unanswered_of(replies)))
 
 
 async def _replicas(ask: Ask, _request: web.Request, asked: Fields) -> web.StreamResponse:
@@ -75,7 +75,7 @@ async def _quorum_lists(ask: Ask, node: str, wait_s: float) -> Sequence[NameList
     holders, others = electors, [peer for peer in electors if peer.name != node]
     needs_all = len(others) < len(electors) and not others[1:]
     if needs_all:  # the second copy may be at a standby, and only the elector knows which member that is
-        members = (await answer_of(ask, AskMembers(None), MemberAnswers)).silent
+        members = (await answer_of(ask, AskMembers(None), MemberResponses)).silent
         holders = tuple(member.peer for member in members if member.peer.name != node)
     lists = await asyncio.gather(*(_list_at(ask, peer, node, wait_s) for peer in holders))
     found = {peer: each for peer, each in zip(holders, lists, strict=True) if each is not None}
@@ -94,10 +94,10 @@ async def _list_at(ask: Ask, holder: Peer, node: str, wait_s: float) -> NameList
     while not pages or pages[-1].continues_after is not None:
         query = GetReplicas(node, pages[-1].continues_after if pages else None)
         replies = await ask(AskMembers(query, (holder.name,), wait_s))
-        reply = replies.answers[0] if isinstance(replies, MemberAnswers) and replies.answers else None
-        if reply is None or reply.peer != holder or not isinstance(reply.answer, RecordPage):
+        reply = replies.responses[0] if isinstance(replies, MemberResponses) and replies.responses else None
+        if reply is None or reply.peer != holder or not isinstance(reply.response, RecordPage):
             return None
-        pages.append(reply.answer)
+        pages.append(reply.response)
     return NameList(
         tuple(record for page in pages for record in page.names),
         tuple(record for page in pages for record in page.ended),

@@ -8,7 +8,7 @@ from functools import partial
 
 from aiohttp import web
 
-from weaveipam.client import answers
+from weaveipam.client import responses
 from weaveipam.core.protocol.name_pools import is_automatic_name
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.status import GetStatus, Status
@@ -50,7 +50,7 @@ async def _pool_changes(ask: Ask, request: web.Request, query: Fields) -> web.Re
         if recent.after(last, 0) is not None:  # otherwise other pools may have changed meanwhile
             break
     deleted = sorted(names - {use.pool.name for use in status.pools}) if names else []
-    around: answers.PoolChanges = {
+    around: responses.PoolChanges = {
         **state_document(status),
         "pools": [],
         "deleted": deleted,
@@ -79,9 +79,9 @@ async def _changes(request: web.Request, query: Fields) -> web.Response:
     if recent.ended and not changes:
         return await reply(Refusal(Reason.NOT_READY, "the daemon is stopping"))
     more = last != recent.position()
-    return as_json(answers.AllocationChanges(changes=[*map(_document, changes)], last=last, more=more))
+    return as_json(responses.AllocationChanges(changes=[*map(_document, changes)], last=last, more=more))
 
 
-def _document(change: Change) -> answers.AllocationChange:
+def _document(change: Change) -> responses.AllocationChange:
     allocation = None if change.allocation is None else allocation_document(change.allocation)
     return {"network": change.network, "key": change.key, "allocation": allocation}

@@ -37,8 +37,8 @@ def find_of(request: web.Request) -> Find:
 async def _check(ask: Ask, request: web.Request, _query: Fields) -> web.Response:
     """First the node inspects its network again."""
     _, findings = await asyncio.gather(inspect_here(ask), find_of(request)())
-    answer = await ask(GetCheck())
-    return await reply(_with_findings(answer, findings) if isinstance(answer, Check) else answer)
+    response = await ask(GetCheck())
+    return await reply(_with_findings(response, findings) if isinstance(response, Check) else response)
 
 
 def _with_findings(check: Check, findings: Sequence[Finding]) -> Check:

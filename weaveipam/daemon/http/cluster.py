@@ -16,7 +16,7 @@ from aiohttp import web
 
 from ring.address import Family, format_address
 from ring.ring import Peer
-from weaveipam.client import answers
+from weaveipam.client import responses
 from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, LookupResult, Released
 from weaveipam.core.protocol.requests.history import ENDED_MAX, FOR_EVER, GetHistory, History
@@ -25,9 +25,9 @@ from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.remote import (
     AskMembers,
     GetReport,
-    MemberAnswer,
-    MemberAnswers,
     MemberReport,
+    MemberResponse,
+    MemberResponses,
     PoolCount,
     Refused,
     SilentMember,
@@ -91,8 +91,8 @@ class _Handlers:
                 here = LookupResult(None, None, None)
         finding = finding_document(here, datetime.now(UTC))
         replies = await self._members(AskMembers(query, wait_s=asked["wait"]))
-        found = [document for answer in replies.answers for document in _allocations(answer)]
-        return as_json(answers.ClusterFinding(**finding, found=found, unanswered=unanswered_of(replies)))
+        found = [document for response in replies.responses for document in _allocations(response)]
+        return as_json(responses.ClusterFinding(**finding, found=found, unanswered=unanswered_of(replies)))
 
     async def history(self, request: web.Request, asked: Fields) -> web.Response:
         """Merges the histories of all members."""
@@ -132,14 +132,14 @@ class _Handlers:
         peers, unanswered = await self._peers(asked["node"], everywhere="range" not in asked)
         pages = self._pages(peers, query, asked["wait"])
         # Before the answer begins, because an unknown member is refused.
-        replies: MemberAnswers | None = await anext(pages)
+        replies: MemberResponses | None = await anext(pages)
         response = web.StreamResponse(headers={"Content-Type": "application/json; charset=utf-8"})
         await response.prepare(request)
         await response.write(b'{"allocations": [')
         separator = b""
         while replies is not None:
             unanswered += unanswered_of(replies)
-            page = [document for answer in replies.answers for document in _allocations(answer)]
+            page = [document for answer in replies.responses for document in _allocations(answer)]
             if search := asked["search"]:
                 page = [document for document in page if _contains(document, search.casefold())]
             if page:
@@ -156,15 +156,15 @@ class _Handlers:
         here = await answer_of(self.ask, GetReport(all_pools=True), MemberReport)
         replies = await self._members(AskMembers(GetReport(), wait_s=asked["wait"]))
         owners: dict[tuple[str, Family], list[tuple[Peer, PoolCount]]] = {}
-        for answer in replies.answers:
-            if isinstance(answer.answer, MemberReport):
-                for count in answer.answer.counts:
-                    owners.setdefault((count.pool, count.family), []).append((answer.peer, count))
+        for response in replies.responses:
+            if isinstance(response.response, MemberReport):
+                for count in response.response.counts:
+                    owners.setdefault((count.pool, count.family), []).append((response.peer, count))
                 await give_way()
         return long_reply(
             here.counts,
             lambda some: [_pool(count, owners.get((count.pool, count.family), [])) for count in some],
-            answers.ClusterPools(pools=[], unanswered=unanswered_of(replies)),
+            responses.ClusterPools(pools=[], unanswered=unanswered_of(replies)),
         )
 
     async def check(self, request: web.Request, asked: Fields) -> web.Response:
@@ -179,12 +179,12 @@ class _Handlers:
     async def audit(self, request: web.Request, asked: Fields) -> web.Response:
         """Compares the allocations of all members with the addresses that Kubernetes reports."""
 
-        async def read(query: GetAllocations) -> AsyncIterator[MemberAnswers]:
+        async def read(query: GetAllocations) -> AsyncIterator[MemberResponses]:
             peers: list[Peer] = []
             if query.address is None:  # otherwise `_pages` asks the owner of the address
                 members = (await self._members(AskMembers(None))).silent
                 peers = [member.peer for member in members if member.state <= MemberState.SUSPECT]
-                yield MemberAnswers((), tuple(it for it in members if it.state > MemberState.SUSPECT))
+                yield MemberResponses((), tuple(it for it in members if it.state > MemberState.SUSPECT))
             async for page in self._pages(peers, replace(query, limit=PAGE), asked["wait"]):
                 yield page
 
@@ -201,18 +201,18 @@ class _Handlers:
             return await reply(replies)
         has_probes = inspection.depth is Depth.PACKETS
         members = [
-            _report(answer.peer, report, has_probes=has_probes)
-            for answer in replies.answers
-            if isinstance(report := answer.answer, MemberReport)
+            _report(response.peer, report, has_probes=has_probes)
+            for response in replies.responses
+            if isinstance(report := response.response, MemberReport)
         ]
         found = [*map(_finding, findings)]
         return as_json(
-            answers.ClusterCheck(members=members, unanswered=unanswered_of(replies), findings=found)
+            responses.ClusterCheck(members=members, unanswered=unanswered_of(replies), findings=found)
         )
 
     async def _peers(
         self, node: str | None, *, everywhere: bool
-    ) -> tuple[list[Peer], list[answers.SilentMember]]:
+    ) -> tuple[list[Peer], list[responses.SilentMember]]:
         """The members to list, and those that are gone and may still have allocations."""
         if node is not None:
             return [Peer(node, 0)], []  # whatever its identity is
@@ -224,7 +224,7 @@ class _Handlers:
 
     async def _pages(
         self, peers: Sequence[Peer], query: GetAllocations, wait_s: float
-    ) -> AsyncIterator[MemberAnswers]:
+    ) -> AsyncIterator[MemberResponses]:
         """
         All pages of each member.
 
@@ -232,13 +232,13 @@ class _Handlers:
         """
         async for first in self._first_pages(peers, query, wait_s):
             yield first
-            for answer in first.answers:
-                async for later in self._later_pages(answer, query, wait_s):
+            for response in first.responses:
+                async for later in self._later_pages(response, query, wait_s):
                     yield later
 
     async def _first_pages(
         self, peers: Sequence[Peer], query: GetAllocations, wait_s: float
-    ) -> AsyncIterator[MemberAnswers]:
+    ) -> AsyncIterator[MemberResponses]:
         """The first page of each member. Some are asked at once, so that slow ones do not add up."""
         if len(peers) <= 1:  # a refusal can still be the whole answer
             yield await self._members(AskMembers(query, tuple(peer.name for peer in peers), wait_s))
@@ -249,39 +249,39 @@ class _Handlers:
                 yield page
 
     async def _later_pages(
-        self, answer: MemberAnswer, query: GetAllocations, wait_s: float
-    ) -> AsyncIterator[MemberAnswers]:
+        self, response: MemberResponse, query: GetAllocations, wait_s: float
+    ) -> AsyncIterator[MemberResponses]:
         """The pages of a member after its first one."""
-        while isinstance(answer.answer, Allocations) and answer.answer.more:
-            last = answer.answer.allocations[-1]
-            replies = await self._page(answer.peer, replace(query, after=(last.network, last.key)), wait_s)
+        while isinstance(response.response, Allocations) and response.response.more:
+            last = response.response.allocations[-1]
+            replies = await self._page(response.peer, replace(query, after=(last.network, last.key)), wait_s)
             yield replies
-            if not replies.answers:
+            if not replies.responses:
                 return
-            answer = replies.answers[0]
+            response = replies.responses[0]
 
-    async def _page(self, peer: Peer, query: GetAllocations, wait_s: float) -> MemberAnswers:
+    async def _page(self, peer: Peer, query: GetAllocations, wait_s: float) -> MemberResponses:
         """A page of one member. If this daemon refuses to ask it, that is its answer."""
         try:
             return await self._members(AskMembers(query, (peer.name,), wait_s))
         except NodeRefusalError as error:
             refused = Refused(error.refusal.reason.value, error.refusal.detail)
-            return MemberAnswers((MemberAnswer(peer, refused),), ())
+            return MemberResponses((MemberResponse(peer, refused),), ())
 
-    async def _members(self, asked: AskMembers) -> MemberAnswers:
-        return await answer_of(self.ask, asked, MemberAnswers)
+    async def _members(self, asked: AskMembers) -> MemberResponses:
+        return await answer_of(self.ask, asked, MemberResponses)
 
 
-def released_document(replies: MemberAnswers) -> answers.ClusterReleased:
+def released_document(replies: MemberResponses) -> responses.ClusterReleased:
     """The answer to a release at members."""
-    released = [document for answer in replies.answers for document in _allocations(answer)]
+    released = [document for response in replies.responses for document in _allocations(response)]
     return {"released": released, "unanswered": unanswered_of(replies)}
 
 
-def _allocations(answer: MemberAnswer) -> Iterator[answers.Allocation]:
+def _allocations(response: MemberResponse) -> Iterator[responses.Allocation]:
     """The allocations of a member, each with its name."""
     now = datetime.now(UTC)
-    match answer.answer:
+    match response.response:
         case Allocations(allocations, left_s):
             ends = left_s or (None,) * len(allocations)
         case Released(allocations):
@@ -289,10 +289,10 @@ def _allocations(answer: MemberAnswer) -> Iterator[answers.Allocation]:
         case _:
             return
     for allocation, each_s in zip(allocations, ends, strict=True):
-        yield allocation_document(allocation, each_s, now, answer.peer)
+        yield allocation_document(allocation, each_s, now, response.peer)
 
 
-def _contains(allocation: answers.Allocation, text: str) -> bool:
+def _contains(allocation: responses.Allocation, text: str) -> bool:
     """Whether a text in lower case is part of the key, an address, or the name of the user."""
     labels = allocation["labels"]
     names = [f"{labels.get('namespace', '')}/{labels[kind]}" for kind in ("pod", "service") if kind in labels]
@@ -301,9 +301,9 @@ def _contains(allocation: answers.Allocation, text: str) -> bool:
     return any(text in name.casefold() for name in names)
 
 
-def _history(query: GetHistory, replies: MemberAnswers, members: MemberList | None) -> answers.History:
+def _history(query: GetHistory, replies: MemberResponses, members: MemberList | None) -> responses.History:
     """The newest entries of all members, without a gap."""
-    found = {each.peer: each.answer for each in replies.answers if isinstance(each.answer, History)}
+    found = {each.peer: each.response for each in replies.responses if isinstance(each.response, History)}
     entries = [(entry, peer) for peer, history in found.items() for entry in history.entries]
     entries.sort(key=lambda pair: (pair[0].until or FOR_EVER, pair[0].allocation.since), reverse=True)
     count = ENDED_MAX + sum(entry.until is None for entry, _ in entries)
@@ -325,13 +325,13 @@ def _history(query: GetHistory, replies: MemberAnswers, members: MemberList | No
     }
 
 
-def _pool(whole: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> answers.ClusterPool:
+def _pool(whole: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> responses.ClusterPool:
     """A pool in one family: sums over the members that have answered, and the counts of each."""
     owned = sum(count.owned for _, count in owners)
     used = sum(count.used for _, count in owners)
     cooling = sum(count.cooling for _, count in owners)
     free = sum(count.free for _, count in owners)
-    nodes: list[answers.PoolShare] = [
+    nodes: list[responses.PoolShare] = [
         {
             **identity(peer),
             "owned": count.owned,
@@ -356,7 +356,7 @@ def _pool(whole: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> answers
     }
 
 
-def _finding(finding: Finding) -> answers.KubernetesFinding:
+def _finding(finding: Finding) -> responses.KubernetesFinding:
     return {
         "kind": finding.kind,
         "cure": finding.cure,
@@ -367,9 +367,9 @@ def _finding(finding: Finding) -> answers.KubernetesFinding:
     }
 
 
-def _report(peer: Peer, report: MemberReport, *, has_probes: bool) -> answers.MemberReport:
+def _report(peer: Peer, report: MemberReport, *, has_probes: bool) -> responses.MemberReport:
     """The state of a member."""
-    document: answers.MemberReport = {
+    document: responses.MemberReport = {
         "name": peer.name,
         "incarnation": incarnation_of(peer),
         "version": report.version,
@@ -385,12 +385,12 @@ def _report(peer: Peer, report: MemberReport, *, has_probes: bool) -> answers.Me
     return document
 
 
-def _probes(report: MemberReport) -> tuple[str, list[answers.Probe]]:
+def _probes(report: MemberReport) -> tuple[str, list[responses.Probe]]:
     """How a member's probes ended, and their results."""
     network = report.network
     if network is None or report.inspecting:
         return "earlier-release" if network is None else "unfinished", []
-    probes: list[answers.Probe] = [
+    probes: list[responses.Probe] = [
         {
             "to": probe.node,
             "family": int(probe.family),
@@ -404,25 +404,25 @@ def _probes(report: MemberReport) -> tuple[str, list[answers.Probe]]:
     return "done" if network.routes else "no-routes", probes
 
 
-def unanswered_of(replies: MemberAnswers) -> list[answers.SilentMember]:
+def unanswered_of(replies: MemberResponses) -> list[responses.SilentMember]:
     """The members that did not answer, or could not."""
-    refused: list[answers.SilentMember] = [
+    refused: list[responses.SilentMember] = [
         {
-            **identity(answer.peer),
+            **identity(response.peer),
             "state": "alive",
             "seconds_in_state": None,
-            "why": answer.answer.detail,
+            "why": response.response.detail,
             "earlier": False,
             "closed": False,
             "advice": "",
         }
-        for answer in replies.answers
-        if isinstance(answer.answer, Refused)
+        for response in replies.responses
+        if isinstance(response.response, Refused)
     ]
     return refused + [_silent(member) for member in replies.silent]
 
 
-def _silent(member: SilentMember) -> answers.SilentMember:
+def _silent(member: SilentMember) -> responses.SilentMember:
     return {
         **identity(member.peer),
         "state": member.state.name.lower(),

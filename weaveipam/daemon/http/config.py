@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from aiohttp import web
 
-from weaveipam.client import answers
+from weaveipam.client import responses
 from weaveipam.config.config import Config
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.reload_plan import Difference, option_values
@@ -50,10 +50,10 @@ class _Handlers:
             return problem_reply({**problem(refusal), "errors": errors})
         if isinstance(done, Refusal):
             return await reply(done)
-        pools: list[answers.PoolOutcome] = [
+        pools: list[responses.PoolOutcome] = [
             {"name": pool.name, "outcome": pool.outcome, "detail": pool.detail} for pool in done.pools
         ]
-        answer: answers.Reload = {
+        response: responses.Reload = {
             "applied": list(done.applied),
             "restart": list(done.restart),
             "pools": pools,
@@ -61,13 +61,13 @@ class _Handlers:
         if dry_run:
             for document, pool in zip(pools, done.pools, strict=True):
                 document["changes"] = _changes(pool.differences)
-            answer |= {"dry_run": True, "options": _changes(done.options)}
-        return as_json(answer)
+            response |= {"dry_run": True, "options": _changes(done.options)}
+        return as_json(response)
 
 
 def config_document(
     running: Config, pools: Sequence[Pool] | None, restart: Sequence[str] = ()
-) -> answers.Configuration:
+) -> responses.Configuration:
     """
     The configuration of a daemon as JSON. It has no keys, only the names of their files.
 
@@ -76,7 +76,7 @@ def config_document(
         pools: Those of the cluster. None: there is no cluster.
         restart: Options that have new values after a restart.
     """
-    options: dict[str, answers.Option] = {}
+    options: dict[str, responses.Option] = {}
     for key, value in option_values(running).items():
         option = running.options[key]
         where = "" if option.source == "default" else option.where
@@ -89,5 +89,5 @@ def config_document(
     }
 
 
-def _changes(differences: Iterable[Difference]) -> list[answers.Difference]:
+def _changes(differences: Iterable[Difference]) -> list[responses.Difference]:
     return [{"key": change.key, "before": change.before, "after": change.after} for change in differences]

@@ -18,7 +18,7 @@ from typing import TypeAlias, cast
 from aiohttp import web
 from aiohttp.http_exceptions import LineTooLong
 
-from weaveipam.client.blocking import TOO_LONG
+from weaveipam.client.sync_transport import TOO_LONG
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.daemon.http.documents import problem
@@ -120,12 +120,12 @@ class Connection(web.RequestHandler):
         self._connections.present.discard(self)
         self._connection.abort()
 
-    async def attend(self, answer: Awaitable[web.StreamResponse]) -> web.StreamResponse:
+    async def attend(self, response: Awaitable[web.StreamResponse]) -> web.StreamResponse:
         """Waits for the answer to a request. Meanwhile the connection is not idle."""
         self._heard()
         self.idle_since = math.inf
         try:
-            return await answer
+            return await response
         finally:
             self.idle_since = asyncio.get_running_loop().time()
 

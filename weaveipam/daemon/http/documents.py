@@ -1,5 +1,5 @@
 """
-Converts answers to JSON documents. `weaveipam.client.answers` declares them.
+Converts answers to JSON documents. `weaveipam.client.responses` declares them.
 
 Addresses, ranges and endpoints are strings. Incarnations and cluster ids have 16 hexadecimal digits. Families
 are the numbers 4 and 6.  Counts of addresses are plain JSON numbers, which can exceed 2^53 for IPv6.
@@ -15,14 +15,14 @@ from typing import Any, Final, TypeAlias, assert_never, cast
 
 from ring.address import Range, format_address, format_range, subtract
 from ring.ring import Peer, Run
-from weaveipam.client import answers
+from weaveipam.client import responses
 from weaveipam.config.pool_holds import hold_of
 from weaveipam.config.pool_printer import attributes_table, pool_table
 from weaveipam.config.range_drafts import written_of
-from weaveipam.core.protocol.abilities import Abilities, abilities_in
 from weaveipam.core.protocol.decisions import RecordPage
 from weaveipam.core.protocol.name_pools import is_automatic
-from weaveipam.core.protocol.requests import Answer, Reason, Refusal
+from weaveipam.core.protocol.node_profile import NodeProfile, decode_profile
+from weaveipam.core.protocol.requests import Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocated, Allocations, LookupResult, Released
 from weaveipam.core.protocol.requests.conflicts import (
     Check,
@@ -41,7 +41,7 @@ from weaveipam.core.protocol.requests.pools import (
     PoolList,
     PoolUse,
 )
-from weaveipam.core.protocol.requests.remote import ClaimResults, MemberAnswers, MemberReport
+from weaveipam.core.protocol.requests.remote import ClaimResults, MemberReport, MemberResponses
 from weaveipam.core.protocol.requests.routing import MemberAddresses, RoutingView
 from weaveipam.core.protocol.requests.settings import Keyring
 from weaveipam.core.protocol.requests.status import (
@@ -73,29 +73,29 @@ PROBLEMS: Final[Mapping[Reason, tuple[int, str]]] = MappingProxyType(
 """HTTP status and title for every reason."""
 
 
-def answer_document(answer: Answer, at: datetime | None = None) -> Document:  # noqa: C901, PLR0912 - one case for each answer
+def response_document(response: Response, at: datetime | None = None) -> Document:  # noqa: C901, PLR0912 - one case for each answer
     """
     Converts any answer. For a refusal, this is its problem document.
 
     Args:
-        answer: The node's answer.
+        response: The node's answer.
         at: When the node answered, from which times of day in the document are calculated. None: now.
     """
     at = at or datetime.now(UTC)
-    match answer:
+    match response:
         case Refusal():
-            return problem(answer)
+            return problem(response)
         case Allocated(allocation, left_s, node):
             return allocation_document(allocation, left_s, at, node)
         case Allocations(allocations, left_s):
             pairs = zip(allocations, left_s or (None,) * len(allocations), strict=True)
             return [allocation_document(allocation, each_s, at) for allocation, each_s in pairs]
         case Released(allocations):
-            return answers.Released(released=[*map(allocation_document, allocations)])
+            return responses.Released(released=[*map(allocation_document, allocations)])
         case LookupResult():
-            return finding_document(answer, at)
+            return finding_document(response, at)
         case Status():
-            return _status(answer)
+            return _status(response)
         case PoolList(uses):
             return pool_documents(uses)
         case MemberList(members):
@@ -103,38 +103,38 @@ def answer_document(answer: Answer, at: datetime | None = None) -> Document:  # 
         case Networks(networks):
             return [*map(_network, networks)]
         case Keyring(keys):
-            return [answers.Key(id=key.id, used=key.used, members=list(key.members)) for key in keys]
+            return [responses.Key(id=key.id, used=key.used, members=list(key.members)) for key in keys]
         case Check(problems):
-            return [answers.Problem(kind=each.kind, detail=each.detail) for each in problems]
+            return [responses.Problem(kind=each.kind, detail=each.detail) for each in problems]
         case RingView():
-            return [_run(answer.ring, run) for whole in answer.runs for run in _without_names(whole)]
+            return [_run(response.ring, run) for whole in response.runs for run in _without_names(whole)]
         case PoolChanged(pool):
-            return answers.PoolChanged(pool=None if pool is None else _pool_of(pool))
+            return responses.PoolChanged(pool=None if pool is None else _pool_of(pool))
         case DecisionProgress():
-            return _roll_call(answer)
+            return _roll_call(response)
         case Conflicts():
-            return _conflicts(answer)
+            return _conflicts(response)
         case NetworkChanged():
-            return answers.NetworkChanged(name=answer.name, exists=answer.exists)
+            return responses.NetworkChanged(name=response.name, exists=response.exists)
         case Resolution():
-            return answers.Resolution(detail=answer.detail)
+            return responses.Resolution(detail=response.detail)
         case LeaveProgress():
-            return _departure(answer)
+            return _departure(response)
         case RoutingView():
-            return without_version(_routing_view(answer))
-        case MemberAnswers() | MemberReport() | History() | ServicePools() | RecordPage() | ClaimResults():
+            return without_version(_routing_view(response))
+        case MemberResponses() | MemberReport() | History() | ServicePools() | RecordPage() | ClaimResults():
             raise AssertionError("no route returns it as it is: `api.cluster` writes the answers of members")
         case Forming():
-            names = [other.peer.name for other in answer.answered]
-            return {"cluster_id": answer.cluster_id, "answered": names}
+            names = [other.peer.name for other in response.answered]
+            return {"cluster_id": response.cluster_id, "answered": names}
         case _:
-            assert_never(answer)
+            assert_never(response)
 
 
-def problem(refusal: Refusal) -> answers.Refusal:
+def problem(refusal: Refusal) -> responses.Refusal:
     """The problem document (RFC 9457) of a refusal."""
     status, title = PROBLEMS[refusal.reason]
-    document = answers.Refusal(type=refusal.reason.value, title=title, status=status, detail=refusal.detail)
+    document = responses.Refusal(type=refusal.reason.value, title=title, status=status, detail=refusal.detail)
     if refusal.cause:
         document["cause"] = str(refusal.cause)
     if refusal.subject:
@@ -142,12 +142,12 @@ def problem(refusal: Refusal) -> answers.Refusal:
     return document
 
 
-def without_version(document: answers.RoutingView | answers.Announcements) -> dict[str, object]:
+def without_version(document: responses.RoutingView | responses.Announcements) -> dict[str, object]:
     """The fields whose text `replies.versioned` takes."""
     return {name: value for name, value in document.items() if name != "version"}
 
 
-def identity(peer: Peer) -> answers.Identity:
+def identity(peer: Peer) -> responses.Identity:
     """Name and incarnation of a daemon."""
     return {"name": peer.name, "incarnation": incarnation_of(peer)}
 
@@ -157,7 +157,7 @@ def incarnation_of(peer: Peer) -> str:
     return f"{peer.incarnation:016x}"
 
 
-def finding_document(found: LookupResult, at: datetime) -> answers.Finding:
+def finding_document(found: LookupResult, at: datetime) -> responses.Finding:
     """The result of a lookup at this time."""
     allocation, owner = found.allocation, found.owner
     return {
@@ -168,7 +168,7 @@ def finding_document(found: LookupResult, at: datetime) -> answers.Finding:
     }
 
 
-def state_document(status: Status) -> answers.DaemonState:
+def state_document(status: Status) -> responses.DaemonState:
     """The part of a status that says whether the daemon is ready."""
     return {
         "state": status.state,
@@ -179,7 +179,7 @@ def state_document(status: Status) -> answers.DaemonState:
     }
 
 
-def _status(status: Status) -> answers.Status:
+def _status(status: Status) -> responses.Status:
     return {
         **identity(status.peer),
         "ready": status.ready,
@@ -199,7 +199,7 @@ def _status(status: Status) -> answers.Status:
     }
 
 
-def _network(network: NetworkView) -> answers.Network:
+def _network(network: NetworkView) -> responses.Network:
     return {
         "name": network.name,
         "pools": list(network.pools),
@@ -210,7 +210,7 @@ def _network(network: NetworkView) -> answers.Network:
     }
 
 
-def _roll_call(progress: DecisionProgress) -> answers.RollCall:
+def _roll_call(progress: DecisionProgress) -> responses.RollCall:
     return {
         "decisions": progress.number,
         "busy": progress.busy,
@@ -228,7 +228,7 @@ def _roll_call(progress: DecisionProgress) -> answers.RollCall:
     }
 
 
-def _departure(leave: LeaveProgress) -> answers.Departure:
+def _departure(leave: LeaveProgress) -> responses.Departure:
     return {
         **identity(leave.peer),
         "state": leave.state,
@@ -237,7 +237,7 @@ def _departure(leave: LeaveProgress) -> answers.Departure:
         "addresses": leave.addresses,
         "ranges": leave.ranges,
         "gifts": [
-            {"heir": gift.heir.name, **_place(gift.ring, gift.range), "leases": gift.leases}
+            {"heir": gift.heir.name, **_place(gift.ring, gift.range), "leases": gift.allocations}
             for gift in leave.gifts
             if not NAMES.covers(gift.range)
         ],
@@ -246,7 +246,7 @@ def _departure(leave: LeaveProgress) -> answers.Departure:
     }
 
 
-def _conflicts(conflicts: Conflicts) -> answers.Conflicts:
+def _conflicts(conflicts: Conflicts) -> responses.Conflicts:
     return {
         "contested": [],
         "foreign": [*map(_foreign, conflicts.foreign)],
@@ -258,7 +258,7 @@ def _conflicts(conflicts: Conflicts) -> answers.Conflicts:
     }
 
 
-def _foreign(foreign: Foreign) -> answers.ForeignAddresses:
+def _foreign(foreign: Foreign) -> responses.ForeignAddresses:
     return {
         **_place(foreign.ring, foreign.range),
         "owner": foreign.owner.name,
@@ -268,7 +268,7 @@ def _foreign(foreign: Foreign) -> answers.ForeignAddresses:
     }
 
 
-def _routing_view(view: RoutingView) -> answers.RoutingView:
+def _routing_view(view: RoutingView) -> responses.RoutingView:
     return {
         "version": "",
         "name": view.name,
@@ -283,12 +283,12 @@ def _routing_view(view: RoutingView) -> answers.RoutingView:
     }
 
 
-def _member_addresses(member: MemberAddresses) -> answers.MemberAddresses:
+def _member_addresses(member: MemberAddresses) -> responses.MemberAddresses:
     owned, lent = ([format_range(*each) for each in ranges] for ranges in (member.owned, member.lent))
     return {"name": member.name, "host": member.host, "owned": owned, "lent": lent}
 
 
-def _place(ring: RingId, addresses: Range) -> answers.Place:
+def _place(ring: RingId, addresses: Range) -> responses.Place:
     return {
         "network": ring.network,
         "family": int(ring.family),
@@ -299,10 +299,10 @@ def _place(ring: RingId, addresses: Range) -> answers.Place:
 
 def allocation_document(
     allocation: Allocation, left_s: float | None = None, at: datetime | None = None, node: Peer | None = None
-) -> answers.Allocation:
+) -> responses.Allocation:
     """An allocation. `left_s` are the seconds until it expires, and `node` is the daemon that has it."""
     ends_at = None if left_s is None or at is None else at.astimezone(UTC) + timedelta(seconds=left_s)
-    document: answers.Allocation = {
+    document: responses.Allocation = {
         "key": allocation.key,
         "network": allocation.network,
         "addresses": [_assigned(assigned) for assigned in allocation.given],
@@ -325,8 +325,8 @@ def time_text(seconds: int) -> str:
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def _assigned(given: Assigned) -> answers.Address:
-    document: answers.Address = {
+def _assigned(given: Assigned) -> responses.Address:
+    document: responses.Address = {
         "address": format_address(given.family, given.range.start),
         "range": format_range(given.family, given.range),
         "family": int(given.family),
@@ -334,7 +334,7 @@ def _assigned(given: Assigned) -> answers.Address:
         "gateway": _gateway(given),
         "pool": given.pool,
     }
-    document.update(cast("answers.Address", attributes_table(given.attributes)))  # settings of the pool
+    document.update(cast("responses.Address", attributes_table(given.attributes)))  # settings of the pool
     return document
 
 
@@ -342,7 +342,7 @@ def _gateway(given: Assigned | PoolRange) -> str | None:
     return None if given.gateway is None else format_address(given.family, given.gateway)
 
 
-def _member(member: MemberView) -> answers.Member:
+def _member(member: MemberView) -> responses.Member:
     return {
         **identity(member.peer),
         "endpoint": str(member.endpoint),
@@ -359,11 +359,11 @@ def _member(member: MemberView) -> answers.Member:
 @lru_cache(maxsize=1 << 13)
 def _interface_addresses(profile: bytes) -> tuple[str, ...]:
     """The node's own addresses in a profile. An empty or damaged profile has none."""
-    links = (abilities_in(profile) or Abilities()).links
+    links = (decode_profile(profile) or NodeProfile()).links
     return tuple(str(own.ip) for link in links for own in link.addresses)
 
 
-def _run(ring: RingId, run: Run) -> answers.Run:
+def _run(ring: RingId, run: Run) -> responses.Run:
     """The owner of a range, and the daemon that has set it."""
     return {
         **_place(ring, Range(run.start, run.stop)),
@@ -376,7 +376,7 @@ def _run(ring: RingId, run: Run) -> answers.Run:
     }
 
 
-def _pool_of(pool: Pool) -> answers.ChangedPool:
+def _pool_of(pool: Pool) -> responses.ChangedPool:
     ranges = pool.ranges
     return {
         "name": pool.name,
@@ -392,7 +392,7 @@ def _pool_of(pool: Pool) -> answers.ChangedPool:
     }
 
 
-def pool_documents(uses: Iterable[PoolUse]) -> list[answers.Pool]:
+def pool_documents(uses: Iterable[PoolUse]) -> list[responses.Pool]:
     """All pools except the automatic ones for names."""
     return [_pool(use) for use in uses if not is_automatic(use.pool)]
 
@@ -402,7 +402,7 @@ def _without_names(run: Run) -> list[Run]:
     return [run.clipped(part.start, part.stop) for part in subtract([Range(run.start, run.stop)], [NAMES])]
 
 
-def _pool(use: PoolUse) -> answers.Pool:
+def _pool(use: PoolUse) -> responses.Pool:
     blocks: dict[str, list[str]] = {}
     for block in use.blocks:
         blocks.setdefault(block.peer.name, []).append(format_range(block.family, block.range))
@@ -422,8 +422,8 @@ def _pool(use: PoolUse) -> answers.Pool:
     }
 
 
-def _routed_pool(pool: Pool) -> answers.RoutedPool:
-    ranges: list[answers.RoutedRange] = [
+def _routed_pool(pool: Pool) -> responses.RoutedPool:
+    ranges: list[responses.RoutedRange] = [
         {
             "family": int(part.family),
             "range": format_range(part.family, part.range),
@@ -443,5 +443,5 @@ def _routed_pool(pool: Pool) -> answers.RoutedPool:
     }
 
 
-def _holder(holder: KeyHolder) -> answers.Holder:
+def _holder(holder: KeyHolder) -> responses.Holder:
     return {"key": holder.key, "holder": holder.peer.name, "holder_incarnation": incarnation_of(holder.peer)}

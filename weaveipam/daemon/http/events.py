@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 from aiohttp import web
 
-from weaveipam.client import answers
+from weaveipam.client import responses
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.daemon.events import RecentEvent, RecentEvents
 from weaveipam.daemon.http.fields import Fields
@@ -35,10 +35,10 @@ async def _events(request: web.Request, query: Fields) -> web.Response:
     events = recent.after(after)
     if recent.ended and not events:
         return await reply(Refusal(Reason.NOT_READY, "the daemon is stopping"))
-    return as_json(answers.Events(events=[*map(event_document, events)], last=recent.last_id))
+    return as_json(responses.Events(events=[*map(event_document, events)], last=recent.last_id))
 
 
-def event_document(event: RecentEvent) -> answers.Event:
+def event_document(event: RecentEvent) -> responses.Event:
     """An event as JSON."""
     at = datetime.fromtimestamp(event.at, UTC)
     return {

@@ -8,9 +8,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from ring.address import Family, format_address, parse_address
-from weaveipam.client import answers
+from weaveipam.client import responses
 from weaveipam.core.protocol.requests.history import GetHistory, History
-from weaveipam.core.protocol.requests.remote import MemberAnswers
+from weaveipam.core.protocol.requests.remote import MemberResponses
 from weaveipam.core.protocol.requests.status import MemberList
 from weaveipam.core.protocol.values import MemberState, Pool
 from weaveipam.core.protocol.wording import listed
@@ -46,17 +46,21 @@ def logged_address(text: str) -> tuple[Family, int] | None:
     return None
 
 
-def gaps(query: GetHistory, replies: MemberAnswers, members: MemberList | None) -> list[answers.HistoryGap]:
+def gaps(
+    query: GetHistory, replies: MemberResponses, members: MemberList | None
+) -> list[responses.HistoryGap]:
     """What may be missing from the time of a query. `members` is None if only this daemon was asked."""
     since = {
-        each.peer.name: each.answer.since for each in replies.answers if isinstance(each.answer, History)
+        each.peer.name: each.response.since
+        for each in replies.responses
+        if isinstance(each.response, History)
     }
     departed = set(_departed(members, query.start)) - since.keys() if members else set()
     left = {member.peer.name for member in replies.silent if member.state is MemberState.LEFT}
-    asked = {each.peer.name for each in replies.answers} | {member.peer.name for member in replies.silent}
+    asked = {each.peer.name for each in replies.responses} | {member.peer.name for member in replies.silent}
     silent = asked - since.keys() - left
     late = {name: start for name, start in since.items() if start > query.start}
-    found: list[answers.HistoryGap] = []
+    found: list[responses.HistoryGap] = []
     if silent:
         detail = f"The history of {listed(sorted(silent))} is missing, because there was no response."
         found.append({"reason": "unanswered", "nodes": sorted(silent), "until": None, "detail": detail})

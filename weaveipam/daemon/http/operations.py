@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeAlias
 
 from aiohttp import web
 
-from weaveipam.client import answers
+from weaveipam.client import responses
 from weaveipam.daemon.http import parameters, schema
 from weaveipam.daemon.http.fields import NO_FIELDS, Body, Fields, Form, flag, line, query_of, text
 from weaveipam.daemon.http.scopes import SCOPE
@@ -26,7 +26,7 @@ class Operation(NamedTuple):
 
     route: str
     """The method and the path. A variable `{name:.+}` can contain slashes."""
-    answer: object
+    response: object
     """The type of its JSON. `str`: plain text."""
     description: str
     """The first sentence is the summary."""
@@ -76,7 +76,7 @@ _POOL_KEEPS = {
 _ALLOCATIONS = {
     "allocate": Operation(
         "POST /v1/allocations",
-        answers.Allocation,
+        responses.Allocation,
         "Allocate addresses. If the key already has an allocation, that allocation is returned and"
         " its `ttl` restarts, so it is safe to repeat the request.",
         {
@@ -91,14 +91,14 @@ _ALLOCATIONS = {
     ),
     "list_allocations": Operation(
         "GET /v1/allocations",
-        list[answers.Allocation],
+        list[responses.Allocation],
         "List this daemon's allocations.",
         {"pool": schema.FILTERS["pool"]},
         refusals=(404,),
     ),
     "release": Operation(
         "DELETE /v1/allocations/{key:.+}",
-        answers.Released,
+        responses.Released,
         "Release a key's addresses on this daemon. The request also succeeds if the key has none"
         " here. For a cluster-wide key, which another daemon may hold, use `DELETE"
         " /v1/cluster/keys/{key}`.",
@@ -108,14 +108,14 @@ _ALLOCATIONS = {
     ),
     "release_address": Operation(
         "DELETE /v1/allocations",
-        answers.Released,
+        responses.Released,
         "Release the allocation that contains an address.",
         _BY_ADDRESS,
         refusals=(404, 409),
     ),
     "look_up": Operation(
         "GET /v1/lookup/{subject:.+}",
-        answers.Finding,
+        responses.Finding,
         "Look up a key or an address on this daemon.",
         {"network": schema.NETWORK},
         variables={"subject": schema.KEY.about(f"An address or a key. {_SLASHES}")},
@@ -123,7 +123,7 @@ _ALLOCATIONS = {
     ),
     "follow_allocations": Operation(
         "GET /v1/changes",
-        answers.AllocationChanges,
+        responses.AllocationChanges,
         "Watch this daemon's allocations for changes. Without `after`, the response contains only the"
         " current position. The request fails with `conflict` if the daemon has restarted, or if you"
         " are more than 10,000 changes behind.",
@@ -134,7 +134,7 @@ _ALLOCATIONS = {
 _CLUSTER = {
     "look_up_in_cluster": Operation(
         "GET /v1/cluster/lookup/{subject:.+}",
-        answers.ClusterFinding,
+        responses.ClusterFinding,
         "Look up an address, a key or a pod on all members.",
         {
             "network": schema.NETWORK.about(
@@ -147,7 +147,7 @@ _CLUSTER = {
     ),
     "get_history": Operation(
         "GET /v1/cluster/history/{subject:.+}",
-        answers.History,
+        responses.History,
         "List the current and past allocations of an address, key, pod, Service or container.",
         {
             "at": parameters.TIME.about("Return only allocations that existed during this second."),
@@ -165,7 +165,7 @@ _CLUSTER = {
     ),
     "list_cluster_allocations": Operation(
         "GET /v1/cluster/allocations",
-        answers.ClusterAllocations,
+        responses.ClusterAllocations,
         "List the allocations of all members. A long list is streamed in a single response.",
         {
             **{name: schema.FILTERS[name] for name in ("pool", "network", "namespace", "label")},
@@ -180,7 +180,7 @@ _CLUSTER = {
     ),
     "release_at_member": Operation(
         "DELETE /v1/cluster/allocations/{key:.+}",
-        answers.ClusterReleased,
+        responses.ClusterReleased,
         "Release a key's addresses on a given member.",
         {**_BY_KEY, **_AT_MEMBER},
         variables=_KEY,
@@ -188,14 +188,14 @@ _CLUSTER = {
     ),
     "release_address_at_member": Operation(
         "DELETE /v1/cluster/allocations",
-        answers.ClusterReleased,
+        responses.ClusterReleased,
         "Release the allocation that contains an address on a given member.",
         {**_BY_ADDRESS, **_AT_MEMBER},
         refusals=(404, 409),
     ),
     "release_anywhere": Operation(
         "DELETE /v1/cluster/keys/{key:.+}",
-        answers.ClusterReleased,
+        responses.ClusterReleased,
         "Release an allocation without specifying its member. Without `address`, the request releases"
         " this daemon's key, or else the cluster-wide key.",
         {
@@ -208,13 +208,13 @@ _CLUSTER = {
     ),
     "list_cluster_pools": Operation(
         "GET /v1/cluster/pools",
-        answers.ClusterPools,
+        responses.ClusterPools,
         "Show the cluster-wide usage of each pool.",
         _MEMBERS,
     ),
     "check_cluster": Operation(
         "GET /v1/cluster/check",
-        answers.ClusterCheck,
+        responses.ClusterCheck,
         "List the state and the problems of all members. Each member first inspects its network again.",
         {
             **_MEMBERS,
@@ -223,24 +223,24 @@ _CLUSTER = {
     ),
     "audit_cluster": Operation(
         "GET /v1/cluster/audit",
-        list[answers.KubernetesFinding],
+        list[responses.KubernetesFinding],
         "Compare the addresses that Kubernetes reports for pods and Services with the allocations of all"
         " members. The daemon lists all pods for this. Without Kubernetes, the result is empty.",
         _MEMBERS,
     ),
     "probe_cluster": Operation(
         "POST /v1/cluster/probe",
-        answers.ClusterCheck,
+        responses.ClusterCheck,
         "Check all members and the network paths between them. Each member probes several others of"
         " its own choice, which takes up to 20 seconds.",
         _MEMBERS,
     ),
 }
 _POOLS = {
-    "list_pools": Operation("GET /v1/pools", list[answers.Pool], "List the pools."),
+    "list_pools": Operation("GET /v1/pools", list[responses.Pool], "List the pools."),
     "create_pool": Operation(
         "POST /v1/pools",
-        answers.PoolChanged,
+        responses.PoolChanged,
         'Create a pool. It is safe to repeat the request. With a prefix length such as `"ranges":'
         ' "/26"`, and `parent` or `selector`, the pool gets a free block of another pool.',
         _POOL_KEEPS,
@@ -249,7 +249,7 @@ _POOLS = {
     ),
     "replace_pool": Operation(
         "PUT /v1/pools/{name}",
-        answers.PoolChanged,
+        responses.PoolChanged,
         "Replace all settings of a pool. `name`, `network`, `kind` and `disabled` keep their values"
         " if the body omits them.",
         _POOL_CHANGE,
@@ -259,7 +259,7 @@ _POOLS = {
     ),
     "change_pool": Operation(
         "PATCH /v1/pools/{name}",
-        answers.PoolChanged,
+        responses.PoolChanged,
         "Change some settings of a pool. The settings apply to all its ranges, and `null` resets a"
         " setting to its default. The entries of `labels`, `preallocate` and `dns` are merged"
         " individually. If the body contains `ranges`, repeat the settings that belong to them, such"
@@ -271,7 +271,7 @@ _POOLS = {
     ),
     "delete_pool": Operation(
         "DELETE /v1/pools/{name}",
-        answers.PoolChanged,
+        responses.PoolChanged,
         "Delete a pool. The request also succeeds if the pool does not exist.",
         _POOL_CHANGE,
         variables=_POOL,
@@ -279,7 +279,7 @@ _POOLS = {
     ),
     "disable_pool": Operation(
         "POST /v1/pools/{name}/disable",
-        answers.PoolChanged,
+        responses.PoolChanged,
         "Stop allocating from a pool. Existing allocations are kept.",
         _POOL_KEEPS,
         variables=_POOL,
@@ -287,7 +287,7 @@ _POOLS = {
     ),
     "enable_pool": Operation(
         "POST /v1/pools/{name}/enable",
-        answers.PoolChanged,
+        responses.PoolChanged,
         "Resume allocating from a pool.",
         _POOL_KEEPS,
         variables=_POOL,
@@ -295,15 +295,15 @@ _POOLS = {
     ),
     "follow_pools": Operation(
         "GET /v1/changes/pools",
-        answers.PoolChanges,
+        responses.PoolChanges,
         "List the pools that have changed. The request returns immediately, and its cost does not"
         " depend on the total number of pools.",
         {"after": parameters.POSITION.about("`last` from the previous response, or `0` at first.").like("0")},
     ),
-    "list_networks": Operation("GET /v1/networks", list[answers.Network], "List the networks."),
+    "list_networks": Operation("GET /v1/networks", list[responses.Network], "List the networks."),
     "create_network": Operation(
         "POST /v1/networks",
-        answers.NetworkChanged,
+        responses.NetworkChanged,
         "Create a network. The request also succeeds if the network exists.",
         _DECISION,
         schema.NEW_NETWORK,
@@ -311,7 +311,7 @@ _POOLS = {
     ),
     "delete_network": Operation(
         "DELETE /v1/networks/{name}",
-        answers.NetworkChanged,
+        responses.NetworkChanged,
         "Delete a network. The request also succeeds if the network does not exist, and fails with"
         " `in-use` while the network has pools.",
         _DECISION,
@@ -320,72 +320,72 @@ _POOLS = {
     ),
 }
 _STATE = {
-    "get_status": Operation("GET /v1/status", answers.Status, "Show the state of this daemon."),
+    "get_status": Operation("GET /v1/status", responses.Status, "Show the state of this daemon."),
     "list_runs": Operation(
         "GET /v1/ring",
-        list[answers.Run],
+        list[responses.Run],
         "List the address ranges and their owners.",
         {"network": line("Return only this network.", absent=None), "family": parameters.FAMILY},
         refusals=(404,),
     ),
     "check": Operation(
         "GET /v1/check",
-        list[answers.Problem],
+        list[responses.Problem],
         "List this daemon's problems. The list is empty if there are none.",
     ),
     "list_conflicts": Operation(
-        "GET /v1/conflicts", answers.Conflicts, "List the address conflicts that this daemon knows of."
+        "GET /v1/conflicts", responses.Conflicts, "List the address conflicts that this daemon knows of."
     ),
     "resolve_conflict": Operation(
         "POST /v1/conflicts/resolve",
-        answers.Resolution,
+        responses.Resolution,
         "Show who owns a range. The request changes nothing.",
         body=schema.RESOLUTION,
         refusals=(404, 409),
     ),
     "list_events": Operation(
         "GET /v1/events",
-        answers.Events,
+        responses.Events,
         "List this daemon's latest events, up to 1,000.",
         {"after": parameters.EVENT_ID, "wait": parameters.WAIT_FOR_NEWS},
     ),
     "get_health": Operation(
         "GET /healthz",
-        answers.Health,
+        responses.Health,
         "Check whether the daemon is healthy (liveness). A healthy daemon is not necessarily ready.",
         is_public=True,
     ),
     "get_readiness": Operation(
         "GET /readyz",
-        answers.Readiness,
+        responses.Readiness,
         "Check whether the daemon can allocate addresses (readiness). If it cannot, the response has"
         " status 503 and gives the reason.",
         is_public=True,
     ),
     "get_metrics": Operation("GET /metrics", str, "Get the Prometheus metrics.", is_public=True),
-    "get_openapi": Operation("GET /v1/openapi.json", answers.OpenApi, "Get this OpenAPI document."),
+    "get_openapi": Operation("GET /v1/openapi.json", responses.OpenApi, "Get this OpenAPI document."),
 }
 _ROUTING = {
     "get_routes": Operation(
         "GET /v1/routes",
-        answers.RoutingView,
+        responses.RoutingView,
         "Show which member owns which addresses, for programs that manage routes.",
         {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_NEWS, "pools": parameters.POOL_NAMES},
     ),
     "get_announcements": Operation(
         "GET /v1/announcements",
-        answers.Announcements,
+        responses.Announcements,
         "Show which node announces each Service address. Every daemon reports the whole cluster.",
         {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_NEWS, "links": parameters.LINKS},
     ),
 }
 _MEMBERSHIP = {
     "list_members": Operation(
-        "GET /v1/members", list[answers.Member], "List the members that this daemon knows of."
+        "GET /v1/members", list[responses.Member], "List the members that this daemon knows of."
     ),
     "remove_member": Operation(
         "POST /v1/peers/{name}/remove",
-        answers.RollCall,
+        responses.RollCall,
         "Remove a daemon that is permanently gone. Repeat the request until the daemon is listed in"
         " `removed`, and not in `awaited`.",
         body=schema.REMOVAL,
@@ -393,40 +393,40 @@ _MEMBERSHIP = {
         refusals=(404, 409),
     ),
     "get_decisions": Operation(
-        "GET /v1/decisions", answers.RollCall, "Show the progress of removals and pool changes."
+        "GET /v1/decisions", responses.RollCall, "Show the progress of removals and pool changes."
     ),
     "replace_electors": Operation(
         "POST /v1/electors/replace",
-        answers.RollCall,
+        responses.RollCall,
         "Replace electors (voting members), before a majority of them is shut down.",
         body=schema.ELECTORS,
         refusals=(404, 409),
     ),
     "get_departure": Operation(
         "GET /v1/leave",
-        answers.Departure,
+        responses.Departure,
         "Show which members would receive the addresses, or what a leave is waiting for.",
     ),
     "leave": Operation(
         "POST /v1/leave",
-        answers.Departure,
+        responses.Departure,
         "Start leaving the cluster. The request fails with `conflict` if something prevents the leave.",
         refusals=(409,),
     ),
-    "cancel_leave": Operation("DELETE /v1/leave", answers.Departure, "Cancel a leave.", refusals=(409,)),
+    "cancel_leave": Operation("DELETE /v1/leave", responses.Departure, "Cancel a leave.", refusals=(409,)),
     "join": Operation(
-        "POST /v1/join", answers.Status, "Rejoin the cluster after a leave on Kubernetes.", refusals=(409,)
+        "POST /v1/join", responses.Status, "Rejoin the cluster after a leave on Kubernetes.", refusals=(409,)
     ),
 }
 _CONFIGURATION = {
     "get_configuration": Operation(
         "GET /v1/config",
-        answers.Configuration,
+        responses.Configuration,
         "Show the options and the pools. Encryption keys are never shown.",
     ),
     "reload": Operation(
         "POST /v1/reload",
-        answers.Reload,
+        responses.Reload,
         "Reload the configuration. If it has errors, the request fails with `invalid` and lists them"
         " in `errors`.",
         {**_DECISION, "dry_run": flag("Whether to only show the changes, without applying them.")},
@@ -434,12 +434,12 @@ _CONFIGURATION = {
     ),
     "list_keys": Operation(
         "GET /v1/keyring",
-        list[answers.Key],
+        list[responses.Key],
         "List the gossip encryption keys, starting with the active key.",
     ),
     "add_key": Operation(
         "POST /v1/keyring/keys",
-        list[answers.Key],
+        list[responses.Key],
         "Accept an additional encryption key.",
         body=schema.NEW_KEY,
         refusals=(404, 409),
@@ -447,7 +447,7 @@ _CONFIGURATION = {
     ),
     "use_key": Operation(
         "PUT /v1/keyring/used",
-        list[answers.Key],
+        list[responses.Key],
         "Choose the key that encrypts outgoing packets.",
         body=schema.KEY_CHOICE,
         refusals=(404, 409),
@@ -455,7 +455,7 @@ _CONFIGURATION = {
     ),
     "remove_key": Operation(
         "DELETE /v1/keyring/keys/{id}",
-        list[answers.Key],
+        list[responses.Key],
         "Stop accepting an encryption key.",
         variables={"id": text("The ID of the key.")},
         refusals=(404, 409),
@@ -463,17 +463,17 @@ _CONFIGURATION = {
     ),
     "reload_keys": Operation(
         "POST /v1/keyring/reload",
-        list[answers.Key],
+        list[responses.Key],
         "Reload the key file.",
         refusals=(404, 409),
         is_local=True,
     ),
     "list_tokens": Operation(
-        "GET /v1/tokens", list[answers.Token], "List the named tokens.", refusals=(404,), is_local=True
+        "GET /v1/tokens", list[responses.Token], "List the named tokens.", refusals=(404,), is_local=True
     ),
     "create_token": Operation(
         "POST /v1/tokens",
-        answers.Token,
+        responses.Token,
         "Create a token for this daemon's HTTP port.",
         body=schema.NEW_TOKEN,
         refusals=(404, 409),
@@ -481,7 +481,7 @@ _CONFIGURATION = {
     ),
     "revoke_token": Operation(
         "DELETE /v1/tokens/{name}",
-        list[answers.Token],
+        list[responses.Token],
         "Revoke a token. Its requests in progress are aborted.",
         variables={"name": text("The name of the token.")},
         refusals=(404,),
@@ -491,7 +491,7 @@ _CONFIGURATION = {
 _INTERNAL = {
     "restore_allocations": Operation(
         "POST /v1/cluster/restore",
-        answers.Restored,
+        responses.Restored,
         "Restore allocations from a backup on a member. Holds, `disabled` and `node_limit` do not apply.",
         {
             "node": schema.DAEMON.about("The member. Without claims, the default is to probe all members."),
@@ -505,14 +505,14 @@ _INTERNAL = {
     ),
     "list_replicas": Operation(
         "GET /v1/cluster/replicas",
-        list[answers.Allocation],
+        list[responses.Allocation],
         "List the durable allocations and sticky names of a member, as a quorum of the electors stores them.",
         {"node": schema.DAEMON.about("The member, which may be down.").required(), **_MEMBERS},
         is_internal=True,
     ),
     "report_node": Operation(
         "POST /v1/announcements",
-        answers.Announcements,
+        responses.Announcements,
         "Report the node's interfaces and the results of its probes. The daemon publishes the report"
         " to all members.",
         body=Body("NodeReport"),
@@ -520,7 +520,7 @@ _INTERNAL = {
     ),
     "report_unserved": Operation(
         "PUT /v1/controller/problems",
-        list[answers.Problem],
+        list[responses.Problem],
         "Report the objects that the controller cannot serve. Checks of this daemon list them for a minute.",
         body=schema.CONTROLLER_REPORT,
         refusals=(404,),
@@ -529,7 +529,7 @@ _INTERNAL = {
     ),
     "report_netbox": Operation(
         "PUT /v1/netbox/problems",
-        list[answers.Problem],
+        list[responses.Problem],
         "Replace the problems of `weaveipam netbox sync`. This daemon's checks list them until they expire.",
         body=schema.NETBOX_REPORT,
         refusals=(404,),

@@ -9,7 +9,7 @@ from ipaddress import ip_interface, ip_network
 
 from ring.address import Family
 from weaveipam.client.documents import MEMBERS_WAIT_S
-from weaveipam.core.protocol.abilities import Link
+from weaveipam.core.protocol.node_profile import Link
 from weaveipam.core.protocol.values import NAME_CHARACTERS_MAX
 from weaveipam.daemon.http.fields import Field, Fields, flag, line, seconds, text
 

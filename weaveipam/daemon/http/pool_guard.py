@@ -13,7 +13,7 @@ from ring.address import Family
 from weaveipam.client.documents import MEMBERS_WAIT_S
 from weaveipam.client.names import place_of
 from weaveipam.core.protocol.keys import OWN_PREFIXES
-from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal, Request
+from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     Allocations,
@@ -22,7 +22,7 @@ from weaveipam.core.protocol.requests.allocation import (
     Released,
     Want,
 )
-from weaveipam.core.protocol.requests.remote import AskMembers, MemberAnswer, MemberAnswers
+from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponse, MemberResponses
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import Allocation
@@ -37,7 +37,7 @@ _NO_ADDRESS = (Family.V6, 0)
 def guarded(ask: Ask) -> Ask:
     """As `ask`, within the scope of the running request. It can raise ForbiddenError."""
 
-    async def ask_in_scope(request: Request) -> Answer:
+    async def ask_in_scope(request: Request) -> Response:
         if (scope := SCOPE.get()) is not None:
             match request:
                 case Allocate():
@@ -56,7 +56,7 @@ class _Guard:
     ask: Ask
     scope: Scope
 
-    async def allocate(self, request: Allocate) -> Answer:
+    async def allocate(self, request: Allocate) -> Response:
         name = sticky_name_of(request)
         self._check_key(request.key)
         self._check_key(name)
@@ -67,8 +67,8 @@ class _Guard:
         if name and not existing:
             query = GetAllocations(address=place_of(name), network=request.network)
             found = await self.ask(AskMembers(query, wait_s=MEMBERS_WAIT_S))
-            if isinstance(found, MemberAnswers):
-                existing = [held for member in found.answers for held in _listed(member.answer)]
+            if isinstance(found, MemberResponses):
+                existing = [held for member in found.responses for held in _listed(member.response)]
         for held in existing:
             self._check(held)
         return await self.ask(replace(request, wants=tuple(wants)))
@@ -95,7 +95,7 @@ class _Guard:
         pools = tuple(dict.fromkeys((*want.pools, *own))) or self.scope.pools
         return replace(want, pools=pools, selector="", fallback=False)
 
-    async def release(self, request: Release) -> Answer:
+    async def release(self, request: Release) -> Response:
         found = await answer_of(self.ask, self._query(request), Allocations)
         exactly = self._exactly(request, found)
         if exactly is None and request.key is None:
@@ -104,22 +104,26 @@ class _Guard:
             names = " or ".join(peer.name for peer in found.elsewhere)
             return Refusal(Reason.NOT_OWNER, f"{names} has this address. Release it there.")
         # Also if the key has nothing, since a daemon that leaves says where the key is now.
-        answer = await self.ask(exactly or replace(request, address=_NO_ADDRESS))
-        return Released(()) if isinstance(answer, Refusal) and answer.reason is Reason.NOT_FOUND else answer
+        response = await self.ask(exactly or replace(request, address=_NO_ADDRESS))
+        return (
+            Released(())
+            if isinstance(response, Refusal) and response.reason is Reason.NOT_FOUND
+            else response
+        )
 
-    async def release_at(self, members: AskMembers, request: Release) -> Answer:
-        found = await answer_of(self.ask, replace(members, request=self._query(request)), MemberAnswers)
-        answers: list[MemberAnswer] = []
+    async def release_at(self, members: AskMembers, request: Release) -> Response:
+        found = await answer_of(self.ask, replace(members, request=self._query(request)), MemberResponses)
+        responses: list[MemberResponse] = []
         silent = found.silent
-        for member in found.answers:
-            if not isinstance(member.answer, Allocations):
-                answers.append(member)
-            elif exactly := self._exactly(request, member.answer):
+        for member in found.responses:
+            if not isinstance(member.response, Allocations):
+                responses.append(member)
+            elif exactly := self._exactly(request, member.response):
                 at_member = AskMembers(exactly, (member.peer.name,), members.wait_s)
-                done = await answer_of(self.ask, at_member, MemberAnswers)
-                answers += done.answers
+                done = await answer_of(self.ask, at_member, MemberResponses)
+                responses += done.responses
                 silent += done.silent
-        return MemberAnswers(tuple(answers), silent)
+        return MemberResponses(tuple(responses), silent)
 
     def _query(self, request: Release) -> GetAllocations:
         self._check_key(request.key or "")
@@ -144,5 +148,5 @@ class _Guard:
             raise self.scope.refusal(f"keys and names such as {key} belong to weaveipam itself")
 
 
-def _listed(answer: object) -> tuple[Allocation, ...]:
-    return answer.allocations if isinstance(answer, Allocations) else ()
+def _listed(response: object) -> tuple[Allocation, ...]:
+    return response.allocations if isinstance(response, Allocations) else ()

@@ -20,7 +20,7 @@ from weaveipam.config.pool_settings import name_problem
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.tables import Table
 from weaveipam.core.protocol.nesting import PrefixKind
-from weaveipam.core.protocol.requests import Answer, Ask, Reason, Refusal
+from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
@@ -64,21 +64,21 @@ class _Handlers:
         create = self._create if length is None else functools.partial(self._carve, length)
         return await reply(await create(settings, wait_s))
 
-    async def _create(self, settings: Mapping[str, Any], wait_s: float) -> Answer:
+    async def _create(self, settings: Mapping[str, Any], wait_s: float) -> Response:
         with _refusing():
             # In a thread, so that other clients are served meanwhile.
             pool = await asyncio.to_thread(_holding, parse_pool, settings)
-        answer = await self.ask(ChangePool(pool.name, None, pool, wait_s=wait_s))
-        if isinstance(answer, Refusal) and answer.reason is Reason.CONFLICT:
+        response = await self.ask(ChangePool(pool.name, None, pool, wait_s=wait_s))
+        if isinstance(response, Refusal) and response.reason is Reason.CONFLICT:
             current = await self._current(pool.name)
             if current is not None and await asyncio.to_thread(_has_settings, current, settings):
                 return await self.ask(ChangePool(pool.name, None, current, wait_s=wait_s))
-        return answer
+        return response
 
-    async def _carve(self, length: int, settings: Mapping[str, Any], wait_s: float) -> Answer:
+    async def _carve(self, length: int, settings: Mapping[str, Any], wait_s: float) -> Response:
         """Creates a pool on a free block of another pool."""
         wanted = block_request(settings, length, wait_s)
-        answer: Answer = Refusal(Reason.IN_USE, "")
+        response: Response = Refusal(Reason.IN_USE, "")
         for _ in range(LOOKS_MAX):
             current = await self._current(wanted.key)
             if current is not None:
@@ -87,10 +87,10 @@ class _Handlers:
             if not isinstance(found, Allocated):
                 return found
             (block,) = found.allocation.addresses
-            answer = await self._create(table_of(settings, block.family, block.range), wait_s)
-            if not isinstance(answer, Refusal) or answer.reason not in {Reason.IN_USE, Reason.CONFLICT}:
+            response = await self._create(table_of(settings, block.family, block.range), wait_s)
+            if not isinstance(response, Refusal) or response.reason not in {Reason.IN_USE, Reason.CONFLICT}:
                 break  # otherwise a part of the block was taken meanwhile
-        return answer
+        return response
 
     async def replace(self, request: web.Request, query: Fields) -> web.Response:
         """Replaces all settings of a pool."""
@@ -149,11 +149,11 @@ class _Handlers:
         return await self._current(name, wait_s), max(0.0, deadline - clock())
 
     async def _current(self, name: str, wait_s: float = 0.0) -> Pool | None:
-        answer = await self.ask(GetPools((name,), wait_s))
-        if isinstance(answer, Refusal):
-            raise NodeRefusalError(answer)
-        assert isinstance(answer, PoolList)
-        return next((use.pool for use in answer.pools if use.pool.name == name), None)
+        response = await self.ask(GetPools((name,), wait_s))
+        if isinstance(response, Refusal):
+            raise NodeRefusalError(response)
+        assert isinstance(response, PoolList)
+        return next((use.pool for use in response.pools if use.pool.name == name), None)
 
     async def _unknown(self, name: str) -> web.Response:
         """The refusal for a pool that does not exist, or of a daemon that belongs to no cluster yet."""

@@ -19,9 +19,9 @@ from weaveipam.client.async_transport import session_for
 from weaveipam.client.endpoint import Endpoint
 from weaveipam.daemon.http.application import problems
 from weaveipam.daemon.http.connections import attended
-from weaveipam.daemon.http.page import Login, routes
 from weaveipam.daemon.http.replies import problem_reply
 from weaveipam.daemon.http.scopes import WRITING_PARAMETER
+from weaveipam.daemon.http.web_ui import Login, routes
 
 ANSWER_S = 60.0
 """Seconds until the daemon begins to answer. A request can say how long other members have."""

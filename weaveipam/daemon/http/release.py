@@ -6,12 +6,12 @@ from functools import partial
 
 from aiohttp import web
 
-from weaveipam.client import answers
+from weaveipam.client import responses
 from weaveipam.client.names import place_of
 from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
-from weaveipam.core.protocol.requests.remote import AskMembers, MemberAnswers
+from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.cluster import released_document
 from weaveipam.daemon.http.documents import allocation_document
@@ -35,26 +35,26 @@ async def _handle(ask: Ask, request: web.Request, asked: Fields) -> web.Response
             raise
         here = ()
     if here:
-        return as_json(answers.ClusterReleased(released=[*map(allocation_document, here)], unanswered=[]))
+        return as_json(responses.ClusterReleased(released=[*map(allocation_document, here)], unanswered=[]))
     return as_json(await _release_elsewhere(ask, release, asked["wait"]))
 
 
-async def _release_elsewhere(ask: Ask, release: Release, wait_s: float) -> answers.ClusterReleased:
+async def _release_elsewhere(ask: Ask, release: Release, wait_s: float) -> responses.ClusterReleased:
     """Finds the member by the address, or else by the name of a cluster-wide key."""
     address = release.address or place_of(cluster_name(release.key or ""))
     query = GetAllocations(address=address, network=release.network)
     found = await ask(AskMembers(query, wait_s=wait_s))
-    if not isinstance(found, MemberAnswers):  # there is no cluster yet, or no longer
+    if not isinstance(found, MemberResponses):  # there is no cluster yet, or no longer
         if release.address is not None and isinstance(found, Refusal):
             raise NodeRefusalError(found)
-        found = MemberAnswers((), ())
+        found = MemberResponses((), ())
     holders = tuple(
         member.peer.name
-        for member in found.answers
-        if isinstance(member.answer, Allocations)
-        if any(allocation.key == release.key for allocation in member.answer.allocations)
+        for member in found.responses
+        if isinstance(member.response, Allocations)
+        if any(allocation.key == release.key for allocation in member.response.allocations)
     )
     if not holders:
         return {**released_document(found), "released": []}
     exactly = Release(release.key, address, release.network)
-    return released_document(await answer_of(ask, AskMembers(exactly, holders, wait_s), MemberAnswers))
+    return released_document(await answer_of(ask, AskMembers(exactly, holders, wait_s), MemberResponses))

@@ -13,12 +13,12 @@ from typing import Any, TypeVar
 
 from aiohttp import web
 
-from weaveipam.client import answers
-from weaveipam.core.protocol.requests import Answer, Ask, Refusal, Request
+from weaveipam.client import responses
+from weaveipam.core.protocol.requests import Ask, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocations
 from weaveipam.core.protocol.requests.pools import PoolChanged, PoolList
 from weaveipam.core.protocol.requests.status import Status
-from weaveipam.daemon.http.documents import allocation_document, answer_document, pool_documents, problem
+from weaveipam.daemon.http.documents import allocation_document, pool_documents, problem, response_document
 from weaveipam.daemon.paging import pieces
 
 T = TypeVar("T")
@@ -43,28 +43,28 @@ class NodeRefusalError(Exception):
 
 async def answer_of(ask: Ask, request: Request, kind: type[T]) -> T:
     """The node's answer to a request. Raises NodeRefusalError."""
-    answer = await ask(request)
-    if isinstance(answer, Refusal):
-        raise NodeRefusalError(answer)
-    assert isinstance(answer, kind), answer
-    return answer
+    response = await ask(request)
+    if isinstance(response, Refusal):
+        raise NodeRefusalError(response)
+    assert isinstance(response, kind), response
+    return response
 
 
-async def reply(answer: Answer) -> web.Response:
+async def reply(response: Response) -> web.Response:
     """The response for an answer."""
-    if isinstance(answer, Allocations) and len(answer.allocations) > AT_ONCE:
-        held, left_s, at = answer.allocations, answer.expires_in_s, datetime.now(UTC)
+    if isinstance(response, Allocations) and len(response.allocations) > AT_ONCE:
+        held, left_s, at = response.allocations, response.expires_in_s, datetime.now(UTC)
         return long_reply(
             range(len(held)),
             lambda some: [allocation_document(held[n], left_s[n] if left_s else None, at) for n in some],
         )
-    if isinstance(answer, Status | PoolList) and len(answer.pools) > AT_ONCE:
-        around = answer_document(replace(answer, pools=()))
-        return long_reply(answer.pools, pool_documents, around if isinstance(around, dict) else None)
-    if isinstance(answer, Status | PoolList | PoolChanged):
+    if isinstance(response, Status | PoolList) and len(response.pools) > AT_ONCE:
+        around = response_document(replace(response, pools=()))
+        return long_reply(response.pools, pool_documents, around if isinstance(around, dict) else None)
+    if isinstance(response, Status | PoolList | PoolChanged):
         # In a thread, because writing thousands of ranges takes long, and other clients wait for the daemon.
-        return await asyncio.to_thread(_response, answer)
-    return _response(answer)
+        return await asyncio.to_thread(_response, response)
+    return _response(response)
 
 
 def long_reply(
@@ -92,10 +92,10 @@ def long_reply(
     return web.Response(body=body(), content_type="application/json", charset="utf-8")
 
 
-def _response(answer: Answer) -> web.Response:
-    if isinstance(answer, Refusal):
-        return problem_reply(problem(answer))
-    return as_json(answer_document(answer))
+def _response(response: Response) -> web.Response:
+    if isinstance(response, Refusal):
+        return problem_reply(problem(response))
+    return as_json(response_document(response))
 
 
 def versioned(text: str) -> tuple[str, bytes]:
@@ -104,7 +104,7 @@ def versioned(text: str) -> tuple[str, bytes]:
     return version, f'{text[:-1]}, "version": "{version}"}}'.encode()
 
 
-def problem_reply(document: answers.Refusal, headers: dict[str, str] | None = None) -> web.Response:
+def problem_reply(document: responses.Refusal, headers: dict[str, str] | None = None) -> web.Response:
     """The response with a problem document."""
     status = document["status"]
     if status == web.HTTPServiceUnavailable.status_code:

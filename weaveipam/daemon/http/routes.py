@@ -16,7 +16,7 @@ from aiohttp import web
 
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
-from weaveipam.daemon.http.documents import answer_document
+from weaveipam.daemon.http.documents import response_document
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import reply, versioned
@@ -41,7 +41,7 @@ def routes(ask: Ask) -> list[web.RouteDef]:
 class _Written(NamedTuple):
     """An answer and its text."""
 
-    answer: RoutingView
+    response: RoutingView
     version: str
     body: bytes
 
@@ -59,13 +59,13 @@ class _Handlers:
         until = loop.time() + wait_s
         while True:
             looked_at = loop.time()
-            answer = await self._ask(wanted)
-            if not isinstance(answer, RoutingView):
-                return await reply(answer)
+            response = await self._ask(wanted)
+            if not isinstance(response, RoutingView):
+                return await reply(response)
             written = self._written.get(wanted)
-            is_news = written is None or written.answer is not answer
+            is_news = written is None or written.response is not response
             if written is None or is_news:
-                written = await self._write(wanted, answer)
+                written = await self._write(wanted, response)
             if written.version != query["after"] or loop.time() >= until:
                 return web.Response(body=written.body, content_type="application/json")
             if is_news:
@@ -75,10 +75,10 @@ class _Handlers:
                     await turned()
                     await asyncio.sleep(looked_at + LOOK_S - loop.time())
 
-    async def _write(self, wanted: GetRouting, answer: RoutingView) -> _Written:
+    async def _write(self, wanted: GetRouting, response: RoutingView) -> _Written:
         """Converts an answer to text, once for all clients."""
         # In a thread, because writing thousands of ranges takes long, and other clients wait for the daemon.
-        written = await asyncio.to_thread(_write, answer)
+        written = await asyncio.to_thread(_write, response)
         if len(self._written) >= WRITTEN_MAX:
             self._written.clear()
         self._written[wanted] = written
@@ -89,5 +89,5 @@ async def _at_any_time() -> None:
     """Never signals a change, for applications without the key above."""
 
 
-def _write(answer: RoutingView) -> _Written:
-    return _Written(answer, *versioned(json.dumps(answer_document(answer), sort_keys=True)))
+def _write(response: RoutingView) -> _Written:
+    return _Written(response, *versioned(json.dumps(response_document(response), sort_keys=True)))

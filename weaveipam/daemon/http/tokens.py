@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from weaveipam.client import answers
+from weaveipam.client import responses
 from weaveipam.config.file_formats import parse_body
 from weaveipam.core.protocol.reports import Report
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
@@ -43,7 +43,7 @@ class Token(NamedTuple):
     sha256: str
     """Of the secret. That has 256 random bits, so a slow hash would add nothing."""
 
-    def document(self) -> answers.Token:
+    def document(self) -> responses.Token:
         """The token in answers."""
         scope = "allocate" if self.pools else "read"
         return {"name": self.name, "scope": scope, "pools": list(self.pools), "created": self.created}
@@ -177,7 +177,7 @@ def routes(ask: Ask, tokens: Tokens) -> list[web.RouteDef]:
         for pool in pools:  # refused if there is no such pool
             await answer_of(ask, GetAllocations(pool, key=name), Allocations)
         token, secret = await asyncio.shield(tokens.create(name, pools))
-        return as_json(answers.Token({**token.document(), "token": secret}))
+        return as_json(responses.Token({**token.document(), "token": secret}))
 
     async def revoke(request: web.Request, query: Fields) -> web.Response:
         await asyncio.shield(tokens.revoke(request.match_info["name"]))

@@ -58,7 +58,7 @@ class LeftoverCheck:
         self._report = report
         identity = identity_record(records)
         self._owner = config.name if identity is None else identity.peer.name
-        self._cluster = next((cluster_id(it.birth).hex() for it in records if isinstance(it, Born)), "")
+        self._cluster = next((cluster_id(it.genesis).hex() for it in records if isinstance(it, Born)), "")
         self._present = origin_of_pod(access)
         recorded = read_origin(config.data_dir)
         has_left = recorded is not None and any(isinstance(record, Left) for record in records)

@@ -15,7 +15,7 @@ from dataclasses import replace
 
 from ring.address import format_range, parse_address
 from weaveipam.core.protocol.refusals import Cause
-from weaveipam.core.protocol.requests import Answer, Ask, Refusal
+from weaveipam.core.protocol.requests import Ask, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocations, GetAllocations
 from weaveipam.core.protocol.requests.status import Forming, GetForming, GetServicePools, ServicePools
 from weaveipam.core.protocol.values import OF_SERVICES, Pool
@@ -49,14 +49,14 @@ class ServicePledge:
         self._has_pledged = False
         """Whether this process has sent a pledge. The write may have succeeded even without a response."""
 
-    async def allocate(self, request: Allocate) -> Answer:
+    async def allocate(self, request: Allocate) -> Response:
         """Passes a request to the node. The first other use of a Service pool waits for the API server."""
         while True:
-            answer = await self._ask(replace(request, shared_pools=self._shared))
-            if not isinstance(answer, Refusal) or answer.cause is not Cause.SERVICE_POOL:
-                return answer
-            if obstacle := await self._share(answer.subject, max(request.wait_s, PATIENCE_MIN_S)):
-                return replace(answer, detail=f"{answer.detail}: {obstacle}")
+            response = await self._ask(replace(request, shared_pools=self._shared))
+            if not isinstance(response, Refusal) or response.cause is not Cause.SERVICE_POOL:
+                return response
+            if obstacle := await self._share(response.subject, max(request.wait_s, PATIENCE_MIN_S)):
+                return replace(response, detail=f"{response.detail}: {obstacle}")
 
     async def _share(self, name: str, wait_s: float) -> str:
         """Marks a pool as shared, and waits until all its Services have allocations. Returns the obstacle."""
@@ -147,15 +147,15 @@ class ServicePledge:
         )
 
     async def _list_pools(self) -> tuple[Pool, ...]:
-        answer = await self._ask(GetServicePools(with_groups=True))
-        return answer.pools if isinstance(answer, ServicePools) else ()
+        response = await self._ask(GetServicePools(with_groups=True))
+        return response.pools if isinstance(response, ServicePools) else ()
 
     async def _has_other_clients(self, pool: Pool) -> bool:
         """Whether this daemon has allocated an address of a pool for anything but a Service."""
-        answer = await self._ask(GetAllocations(pool=pool.name))
-        if not isinstance(answer, Allocations):
+        response = await self._ask(GetAllocations(pool=pool.name))
+        if not isinstance(response, Allocations):
             raise WeaveipamError("the daemon cannot list its allocations now")
-        return any(OF_SERVICES not in allocation.labels for allocation in answer.allocations)
+        return any(OF_SERVICES not in allocation.labels for allocation in response.allocations)
 
 
 def _unrecorded_in(ledger: Ledger, pools: Sequence[Pool]) -> list[str]:

@@ -85,8 +85,8 @@ class SharedKeys:
         """Gives the node the keys of the Secret, until it is cancelled."""
         retry, idle_since = Retry(PAUSE_S, self._read_s), -math.inf
         while True:
-            answer = await ask(GetForming())
-            node = answer if isinstance(answer, Forming) else None
+            response = await ask(GetForming())
+            node = response if isinstance(response, Forming) else None
             member = node if node is not None and node.cluster_id else None
             if self._met_other_key:
                 self._met_other_key, idle_since = False, -math.inf

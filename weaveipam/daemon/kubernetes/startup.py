@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack
 from typing import NamedTuple
 
-from weaveipam.client.answers import CalicoDetection
+from weaveipam.client.responses import CalicoDetection
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.conflicts import Problem

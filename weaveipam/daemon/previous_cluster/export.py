@@ -63,11 +63,11 @@ def build_backup(records: Sequence[Record], configured: Sequence[Pool], now_s: i
         configured: The pools of the new installation, which a restore must not change.
         now_s: Seconds since 1970.
     """
-    birth = next((record.birth for record in records if isinstance(record, Born)), None)
-    if birth is None:
+    genesis = next((record.genesis for record in records if isinstance(record, Born)), None)
+    if genesis is None:
         return None
     stored = (record.config.pools for record in records if isinstance(record, ConfigRecord))
-    previous = next(stored, birth.pools)
+    previous = next(stored, genesis.pools)
     # Later entries are more reliable, so they replace earlier ones that have the same addresses.
     latest = {(it.network, it.given): (it, node) for it, node in _list_allocations(records)}
     kept = [(durable, node) for it, node in latest.values() if (durable := _surviving_part(it))]
@@ -81,7 +81,7 @@ def build_backup(records: Sequence[Record], configured: Sequence[Pool], now_s: i
         "format": FORMAT,
         "version": VERSION,
         "created": time_text(now_s),
-        "cluster_id": cluster_id(birth).hex(),
+        "cluster_id": cluster_id(genesis).hex(),
         "release": __version__,
         "partial": True,
         "networks": sorted({allocation.network for allocation, _ in kept}),
@@ -99,7 +99,7 @@ def _list_allocations(records: Sequence[Record]) -> Iterator[tuple[Allocation, s
             run = rings[replica.ring].at(replica.address.start) if replica.ring in rings else None
             yield replica.kept, replica.origin or (run.owner.name if run else "")
     for grant in (record for record in records if isinstance(record, PendingGrant)):
-        yield from ((allocation, grant.receiver.name) for allocation in grant.leases)
+        yield from ((allocation, grant.receiver.name) for allocation in grant.allocations)
     identity = identity_record(records)
     name = "" if identity is None else identity.peer.name
     yield from ((record.allocation, name) for record in records if isinstance(record, Leased))

@@ -125,9 +125,9 @@ async def _hold(export: Export, ask: Ask) -> bool:
     """Adds the pending addresses of an export to the holds. Returns whether all changes were made."""
     if not any(export.pending().values()):
         return True
-    if not isinstance(answer := await ask(GetPools()), PoolList):
+    if not isinstance(response := await ask(GetPools()), PoolList):
         return False
-    pools = [use.pool for use in answer.pools]
+    pools = [use.pool for use in response.pools]
     wanted = await asyncio.to_thread(_add_holds, pools, export.pending())
     for current, pool in zip(pools, wanted, strict=True):
         if pool != current and not isinstance(await ask(ChangePool(pool.name, current, pool)), PoolChanged):

@@ -11,8 +11,8 @@ from collections.abc import Collection
 from ipaddress import IPv6Address, ip_address
 from urllib.parse import unquote
 
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.errors import DaemonError, RefusedError
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc.status import UNAUTHORIZED
 
@@ -52,15 +52,15 @@ class Callers:
     async def _users(self, address: str) -> list[dict[str, str]]:
         """The labels of the allocations that have an address. Raises as `admit`."""
         try:
-            answer = await self._daemon.lookup(address, partial=True, wait=WAIT_S)
+            response = await self._daemon.lookup(address, partial=True, wait=WAIT_S)
         except DaemonError as error:
             if error.reason in {Reason.NOT_FOUND, Reason.NO_SUCH_POOL}:
                 return []
             raise
-        if not answer.allocations and answer.unanswered:
+        if not response.allocations and response.unanswered:
             detail = f"the pod with the address {address} is not known, because daemons are away. Call again."
             raise RefusedError(Reason.NOT_READY, detail)
-        return [dict(allocation.labels) for allocation in answer.allocations]
+        return [dict(allocation.labels) for allocation in response.allocations]
 
 
 def address_of(peer: str) -> str:

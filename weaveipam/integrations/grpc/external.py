@@ -71,10 +71,10 @@ class ExternalManager(Manager):
         exact = _parse(wanted.addresses, "the Service asks for")
         families = {"want_ipv4": Family.V4 in wanted.families, "want_ipv6": Family.V6 in wanted.families}
         selector = {"explicit": {"ips": _texts(exact)}} if exact else {"families": families}
-        answer = await self._call(
+        response = await self._call(
             "Allocate", service=wanted.service, sharing_key=wanted.sharing_key, **selector
         )
-        given = _parse((entry.ip for entry in answer.ips), f"{self._server} has answered with")
+        given = _parse((entry.ip for entry in response.ips), f"{self._server} has answered with")
         if not given:
             raise ManagerError(f"{self._server} has answered without an address. See its log")
         if lacking := [address for address in exact if address not in given]:
@@ -130,7 +130,7 @@ class ExternalManager(Manager):
         while True:
             was_ready = channel.get_state() == grpc.ChannelConnectivity.READY
             try:
-                answer = await call(request, timeout=began + self._deadline_s - time.monotonic())
+                response = await call(request, timeout=began + self._deadline_s - time.monotonic())
             except grpc.aio.AioRpcError as error:
                 if error.code() != grpc.StatusCode.UNAVAILABLE:
                     raise self._error(error) from None
@@ -142,9 +142,9 @@ class ExternalManager(Manager):
                     advice = "Start it, or correct the socket in the service group"
                     raise AbsentError(f"no address manager answers at {self._socket}. {advice}") from None
                 continue
-            if answer is None:  # grpcio's result for bytes that it cannot decode
+            if response is None:  # grpcio's result for bytes that it cannot decode
                 raise AbsentError(f"{self._server} has sent an invalid answer to {name}. See its log")
-            return answer
+            return response
 
     def _error(self, error: grpc.aio.AioRpcError) -> ManagerError:
         code = error.code()

@@ -10,8 +10,8 @@ from dataclasses import replace
 
 from grpc import StatusCode
 
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.errors import DaemonError, RefusedError
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.handlers import Fields, Served
@@ -83,13 +83,13 @@ def _reflection(names: Sequence[str]) -> Served:
 
     async def info(request: Message) -> AsyncGenerator[Fields, None]:
         try:
-            answer = _reflected(request, [*names, service.name])
+            response = _reflected(request, [*names, service.name])
         except KeyError:
             detail = "this server has no such file, symbol or extension"
-            answer = {
+            response = {
                 "error_response": {"error_code": StatusCode.NOT_FOUND.value[0], "error_message": detail}
             }
-        yield {"valid_host": request.host, "original_request": request, **answer}
+        yield {"valid_host": request.host, "original_request": request, **response}
 
     return Served(service, {}, {"ServerReflectionInfo": info})
 

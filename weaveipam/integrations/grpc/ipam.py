@@ -7,9 +7,9 @@ from contextlib import aclosing
 from typing import Any
 
 from weaveipam.client import operations
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.documents import MEMBERS_WAIT_S, Document
 from weaveipam.client.errors import RefusedError
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.documents import document_of, fields_of
@@ -94,10 +94,10 @@ class _Calls:
         return _fields("ListPoolsResponse", {"pools": labelled})
 
     async def usage(self, request: Message) -> Fields:
-        answer: Document = await self._daemon.usage_document(**_query(request, members=True))
-        for pool in answer["pools"]:
+        response: Document = await self._daemon.usage_document(**_query(request, members=True))
+        for pool in response["pools"]:
             pool.update({name: str(pool[name]) for name in _COUNTS})
-        return _fields("GetUsageResponse", answer)
+        return _fields("GetUsageResponse", response)
 
 
 def _query(request: Message, *, members: bool) -> dict[str, Any]:
@@ -115,17 +115,17 @@ def _short(name: str, value: Any) -> Any:
     return value
 
 
-def _pages(answer: Document) -> Iterator[Document]:
+def _pages(response: Document) -> Iterator[Document]:
     """At least one page. The last one has the members that did not answer."""
     page: list[Document] = []
     size = 0
-    for allocation in answer["allocations"]:
+    for allocation in response["allocations"]:
         if size >= PAGE_CHARACTERS_MAX:
             yield {"allocations": page}
             page, size = [], 0
         page.append(allocation)
         size += len(str(allocation))
-    yield {"allocations": page, "unanswered": answer["unanswered"]}
+    yield {"allocations": page, "unanswered": response["unanswered"]}
 
 
 def _fields(message: str, document: Document) -> Fields:

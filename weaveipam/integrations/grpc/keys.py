@@ -9,12 +9,12 @@ from typing import Any
 
 from ring.address import Family, parse_range
 from weaveipam.client import operations
-from weaveipam.client.answers import Pool
-from weaveipam.client.asynchronous import InternalClient, Listed
 from weaveipam.client.errors import DaemonError, IncompleteError, RefusedError
+from weaveipam.client.internal_client import InternalClient, Listed
 from weaveipam.client.names import ask_owner, list_named
+from weaveipam.client.responses import Pool
 from weaveipam.client.results import SilentMember
-from weaveipam.client.unanswered import advice_about
+from weaveipam.client.silent_members import advice_about
 from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK

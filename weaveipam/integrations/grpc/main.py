@@ -10,8 +10,8 @@ from pathlib import Path
 
 import grpc
 
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.endpoint import Endpoint as DaemonEndpoint
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.integrations.grpc import ipam, nephio, purelb

@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterable
 
 from ring.address import Family, format_address, parse_address, parse_range
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.errors import DaemonError, RefusedError
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.values import LABEL_BYTES_MAX
 from weaveipam.integrations.grpc import schemas

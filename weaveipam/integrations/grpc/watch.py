@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from weaveipam.client import operations
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.documents import Document
 from weaveipam.client.errors import DaemonError, RefusedError
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason
 
 BEHIND_MAX = 10_000
@@ -122,15 +122,15 @@ class _Mirror:
         """Applies all changes after a position, and returns the next one."""
         while True:
             try:
-                answer = await self._daemon.changes(position, wait_s)
+                response = await self._daemon.changes(position, wait_s)
             except DaemonError as error:
                 raise RefusedError(
                     Reason.NOT_READY, f"the watch has ended. Watch again: {error.detail}"
                 ) from None
-            for change in answer["changes"]:
+            for change in response["changes"]:
                 self._apply(change["network"], change["key"], change["allocation"])
-            position = answer["last"]
-            if not answer["more"]:
+            position = response["last"]
+            if not response["more"]:
                 return position
 
     def _apply(self, network: str, key: str, allocation: Document | None) -> None:

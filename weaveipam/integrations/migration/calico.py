@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from ring.address import Family, Range, format_address, subtract, union
 from weaveipam.core.protocol.wording import nearest
 from weaveipam.integrations.migration.address_list import PREFIX
+from weaveipam.integrations.migration.calico_selectors import translate
 from weaveipam.integrations.migration.cluster import (
     Object,
     SourceCluster,
@@ -41,7 +42,6 @@ from weaveipam.integrations.migration.entries import (
 )
 from weaveipam.integrations.migration.fields import unknown_keys
 from weaveipam.integrations.migration.range_index import Ranges
-from weaveipam.integrations.migration.selectors import translate
 
 PLACES = ("crd.projectcalico.org/v1", "projectcalico.org/v3")
 """The API version of the stored objects, and that of `calicoctl` and of Calico's own API server."""

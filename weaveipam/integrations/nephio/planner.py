@@ -10,8 +10,8 @@ from functools import partial
 from typing import TypeVar
 from weakref import WeakValueDictionary
 
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.errors import DaemonError
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason as Refusal
 from weaveipam.integrations.nephio import addresses, names, placement, prefixes
 from weaveipam.integrations.nephio.errors import PlanError, Reason
@@ -197,8 +197,8 @@ class Planner:
         if own is None or not placement.is_selected(plan, query.selector, own):
             is_for_address = query.selector.requirements and not query.is_prefix
             listed = await self._store.claims(plan.instance) if is_for_address else Listed([], ())
-            if answer := placement.answer(plan, query, listed.found):
-                return answer
+            if response := placement.answer(plan, query, listed.found):
+                return response
             listed.complete()
         if own is None:
             raise placement.no_answer(query)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from ipaddress import ip_network
 
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.errors import RefusedError
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason as Refusal
 from weaveipam.integrations.nephio import names, placement
 from weaveipam.integrations.nephio.plan import Address, InstancePlan, Ip, PlanPrefix, covers

@@ -8,13 +8,13 @@ from ipaddress import ip_network
 from typing import Any, NamedTuple
 
 from ring.address import Range, parse_range
-from weaveipam.client.answers import Pool, PoolChanges
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.documents import ALL_POOLS
 from weaveipam.client.errors import IncompleteError, RefusedError
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.names import ask_owner, list_named
+from weaveipam.client.responses import Pool, PoolChanges
 from weaveipam.client.results import Allocation, SilentMember
-from weaveipam.client.unanswered import advice_about
+from weaveipam.client.silent_members import advice_about
 from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.refusals import Reason as Refusal

@@ -52,7 +52,7 @@ class RejectedError(ManagerError):
         self.status = status
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     """An answer of NetBox."""
 
     status: int
@@ -199,24 +199,24 @@ class NetBox:
         query: Filters | None = None,
         body: object = None,
         headers: Mapping[str, str] | None = None,
-    ) -> Answer:
+    ) -> Response:
         """Sends a request. It is repeated after status 429, and a GET also after an error of the server."""
         for pause_s in (*PAUSES_S, None):
-            answer = await self._send(method, path, query, body, headers or {})
-            failed = method == "GET" and answer.status >= HTTPStatus.INTERNAL_SERVER_ERROR
-            if pause_s is None or not (failed or answer.status == HTTPStatus.TOO_MANY_REQUESTS):
+            response = await self._send(method, path, query, body, headers or {})
+            failed = method == "GET" and response.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+            if pause_s is None or not (failed or response.status == HTTPStatus.TOO_MANY_REQUESTS):
                 break
-            asked = answer.headers.get("Retry-After", "")
+            asked = response.headers.get("Retry-After", "")
             wait_s = max(pause_s, float(asked) if asked.isdecimal() else 0)
             if wait_s > self._timeout_s:
                 break
             await asyncio.sleep(wait_s)
-        self._check(method, path, answer)
-        return answer
+        self._check(method, path, response)
+        return response
 
     async def _send(
         self, method: str, path: str, query: Filters | None, body: object, headers: Mapping[str, str]
-    ) -> Answer:
+    ) -> Response:
         # NetBox translates its error messages, and we recognise some of them by their English text.
         accepted = {"Accept": "application/json", "Accept-Language": "en"}
         headers = {"Authorization": authorization(self._token()), **accepted, **headers}
@@ -230,7 +230,7 @@ class NetBox:
             async with self._session.request(
                 method, self.url / path, params=query, json=body, headers=headers, allow_redirects=False
             ) as response:
-                return Answer(response.status, response.headers, _decoded(await response.read()))
+                return Response(response.status, response.headers, _decoded(await response.read()))
         except aiohttp.ClientConnectorCertificateError as error:
             why = f"the certificate of {self.url} is not trusted: {error.certificate_error}"
             raise DeniedError(f"{why}. Name the file of your CA in ca_file or $SSL_CERT_FILE") from None
@@ -241,26 +241,26 @@ class NetBox:
             why = getattr(error, "strerror", None) or type(error).__name__
             raise AbsentError(f"NetBox at {self.url} does not answer: {why}") from None
 
-    def _check(self, method: str, path: str, answer: Answer) -> None:
-        status = answer.status
+    def _check(self, method: str, path: str, response: Response) -> None:
+        status = response.status
         if status < HTTPStatus.MULTIPLE_CHOICES:
-            if answer.body is None and status != HTTPStatus.NO_CONTENT:
+            if response.body is None and status != HTTPStatus.NO_CONTENT:
                 raise DeniedError(f"{self.url} does not answer with JSON. Correct the URL of NetBox")
             return
         if status < HTTPStatus.BAD_REQUEST:
-            target = answer.headers.get("Location", "").partition("?")[0]
+            target = response.headers.get("Location", "").partition("?")[0]
             raise DeniedError(
                 f"NetBox at {self.url} redirects to {target!r}. If that is a login page, the token is wrong "
                 "or has expired. Otherwise correct the URL"
             )
-        said = f"NetBox answers {method} {path} with status {status}{_detail(answer.body)}"
+        said = f"NetBox answers {method} {path} with status {status}{_detail(response.body)}"
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.TOO_MANY_REQUESTS:
             raise AbsentError(said)
         if status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
             said += ". Check the token, its expiry and its permissions"
             if method == "GET" or status == HTTPStatus.UNAUTHORIZED:
                 raise DeniedError(said)
-        if status == HTTPStatus.NOT_FOUND and answer.body is None:
+        if status == HTTPStatus.NOT_FOUND and response.body is None:
             raise DeniedError(f"{self.url}{path} does not exist. Correct the URL of NetBox")
         if status == HTTPStatus.BAD_REQUEST and "custom field" in said.lower() and RANGES not in path:
             said += (

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from ipaddress import ip_interface, ip_network
 from typing import NamedTuple, Self
 
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.errors import IncompleteError
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.results import Allocation
 from weaveipam.config.netbox import NetBoxConfig
 from weaveipam.integrations.address_manager import SHARING_LABEL

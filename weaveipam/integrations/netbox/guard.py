@@ -6,8 +6,8 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from ring.address import Family, Range, format_range, meeting, subtract, union
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.documents import Document
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.config.netbox import NetBoxConfig
 from weaveipam.config.range_drafts import range_tables
 from weaveipam.integrations.netbox.blocks import addresses_of, range_of, ranges_in

@@ -6,8 +6,8 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable
 
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.errors import DaemonError, RefusedError
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.config.netbox import NetBoxConfig
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.reports import Report

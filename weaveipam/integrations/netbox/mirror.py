@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any
 
-from weaveipam.client.asynchronous import InternalClient
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.config.netbox import NetBoxConfig
 from weaveipam.integrations.address_manager import AbsentError
 from weaveipam.integrations.netbox.client import (

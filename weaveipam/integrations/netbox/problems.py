@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.errors import DaemonError
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.integrations.netbox.entries import Discrepancy
 

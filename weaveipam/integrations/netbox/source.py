@@ -17,9 +17,9 @@ from ipaddress import ip_network
 from typing import NamedTuple
 
 from ring.address import Family, Range, format_range, subtract, union
-from weaveipam.client.answers import ClusterPool, Pool
-from weaveipam.client.asynchronous import InternalClient
 from weaveipam.client.errors import NoSuchPoolError
+from weaveipam.client.internal_client import InternalClient
+from weaveipam.client.responses import ClusterPool, Pool
 from weaveipam.config.netbox import NetBoxConfig, Source
 from weaveipam.integrations.address_manager import FullError, ManagerError
 from weaveipam.integrations.netbox import blocks
@@ -280,7 +280,7 @@ class Supply:
         if self._config.tenant:
             body["tenant"] = await self._netbox.id_of(TENANTS, "slug", self._config.tenant)
         try:
-            answer = await self._netbox.ask(
+            response = await self._netbox.ask(
                 "POST", f"{PREFIXES}{parent['id']}/available-prefixes/", body=body
             )
         except RejectedError as error:
@@ -290,7 +290,7 @@ class Supply:
                 f"prefix {self.source.prefix} has no free /{self.source.block} for pool {self.source.pool}. "
                 "Add another source, or set smaller blocks"
             ) from None
-        self._taken = dict(answer.body)
+        self._taken = dict(response.body)
         return self._taken
 
     async def _add(self, entries: list[Record]) -> None:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import POD_DEVICES
-from weaveipam.routing.check.openings import NODES, Drop, for_gossip, for_pods, for_tunnel
+from weaveipam.routing.check.allow_rules import NODES, Drop, for_gossip, for_pods, for_tunnel
 from weaveipam.routing.check.verdicts import Device, Packet
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.tunnel import DEVICE, OVERHEAD_BYTES
@@ -45,7 +45,7 @@ class RouteLookup(NamedTuple):
     """Whether a route or rule of type `blackhole` or `prohibit` refuses the packet."""
 
 
-class Way(NamedTuple):
+class PathToAddress(NamedTuple):
     """How this host reaches an address of a pool."""
 
     member: str
@@ -87,7 +87,7 @@ class Facts:
     protocol: int
     """The protocol number of our routes."""
     prefixes: Sequence[Prefix]
-    ways: Sequence[Way]
+    ways: Sequence[PathToAddress]
     """The paths to a sample of addresses from all over the pools."""
     borrows: bool = False
     """Whether pods here use IPv4 addresses that other nodes own."""
@@ -254,7 +254,7 @@ def _other_routes(facts: Facts) -> Iterator[Report]:
         yield Report.warning("route-overridden", why=f"packets to pods in {prefix} {cause}")
 
 
-def _other_route(way: Way, protocol: int) -> str:
+def _other_route(way: PathToAddress, protocol: int) -> str:
     """Where the packets go instead, and what to do; empty if they follow our routes."""
     found, ip = way.to_address, {4: "ip", 6: "ip -6"}[way.prefix.version]
     if found.is_blocked and way.node is not None:  # BGP daemons block the node's own ranges

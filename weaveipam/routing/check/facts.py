@@ -14,10 +14,10 @@ from pyroute2.netlink.rtnl import RTM_GETLINK, RTM_GETROUTE
 
 from ring.address import Family
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.routing.check.diagnosis import NODES_MAX, Facts, RouteLookup, Way
+from weaveipam.routing.check.allow_rules import Drop
+from weaveipam.routing.check.diagnosis import NODES_MAX, Facts, PathToAddress, RouteLookup
 from weaveipam.routing.check.iptables_rules import FilterTable
 from weaveipam.routing.check.nftables import Nftables
-from weaveipam.routing.check.openings import Drop
 from weaveipam.routing.check.verdicts import Device, Packet
 from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, in_use
 from weaveipam.routing.model import Address, Prefix, View
@@ -126,7 +126,7 @@ def _filtered() -> int:
 
 def _ways(
     netlink: Netlink, view: View, prefixes: Sequence[Prefix], family: Family, own: Address | None
-) -> Iterator[Way]:
+) -> Iterator[PathToAddress]:
     """The ways to addresses in ranges that are spread evenly over those of all nodes."""
     pieces = [piece for piece in view.owned if piece.family is family and view.nodes.get(piece.member)]
     for piece in pieces[:: len(pieces) // WAYS_MAX + 1]:
@@ -136,7 +136,7 @@ def _ways(
         node = None if piece.member == view.name else view.nodes[piece.member]
         if prefix is not None:
             to_node = RouteLookup() if node is None else look_up(netlink, node, own)
-            yield Way(piece.member, prefix, address, look_up(netlink, address), node, to_node)
+            yield PathToAddress(piece.member, prefix, address, look_up(netlink, address), node, to_node)
 
 
 def look_up(netlink: Netlink, address: Address, sender: Address | None = None) -> RouteLookup:

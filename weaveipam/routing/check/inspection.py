@@ -18,8 +18,8 @@ from weaveipam.routing.check.duplicates import find_duplicates
 from weaveipam.routing.check.facts import read_drops, read_facts
 from weaveipam.routing.check.findings import findings_of
 from weaveipam.routing.check.kube_proxy import kube_proxy_findings, pod_prefixes
-from weaveipam.routing.check.losses import ProbeResult, judge
 from weaveipam.routing.check.nftables import Nftables
+from weaveipam.routing.check.packet_loss import ProbeResult, judge
 from weaveipam.routing.check.policy_marks import mark_findings
 from weaveipam.routing.check.probe import Prober
 from weaveipam.routing.model import Prefix, View

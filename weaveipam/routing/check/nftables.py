@@ -147,14 +147,14 @@ class _Connection(socket.socket):
         body = _GENERAL.pack(family, 0, 0) + body
         self.send(HEADER.pack(HEADER.size + len(body), _SUBSYSTEM | kind, _REQUEST | flags, 0, 0) + body)
         while True:
-            for answer, answer_flags, _, _, payload in parsed(self.recv(_ANSWER_BYTES_MAX)):
-                code = -struct.unpack_from("=i", payload)[0] if answer in {_ERROR, _DONE} else 0
+            for response, answer_flags, _, _, payload in parsed(self.recv(_ANSWER_BYTES_MAX)):
+                code = -struct.unpack_from("=i", payload)[0] if response in {_ERROR, _DONE} else 0
                 # Chains that kube-proxy adds meanwhile do not matter, but a rule that is missed does.
                 if kind == _GET_RULE and answer_flags & _INTERRUPTED:
                     code = errno.EAGAIN
                 if code:
                     raise OSError(code, os.strerror(code))
-                if answer in {_ERROR, _DONE}:
+                if response in {_ERROR, _DONE}:
                     return
                 yield payload[0], attributes(payload, _GENERAL.size)
             if not flags:
@@ -172,8 +172,8 @@ class _Table:
         self._elements: dict[tuple[str, bytes], bytes | None] = {}
 
     def ask(self, kind: int, body: bytes, flags: int = 0) -> list[dict[int, bytes]]:
-        answers = self._connection.ask(kind, self._name.family, _name(1, self._name.table) + body, flags)
-        return [values for _, values in answers]
+        responses = self._connection.ask(kind, self._name.family, _name(1, self._name.table) + body, flags)
+        return [values for _, values in responses]
 
     def rules(self, chain: str) -> Sequence[Sequence[Expression]]:
         if chain not in self._rules:

@@ -21,7 +21,7 @@ from weaveipam.client.routes_client import RoutesClient
 from weaveipam.core.protocol.keys import node_key
 from weaveipam.routing.check.echo import SMALL_BYTES, Echo, measure
 from weaveipam.routing.check.facts import look_up
-from weaveipam.routing.check.losses import COMMON_MTUS, ProbeResult
+from weaveipam.routing.check.packet_loss import COMMON_MTUS, ProbeResult
 from weaveipam.routing.model import Address, Prefix, View
 from weaveipam.routing.netlink import Netlink, Request
 from weaveipam.routing.services.addresses import expiring

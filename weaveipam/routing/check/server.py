@@ -19,7 +19,7 @@ from typing import Any, TypeAlias
 
 from weaveipam.config.options import ROUTES_SOCKET_NAME
 
-Answer: TypeAlias = Callable[[Any], Mapping[str, object]]
+Handler: TypeAlias = Callable[[Any], Mapping[str, object]]
 """Answers a decoded request, in a thread of its own. A bad one: ValueError, KeyError or TypeError."""
 
 _CREDENTIALS = struct.Struct("=iII")
@@ -28,13 +28,13 @@ _REQUEST_BYTES_MAX = 1 << 16
 _TIMEOUT_S = 10.0
 
 
-def serve(api: str, answer: Answer) -> None:
+def serve(api: str, handler: Handler) -> None:
     """
     Answers requests until the process ends. Call it only with the lock of the state file.
 
     Args:
         api: The path of the daemon's socket. Its owner may ask, and so may this process's own user.
-        answer: Answers each request.
+        handler: Answers each request.
 
     Raises:
         OSError: the socket cannot be created.
@@ -49,7 +49,7 @@ def serve(api: str, answer: Answer) -> None:
     except OSError:
         listening.close()
         raise
-    threading.Thread(target=_accept, args=(listening, api, answer), name="server", daemon=True).start()
+    threading.Thread(target=_accept, args=(listening, api, handler), name="server", daemon=True).start()
 
 
 def remove_socket(api: str) -> None:
@@ -57,11 +57,11 @@ def remove_socket(api: str) -> None:
     Path(api).with_name(ROUTES_SOCKET_NAME).unlink(missing_ok=True)
 
 
-def _accept(listening: socket.socket, api: str, answer: Answer) -> None:
+def _accept(listening: socket.socket, api: str, handler: Handler) -> None:
     while True:
         connection, _ = listening.accept()
         if _is_allowed(connection, api):
-            threading.Thread(target=_answer, args=(connection, answer), name="answer", daemon=True).start()
+            threading.Thread(target=_answer, args=(connection, handler), name="answer", daemon=True).start()
         else:
             connection.close()
 
@@ -74,9 +74,9 @@ def _is_allowed(connection: socket.socket, api: str) -> bool:
     return False
 
 
-def _answer(connection: socket.socket, answer: Answer) -> None:
+def _answer(connection: socket.socket, handler: Handler) -> None:
     """Answers one connection. An unreadable request gets no answer. The daemon reports that."""
     with connection, connection.makefile("rb") as lines, suppress(OSError, ValueError, KeyError, TypeError):
         connection.settimeout(_TIMEOUT_S)
-        document = answer(json.loads(lines.readline(_REQUEST_BYTES_MAX)))
+        document = handler(json.loads(lines.readline(_REQUEST_BYTES_MAX)))
         connection.sendall(json.dumps(document).encode() + b"\n")

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from ipaddress import ip_interface
 
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.core.protocol.abilities import Abilities
+from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.netlink import Netlink
@@ -69,7 +69,7 @@ class AddressHolder:
         self._unannounced: dict[Address, float] = {}
         """From when each address without a node is reported."""
 
-    def look(self, now: float) -> Abilities:
+    def look(self, now: float) -> NodeProfile:
         """Reads the kernel's interfaces and addresses. Returns the report for the daemon."""
         self._present = read_all(self._netlink)
         self.interfaces.read(self._present.own, now)
@@ -81,7 +81,7 @@ class AddressHolder:
         local = frozenset(
             held.interface.ip for held in self._present.held if held.device not in self._dummies
         )
-        return Abilities(
+        return NodeProfile(
             tuple(self.interfaces.links.values()),
             self.interfaces.gateways,
             dict(self._claims.conflicts),
@@ -236,8 +236,8 @@ class AddressHolder:
         }
         held, report = {place.interface.ip for place in used}, None
         try:
-            answers = self._prober.answers(devices, {link.hardware for link in links.values()} - {""})
-            steps = self._claims.step(local, held, at.keys() - devices.keys(), answers, now)
+            responses = self._prober.answers(devices, {link.hardware for link in links.values()} - {""})
+            steps = self._claims.step(local, held, at.keys() - devices.keys(), responses, now)
             self._prober.ask(steps.ask, {address: devices[address] for address in self._claims.awaited}, held)
         except OSError as error:  # a Service without this check is better than none
             steps, report = self._claims.step(local, held, at, {}, now), unsent_report(error)

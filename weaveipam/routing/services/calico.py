@@ -70,9 +70,9 @@ class Detection(NamedTuple):
         return not candidate.device.startswith(_SKIPPED_PREFIXES)
 
 
-def detections_in(answer: Any) -> list[Detection]:
+def detections_in(response: Any) -> list[Detection]:
     """How Calico detects the addresses of this host."""
-    entries = answer.get("calico", ())
+    entries = response.get("calico", ())
     return [Detection(entry["version"], entry["method"], entry["address"]) for entry in entries]
 
 

@@ -37,12 +37,12 @@ class Choice(NamedTuple):
     """Whether this node goes on probing for the address while it has it."""
 
 
-def choices_in(answer: Any) -> list[Choice]:
+def choices_in(response: Any) -> list[Choice]:
     """One for each address."""
-    return [_choice(entry, answer["name"]) for entry in answer["addresses"]]
+    return [_choice(entry, response["name"]) for entry in response["addresses"]]
 
 
-def targets_in(answer: Any) -> list[Target]:
+def targets_in(response: Any) -> list[Target]:
     """The hosts that this one probes."""
     return [
         Target(
@@ -51,7 +51,7 @@ def targets_in(answer: Any) -> list[Target]:
             is_fast=entry.get("is_fast", False),
             **{field: entry[field] for field in ("node", "hardware", "device", "is_needed")},
         )
-        for entry in answer["watched"]
+        for entry in response["watched"]
     ]
 
 

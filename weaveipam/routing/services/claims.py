@@ -71,7 +71,7 @@ class Claims:
         choices: Collection[Choice],
         held: Collection[Address],
         unprobed: Collection[Address],
-        answers: Mapping[Address, str],
+        responses: Mapping[Address, str],
         now: float,
     ) -> Steps:
         """
@@ -81,7 +81,7 @@ class Claims:
             choices: The daemon's answer to a report with the present `conflicts`.
             held: The addresses that the host has.
             unprobed: Those for which it may not or cannot send probes.
-            answers: To the probes since the last call.
+            responses: To the probes since the last call.
             now: The time.
         """
         reported = set(self.conflicts)
@@ -90,7 +90,9 @@ class Claims:
         probed = [choice for choice in choices if choice.address not in unprobed and self._asks(choice, held)]
         self._probes = {choice.address: self._probe_of(choice.address, held, now) for choice in probed}
         self.conflicts = {key: found for key, found in self.conflicts.items() if key in self._probes}
-        ask = [choice.address for choice in probed if self._advance(choice, answers.get(choice.address), now)]
+        ask = [
+            choice.address for choice in probed if self._advance(choice, responses.get(choice.address), now)
+        ]
         # If the daemon says `here` in spite of a conflict, the other host is a node that must let go.
         unclear = {key for key, probe in self._probes.items() if not (probe.is_free or probe.is_held)}
         hold = {choice.address for choice in choices if choice.here} - (unclear - reported)
@@ -116,11 +118,11 @@ class Claims:
         probe.is_held = address in held
         return probe
 
-    def _advance(self, choice: Choice, answer: str | None, now: float) -> bool:
+    def _advance(self, choice: Choice, response: str | None, now: float) -> bool:
         """Returns whether a probe is due."""
         probe = self._probes[choice.address]
-        if probe.sent and answer is not None:
-            self.conflicts[choice.address] = answer
+        if probe.sent and response is not None:
+            self.conflicts[choice.address] = response
             probe.is_free, probe.unanswered_at = False, math.inf
         elif now < probe.due_at:
             return False

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from pyroute2.netlink.rtnl import RTM_GETLINK
 
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.core.protocol.abilities import Link, LinkState
+from weaveipam.core.protocol.node_profile import Link, LinkState
 from weaveipam.routing.chains import POD_DEVICES
 from weaveipam.routing.model import TUNNEL_DEVICE, Address
 from weaveipam.routing.netlink import Netlink, Request, attributes

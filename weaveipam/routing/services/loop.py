@@ -19,7 +19,7 @@ from typing import Any
 from weaveipam.client.errors import DaemonError, RefusedError, UnreachableError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.core.protocol.abilities import Abilities, document_of
+from weaveipam.core.protocol.node_profile import NodeProfile, document_of
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import ServicePorts
 from weaveipam.routing.kernel_events import LinkEvents
@@ -28,7 +28,7 @@ from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.services.address_holder import AddressHolder
 from weaveipam.routing.services.calico import detections_in
 from weaveipam.routing.services.choice import Choice, choices_in, targets_in
-from weaveipam.routing.services.moves import Moves
+from weaveipam.routing.services.handover import Handovers
 from weaveipam.routing.services.node_probe import NodeProbes, Target
 from weaveipam.routing.services.probe_sockets import open_prober
 from weaveipam.system.log import PlainLog
@@ -77,9 +77,9 @@ class Announcer:
         """The ports of all nodes' addresses, so that a failover needs no new rule. None: not known yet."""
         self.ruled: ServicePorts = {}
         """Set this to `ports` when their rules were set, or attempted. A new address waits for it."""
-        self._moves = Moves()
+        self._moves = Handovers()
         self.moved: Mapping[Address, Address] = {}
-        """As `Moves.previous`."""
+        """As `Handovers.previous`."""
         self.passed: Mapping[Address, Address] = {}
         """The same for `moved` as `ruled` for `ports`."""
 
@@ -117,9 +117,9 @@ class Announcer:
         """Probes other nodes. A turn of the loop reads all addresses, which is too much for each probe."""
         while True:
             self._watched_anew.clear()
-            hearing = self._nodes.hearing
+            probe_results = self._nodes.probe_results
             due_at = self._nodes.keep(self._watched, time.monotonic())
-            if hearing != self._nodes.hearing:
+            if probe_results != self._nodes.probe_results:
                 self._ring()
             self._watched_anew.wait(None if due_at == math.inf else due_at - time.monotonic())
 
@@ -165,17 +165,17 @@ class Announcer:
     def _turn(self, holder: AddressHolder) -> None:
         """Reports to the daemon, and acts on its answer."""
         report = self._look(holder)
-        answer = self._client.report_abilities(document_of(report))
+        response = self._client.report_profile(document_of(report))
         if self._look(holder) != report:  # the answer is for other interfaces
             self._due_at = 0.0
             return
-        if answer["version"] != self._answer["version"]:
-            self._choices = choices_in(answer)
-        if answer["members"] != self._answer["members"]:
+        if response["version"] != self._answer["version"]:
+            self._choices = choices_in(response)
+        if response["members"] != self._answer["members"]:
             holder.repeat_arp(time.monotonic())
-        self._answer = answer
+        self._answer = response
         self._note_watched(holder)
-        self._due_at = self._keep(holder) if answer["known"] else math.inf
+        self._due_at = self._keep(holder) if response["known"] else math.inf
 
     def _keep(self, holder: AddressHolder) -> float:
         """Adds and removes addresses. Returns when it must be called again."""
@@ -201,7 +201,7 @@ class Announcer:
             self._rule()
         return ports
 
-    def _look(self, holder: AddressHolder) -> Abilities:
+    def _look(self, holder: AddressHolder) -> NodeProfile:
         """Reads the kernel's addresses. Returns the report for the daemon."""
         report = holder.look(time.monotonic())
         if self.ports:  # the host can get such an address while the daemon is down
@@ -209,7 +209,9 @@ class Announcer:
         if self._config.export_table is not None and self.exported != holder.remote_prefixes():
             self.exported = holder.remote_prefixes()
             self._wake()
-        hearing = self._nodes.hearing
+        probe_results = self._nodes.probe_results
         return report._replace(
-            hearing=hearing._replace(isolated=hearing.isolated + holder.interfaces.unplugged)
+            probe_results=probe_results._replace(
+                isolated=probe_results.isolated + holder.interfaces.unplugged
+            )
         )

@@ -10,7 +10,7 @@ import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple, Protocol
 
-from weaveipam.core.protocol.abilities import Hearing
+from weaveipam.core.protocol.node_profile import ProbeResults
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.gratuitous_arp import unsent_report
@@ -62,7 +62,7 @@ class NodeProbes:
         self._log = log
         self._channels: dict[Channel, tuple[SegmentWatch, Prober]] = {}
         self._answering: Collection[Address] = ()
-        self.hearing = Hearing()
+        self.probe_results = ProbeResults()
         """The findings. Other threads may read it."""
 
     def keep(self, targets: Collection[Target], now: float) -> float:
@@ -99,13 +99,13 @@ class NodeProbes:
         return watch.due_at
 
     def _conclude(self, names: Mapping[Address, str]) -> None:
-        """Sets `hearing`, and logs its changes."""
+        """Sets `probe_results`, and logs its changes."""
         links = {key.device: watch for key, (watch, _) in self._channels.items() if not key.is_ping}
         pings = [watch for key, (watch, _) in self._channels.items() if key.is_ping]
         answering = [address for watch in links.values() for address in watch.answering]
         before, after = (
-            self.hearing,
-            Hearing(
+            self.probe_results,
+            ProbeResults(
                 quiet=tuple(address for watch in links.values() for address in watch.quiet),
                 silent=tuple(address for watch in links.values() for address in watch.silent),
                 deaf=tuple(address for watch in pings for address in watch.silent if address in answering),
@@ -129,7 +129,7 @@ class NodeProbes:
         for device in {*after.isolated}.difference(before.isolated):
             self._log(Report.info("segment-silent", device=device))
         silences = before.silences + len(lost) + len({*after.silent}.intersection(before.quiet))
-        self._answering, self.hearing = answering, after._replace(silences=silences)
+        self._answering, self.probe_results = answering, after._replace(silences=silences)
 
     def _close(self, channel: Channel) -> None:
         if channel in self._channels:

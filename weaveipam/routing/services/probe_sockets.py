@@ -73,7 +73,9 @@ class LinkProber:
         """As those of `ProbeSockets`."""
         replies = [reply for reply in self._pings.answers() if reply[0] in self._answers_pings]
         self._answers_pings.update((address, True) for address, _ in replies)
-        return replies + [answer for answer in self._link.answers() if not self._answers_pings.get(answer[0])]
+        return replies + [
+            response for response in self._link.answers() if not self._answers_pings.get(response[0])
+        ]
 
 
 class AddressProber:
@@ -112,7 +114,7 @@ class AddressProber:
         """
         for key in self._sockets:
             self._read(key)
-        received, self._received = sorted(self._received, key=lambda answer: answer[2]), []
+        received, self._received = sorted(self._received, key=lambda response: response[2]), []
         return {
             address: hardware
             for device, address, hardware in received
@@ -120,7 +122,7 @@ class AddressProber:
         }
 
     def _read(self, key: tuple[str, int]) -> None:
-        self._received += [(key[0], *answer) for answer in self._sockets[key].answers()]
+        self._received += [(key[0], *response) for response in self._sockets[key].answers()]
 
 
 class PingSocket:

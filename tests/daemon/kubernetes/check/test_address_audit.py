@@ -10,10 +10,10 @@ import pytest
 from ring.address import format_address, parse_range
 from ring.ring import Peer
 from support.pod_states import run_pod
-from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
 from weaveipam.core.protocol.requests.pools import PoolList, PoolUse
-from weaveipam.core.protocol.requests.remote import MemberAnswer, MemberAnswers, SilentMember
+from weaveipam.core.protocol.requests.remote import MemberResponse, MemberResponses, SilentMember
 from weaveipam.core.protocol.values import Allocation, Assigned, MemberState, Pool, PoolRange
 from weaveipam.daemon.kubernetes.check.address_audit import AddressAudit
 from weaveipam.kube.access import from_kubeconfig
@@ -23,7 +23,7 @@ POOL = Pool("pods", "default", (PoolRange(*parse_range("10.32.0.0/24"), 24),))
 DOWN = (SilentMember(Peer("down", 1), MemberState.DEAD, 0),)
 
 
-async def ask(_request: Request) -> Answer:
+async def ask(_request: Request) -> Response:
     """Answers the only request of an audit."""
     return PoolList((PoolUse(POOL, 256, 256, 0, 0, 0),))
 
@@ -33,7 +33,7 @@ async def test_only_lasting_problems_are_reported(any_kubeconfig: Path) -> None:
     """Pods that end, late allocations, and addresses of a daemon that is down are no findings."""
     pods = {"ends": 1, "late": 2, "owner-down": 3, "lost": 4, "replaced": 2}
 
-    async def read(query: GetAllocations) -> AsyncIterator[MemberAnswers]:
+    async def read(query: GetAllocations) -> AsyncIterator[MemberResponses]:
         address = format_address(*query.address) if query.address else ""
         if not address:  # between the first and the second reading of pods
             for name in ("ends", "replaced"):
@@ -41,7 +41,7 @@ async def test_only_lasting_problems_are_reported(any_kubeconfig: Path) -> None:
         given = (Assigned("pods", *parse_range("10.32.0.2"), 24, None),)
         held = (Allocation("late", "default", given, durable=False),) if address == "10.32.0.2" else ()
         silent = DOWN if address in {"", "10.32.0.3"} else ()
-        yield MemberAnswers((MemberAnswer(Peer("n1", 1), Allocations(held)),), silent)
+        yield MemberResponses((MemberResponse(Peer("n1", 1), Allocations(held)),), silent)
 
     async with Client(from_kubeconfig([any_kubeconfig])) as client:
         for name, number in pods.items():

@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from simulations.testbeds.apiserver import ApiServer
-from simulations.testbeds.hosts.announcing import create_service, create_slice
+from simulations.testbeds.hosts.announcing_cluster import create_service, create_slice
 from simulations.testbeds.installation import ACCOUNT, apply, install
 from weaveipam.daemon.kubernetes.services.cache import (
     ServiceCache,

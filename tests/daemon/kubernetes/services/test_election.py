@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from weaveipam.config.pools import parse_pool
-from weaveipam.core.protocol.abilities import Abilities, Link, LinkState
+from weaveipam.core.protocol.node_profile import Link, LinkState, NodeProfile
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, PoolRules
 from weaveipam.daemon.kubernetes.services.election import (
     AnnouncedService,
@@ -21,13 +21,13 @@ from weaveipam.daemon.kubernetes.services.presence import ClusterView, DaemonPod
 from weaveipam.kube.service_status import Announced, Announcers
 
 
-def host(*addresses: str, state: LinkState = "up", **more: Any) -> Abilities:
+def host(*addresses: str, state: LinkState = "up", **more: Any) -> NodeProfile:
     """A node whose interfaces eth0, eth1 and so on have these addresses. `state` is that of the last one."""
     links = [
         Link(f"eth{n}", tuple(map(ip_interface, texts.split())), f"mac of {texts}", is_default=n == 0)
         for n, texts in enumerate(addresses)
     ]
-    return Abilities((*links[:-1], links[-1]._replace(state=state)), **more)
+    return NodeProfile((*links[:-1], links[-1]._replace(state=state)), **more)
 
 
 NODES = {
@@ -56,7 +56,7 @@ def choice(
     me: str = "a",
     live: str = "abcz",
     nodes: Mapping[str, DaemonPod] = NODES,
-    hosts: Mapping[str, Abilities] = HOSTS,
+    hosts: Mapping[str, NodeProfile] = HOSTS,
     labels: Mapping[str, Mapping[str, str]] | None = None,
     **pool: object,
 ) -> NodeChoice:
@@ -214,7 +214,7 @@ def test_a_remote_address_can_need_endpoints() -> None:
         ),
     ],
 )
-def test_a_second_interface(me: str, changed: dict[str, Abilities], node: str | None, why: str) -> None:
+def test_a_second_interface(me: str, changed: dict[str, NodeProfile], node: str | None, why: str) -> None:
     """All daemons choose a node that can use that network now, or say why there is none."""
     found = choice(service("ab", DMZ), me=me, hosts={**WITH_DMZ, **changed})
 

@@ -14,8 +14,8 @@ from ring.ring import Peer
 from support.manager import until
 from support.patience import PATIENCE_S
 from weaveipam.controller.manager import in_background
-from weaveipam.core.protocol.abilities import Abilities, Link, content_of
-from weaveipam.core.protocol.requests import Answer, Request
+from weaveipam.core.protocol.node_profile import Link, NodeProfile, content_of
+from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import Forming, GetForming, MemberList, MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
@@ -40,11 +40,11 @@ async def test_failover_outlasts_a_mistake_in_reading(tmp_path: Path) -> None:
     service = AnnouncedService("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
     write_snapshot(tmp_path / FILE_NAME, Snapshot([service], hosts={"a": "192.0.2.1", "b": "192.0.2.2"}))
     states = {"a": MemberState.ALIVE, "b": MemberState.ALIVE}
-    node = Abilities((Link("eth0", (ip_interface("192.0.2.1/24"),)),))
+    node = NodeProfile((Link("eth0", (ip_interface("192.0.2.1/24"),)),))
     place, logged = Endpoint("192.0.2.1", 6783), []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: logged.append(context["exception"]))
 
-    async def ask(request: Request) -> Answer:
+    async def ask(request: Request) -> Response:
         if isinstance(request, GetForming):
             return Forming(0, Peer("a", 1), place, "cluster", 1, ())
         views = [
@@ -66,18 +66,18 @@ async def test_failover_outlasts_a_mistake_in_reading(tmp_path: Path) -> None:
     assert logged[0].subgroup(ZeroDivisionError)
 
 
-def profile(number: int, *, is_ready: bool = True) -> Abilities:
+def profile(number: int, *, is_ready: bool = True) -> NodeProfile:
     """The profile of the node with the address 192.0.2.NUMBER."""
-    return Abilities((Link("eth0", (ip_interface(f"192.0.2.{number}/24"),)),), is_ready=is_ready, terms={})
+    return NodeProfile((Link("eth0", (ip_interface(f"192.0.2.{number}/24"),)),), is_ready=is_ready, terms={})
 
 
 class Gossip:
     """The members as the daemon `a` sees them. The node `b` has the next address."""
 
-    def __init__(self, **profiles: Abilities | None) -> None:
+    def __init__(self, **profiles: NodeProfile | None) -> None:
         self.profiles = {name: content_of(node, 999) if node else b"" for name, node in profiles.items()}
 
-    async def ask(self, request: Request) -> Answer:
+    async def ask(self, request: Request) -> Response:
         """Answers as the node does."""
         places = {"a": Endpoint("192.0.2.1", 6783), "b": Endpoint("192.0.2.2", 6783)}
         if isinstance(request, GetForming):
@@ -97,7 +97,7 @@ class Gossip:
     ids=["not heard of", "profile not learnt", "ready", "not ready"],
 )
 async def test_a_daemon_that_starts_takes_no_address_of_another(
-    tmp_path: Path, other: dict[str, Abilities | None], chosen: str
+    tmp_path: Path, other: dict[str, NodeProfile | None], chosen: str
 ) -> None:
     """It needs no list of the daemons' pods for this. Only `b` has an endpoint."""
     service = AnnouncedService("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])

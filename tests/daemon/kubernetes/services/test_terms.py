@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from weaveipam.core.protocol.abilities import Abilities
+from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.daemon.kubernetes.services.terms import BASE, YIELDING, advance_terms
 
 ADDRESS = "192.0.2.200"
@@ -25,6 +25,6 @@ ADDRESS = "192.0.2.200"
 def test_the_next_term(own: int | None, rivals: list[int], expected: int, *, is_cut_off: bool) -> None:
     """Only held addresses have a term."""
     terms = {"192.0.2.201": 7} | ({} if own is None else {ADDRESS: own})
-    others = [Abilities(), *(Abilities(terms={ADDRESS: term}) for term in rivals)]
+    others = [NodeProfile(), *(NodeProfile(terms={ADDRESS: term}) for term in rivals)]
 
     assert {ADDRESS: expected} == advance_terms(terms, [ADDRESS], others, is_cut_off=is_cut_off)

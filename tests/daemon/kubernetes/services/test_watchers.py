@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from weaveipam.core.protocol.abilities import Abilities, Hearing, Link
+from weaveipam.core.protocol.node_profile import Link, NodeProfile, ProbeResults
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.election import (
     AnnouncedService,
@@ -24,12 +24,14 @@ ADDRESS, OF_A = "10.0.200.1", ip_address("10.0.0.1")
 FOUND_AT_A = {ip_address(ADDRESS): "mac 1"}
 
 
-def host(number: int, silent: Any = (), silences: int = 0, **more: Any) -> Abilities:
+def host(number: int, silent: Any = (), silences: int = 0, **more: Any) -> NodeProfile:
     """A node with both families on eth0, and Docker's bridge."""
     own = (ip_interface(f"fd00::{number}/64"), ip_interface(f"10.0.0.{number}/16"))
     bridge = Link("docker0", (ip_interface("172.17.0.1/16"),), f"bridge {number}")
-    return Abilities(
-        (Link("eth0", own, f"mac {number}"), bridge), hearing=Hearing(silent, silences=silences), **more
+    return NodeProfile(
+        (Link("eth0", own, f"mac {number}"), bridge),
+        probe_results=ProbeResults(silent, silences=silences),
+        **more,
     )
 
 
@@ -38,18 +40,18 @@ def web(endpoints: Collection[str], address: str = ADDRESS, *, is_local: bool = 
     return AnnouncedService(address, [Announced(address, "local")], is_local, [*endpoints])
 
 
-def election(me: str, live: str = "ab", **changed: Abilities) -> NodeElection:
+def election(me: str, live: str = "ab", **changed: NodeProfile) -> NodeElection:
     """Among the nodes `a` and `b`, and those that are named."""
     cluster = ClusterView({}, [*live], {"a": host(1), "b": host(2), **changed})
     return NodeElection(me, cluster, PoolRules())
 
 
-def choice(me: str, service: AnnouncedService, live: str = "ab", **changed: Abilities) -> NodeChoice:
+def choice(me: str, service: AnnouncedService, live: str = "ab", **changed: NodeProfile) -> NodeChoice:
     """The choice of `election` for a Service."""
     return election(me, live, **changed).choices([service])[0]
 
 
-def watched(hosts: Mapping[str, Abilities], services: list[AnnouncedService]) -> list[list[WatchedLink]]:
+def watched(hosts: Mapping[str, NodeProfile], services: list[AnnouncedService]) -> list[list[WatchedLink]]:
     """The links that each node asks."""
     elections = [NodeElection(me, ClusterView({}, hosts.keys(), hosts), PoolRules()) for me in hosts]
     return [made.watched(made.choices(services)) for made in elections]
@@ -72,7 +74,7 @@ def test_only_segments_with_addresses_are_probed() -> None:
     """IPv4 is asked if the link has it, and IPv6 otherwise."""
     hosts = {"a": host(1), "b": host(2)}
     only6 = {
-        name: Abilities((node.links[0]._replace(addresses=node.links[0].addresses[:1]),))
+        name: NodeProfile((node.links[0]._replace(addresses=node.links[0].addresses[:1]),))
         for name, node in hosts.items()
     }
 
@@ -113,7 +115,7 @@ def test_a_silence_needs_a_watcher_and_another_node() -> None:
     ],
     ids=["busy", "without routes", "upgraded", "wrongly silent"],
 )
-def test_an_absent_node_that_answers_keeps_its_address(live: str, a: Abilities, silent: Any) -> None:
+def test_an_absent_node_that_answers_keeps_its_address(live: str, a: NodeProfile, silent: Any) -> None:
     """The next node waits, unless the address would not return to the absent one."""
     b = host(2, conflicts=FOUND_AT_A, silent=silent)
 

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from typing import Any, TypeAlias
 
-from simulations.testbeds.hosts.announcing import OTHER_PORT, AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, AnnouncingCluster
 from support.situations.base import (
     Finding,
     Situation,

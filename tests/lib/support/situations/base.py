@@ -23,11 +23,11 @@ import pytest
 
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.hosts import forks
-from simulations.testbeds.hosts.announcing import AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
 from simulations.testbeds.hosts.pinger import ping_once
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import Daemon
-from simulations.testbeds.hosts.routed import RoutedCluster, RoutesProcess
+from simulations.testbeds.hosts.routed_cluster import RoutedCluster, RoutesProcess
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
 from support.patience import PATIENCE_S
 

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from simulations.testbeds.hosts.routed import RoutedCluster, RoutesProcess
+from simulations.testbeds.hosts.routed_cluster import RoutedCluster, RoutesProcess
 from support.situations.base import (
     DUAL,
     ONE_SEGMENT,
@@ -24,7 +24,7 @@ from support.situations.base import (
     sysctl,
 )
 from support.situations.firewalls import FIREWALLD, KUBE_PROXY_AND_DOCKER, UFW
-from weaveipam.client.blocking import Transport
+from weaveipam.client.sync_transport import Transport
 
 Change = Callable[[RoutedCluster], AbstractContextManager[None]]
 

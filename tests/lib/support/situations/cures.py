@@ -13,10 +13,10 @@ from typing import Any, TypeAlias
 
 import pytest
 
-from simulations.testbeds.hosts.announcing import AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
 from simulations.testbeds.hosts.pinger import ping_once
 from simulations.testbeds.hosts.place import GOSSIP_PORT, within
-from simulations.testbeds.hosts.routed import RoutedCluster
+from simulations.testbeds.hosts.routed_cluster import RoutedCluster
 from support import conntrack
 from support.situations.announcing import DMZ, SITE, both, only, service
 from support.situations.base import (

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from simulations.testbeds.hosts.place import within
-from simulations.testbeds.hosts.routed import RoutedCluster
+from simulations.testbeds.hosts.routed_cluster import RoutedCluster
 from support.patience import PATIENCE_S
 from support.situations.base import ONE_SEGMENT, Situation, eventually, namespace_of, routed_site, run
 

@@ -10,10 +10,10 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from simulations.testbeds.hosts.announcing import AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
 from simulations.testbeds.hosts.pinger import ping_once
 from simulations.testbeds.hosts.place import GOSSIP_PORT, Place, within
-from simulations.testbeds.hosts.routed import RoutedCluster
+from simulations.testbeds.hosts.routed_cluster import RoutedCluster
 from simulations.testbeds.hosts.segments import set_sysctl
 from support.advertisements import advertise, advertised
 from support.patience import PATIENCE_S

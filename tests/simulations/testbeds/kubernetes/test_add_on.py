@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from simulations.testbeds.kubernetes import looking, probing, undisturbed, workload
+from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.layout import node_address
 from simulations.testbeds.kubernetes.node import Node
@@ -143,7 +143,7 @@ def attach(user: User, node: Node) -> str:
 
 def wait_for_service(user: User) -> None:
     """Waits until a client outside the cluster reaches the Service."""
-    until(lambda: probing.fetch(user.cluster.network.control, SERVICE_ADDRESS, 80, 2) is None)
+    until(lambda: probes.fetch(user.cluster.network.control, SERVICE_ADDRESS, 80, 2) is None)
 
 
 def install(user: User) -> None:
@@ -182,7 +182,7 @@ def add_and_lose_a_node(user: User, taken: set[str]) -> None:
     user.run(f"kubectl delete --force pod/{node.name}; kubectl -n kube-system delete --force {daemon}")
     wait_for_service(user)
     user.repeat(f"{WEAVEIPAM} check --all")
-    assert node.name not in {run["owner"] for run in looking.ask(user.nodes[0], "/v1/ring")}
+    assert node.name not in {run["owner"] for run in observe.ask(user.nodes[0], "/v1/ring")}
 
 
 def test_the_other_pod_network_is_untouched(user: User) -> None:
@@ -192,7 +192,7 @@ def test_the_other_pod_network_is_untouched(user: User) -> None:
         start_pod_network(user, node)
     before = [network_state(node) for node in nodes]
 
-    with undisturbed.pinging(user.cluster, looking.pods(user.cluster), print):
+    with disruption_check.pinging(user.cluster, observe.pods(user.cluster), print):
         install(user)
         first, second = (attach(user, node) for node in nodes)
         assert first != second
@@ -209,7 +209,7 @@ def test_the_other_pod_network_is_untouched(user: User) -> None:
 
         for node in nodes:
             call_macvlan(user, node, "DEL")
-            assert {} == looking.allocated(node)
+            assert {} == observe.allocated(node)
         clean, _, delete = sections()["Uninstall"]
         user.run(clean + delete)
 

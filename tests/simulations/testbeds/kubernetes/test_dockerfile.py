@@ -16,12 +16,12 @@ import pytest
 from cni.conflists import STANDARD_PLUGINS, Example, NetworkKind
 from simulations.testbeds.docker import Engine, why_no_docker
 from simulations.testbeds.hosts.namespaces import why_unavailable
-from simulations.testbeds.kubernetes import checks, dockerfile, installing, looking, workload
+from simulations.testbeds.kubernetes import checks, dockerfile, install, observe, workload
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.dockerfile import ARCHIVE, ROOT
-from simulations.testbeds.kubernetes.entering import in_network
 from simulations.testbeds.kubernetes.image import NAME
 from simulations.testbeds.kubernetes.node import Node
+from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.netbox.server import TOKEN, NetBoxServer
 from support.management import until
 
@@ -189,7 +189,7 @@ def integrations_work(cluster: Cluster, copy: Path) -> None:
         until(lambda: ("POST", "/api/ipam/ip-addresses/") in netbox.requests, _PATIENCE_S)
         statuses = [
             status
-            for pod in looking.objects(cluster, "pods")
+            for pod in observe.objects(cluster, "pods")
             for status in pod["status"].get("containerStatuses", ())
         ]
         assert [status["name"] for status in statuses if status["restartCount"]] == []
@@ -201,19 +201,19 @@ def integrations_work(cluster: Cluster, copy: Path) -> None:
 @pytest.mark.timeout(1800)
 def test_it_runs_on_a_cluster(cluster: Cluster, tmp_path: Path) -> None:
     """Each container of the manifests does its job, from the first pod to the removal from the nodes."""
-    manifests = installing.shipped_manifests()
+    manifests = install.shipped_manifests()
     use_standard_plugins(cluster.node(2))
-    installing.install(cluster, manifests)
+    install.install(cluster, manifests)
     wait_rolled_out(cluster, "daemonset/weaveipam", "deployment/weaveipam-controller")
     workload.start(cluster, PODS_COUNT)
 
     assert checks.wait_well(cluster, PODS_COUNT, _PATIENCE_S) == []
-    assert len({pod.node for pod in looking.pods(cluster)}) == 2
+    assert len({pod.node for pod in observe.pods(cluster)}) == 2
     status = kubectl(
         cluster, "-n kube-system exec daemonset/weaveipam -c weaveipam -- weaveipam status -o json"
     )
     assert json.loads(status)["sealed"]
-    until(lambda: looking.objects(cluster, "weavepools"), _PATIENCE_S)
+    until(lambda: observe.objects(cluster, "weavepools"), _PATIENCE_S)
 
     for name in PLUGINS:
         assert "not a dynamic executable" in cluster.node(2).run(["ldd", f"/opt/cni/bin/{name}"]).stderr
@@ -222,7 +222,7 @@ def test_it_runs_on_a_cluster(cluster: Cluster, tmp_path: Path) -> None:
     integrations_work(cluster, tmp_path / "netbox")
 
     kubectl(cluster, f"delete deployment {workload.NAME}")
-    until(lambda: not looking.pods(cluster), _PATIENCE_S)
+    until(lambda: not observe.pods(cluster), _PATIENCE_S)
     kubectl(cluster, f"delete --kustomize {manifests}")
     kubectl(cluster, f"apply --kustomize {manifests / 'uninstall'}")
     wait_rolled_out(cluster, "daemonset/weaveipam-uninstall")

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 import yaml
 
-from simulations.testbeds.kubernetes import looking, probing, undisturbed, workload
+from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import (
@@ -80,9 +80,9 @@ def user(tmp_path: Path) -> Iterator[User]:
 def pinging(user: User) -> Iterator[None]:
     """The pod of each running node pings that of the next one meanwhile, and no ping may be lost."""
     nodes = {node.name for node in user.nodes}
-    pods = [pod for pod in looking.pods(user.cluster) if "/pods-" in pod.name and pod.node in nodes]
+    pods = [pod for pod in observe.pods(user.cluster) if "/pods-" in pod.name and pod.node in nodes]
     assert len(pods) == len(nodes)
-    with undisturbed.pinging(user.cluster, pods, print):
+    with disruption_check.pinging(user.cluster, pods, print):
         yield
 
 
@@ -101,7 +101,7 @@ def belongings(user: User) -> dict[str, object]:
             "kubectl -n kube-system get configmap weaveipam-cluster -o jsonpath={.data.cluster}"
         ),
         "pods": user.pods(),
-        "allocations": [looking.allocated(node) for node in user.nodes],
+        "allocations": [observe.allocated(node) for node in user.nodes],
     }
 
 
@@ -115,7 +115,7 @@ def new_pod_starts(user: User, node: str) -> None:
     workload.apply(user.cluster, [workload.idle_pod("new", node)])
     user.run("kubectl wait --for=condition=Ready pod/new --timeout=4m; kubectl delete pod/new")
     (runs_on,) = (each for each in user.nodes if each.name == node)
-    until(lambda: len(looking.allocated(runs_on)) == 1)
+    until(lambda: len(observe.allocated(runs_on)) == 1)
 
 
 def test_a_release_is_installed_changed_and_removed(user: User) -> None:
@@ -223,7 +223,7 @@ def test_what_is_in_git_is_what_runs(user: User) -> None:
         sync(user, values)
         user.run("kubectl expose pod web --type=LoadBalancer --port=80")
         user.repeat("kubectl get service web | grep 192.0.2.200")
-        until(lambda: probing.fetch(user.cluster.network.control, "192.0.2.200", 80, 2) is None)
+        until(lambda: probes.fetch(user.cluster.network.control, "192.0.2.200", 80, 2) is None)
         assert containers == sorted(user.run(daemons).split())
 
         values["podNetwork"]["mtu"] = 1300
@@ -276,7 +276,7 @@ def new_pods_are_reachable(user: User) -> None:
     for name in servers:
         user.run(f"for ip in {' '.join(addresses)}; do kubectl exec {name} -- ping -c1 -W5 $ip; done")
     user.run(f"kubectl delete pod {' '.join(servers)}")
-    until(lambda: all(len(looking.allocated(node)) == 1 for node in user.nodes))
+    until(lambda: all(len(observe.allocated(node)) == 1 for node in user.nodes))
 
 
 def test_the_previous_release_is_upgraded_and_rolled_back(user: User) -> None:

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from simulations.testbeds.kubernetes.contents import HOME, libraries
 from simulations.testbeds.kubernetes.image import Image
+from simulations.testbeds.kubernetes.image_contents import HOME, libraries
 
 
 def layers_of(archive: tarfile.TarFile) -> tuple[dict[str, object], list[str]]:

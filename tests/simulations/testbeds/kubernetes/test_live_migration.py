@@ -16,11 +16,11 @@ from pathlib import Path
 import pytest
 import yaml
 
-from simulations.testbeds.kubernetes import looking, probing, undisturbed, workload
+from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
-from simulations.testbeds.kubernetes.entering import in_network
 from simulations.testbeds.kubernetes.layout import node_address
 from simulations.testbeds.kubernetes.node import PROXY, Node
+from simulations.testbeds.kubernetes.node_namespaces import in_network
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import PODS, WEAVEIPAM, User, sections
 from support.management import until
@@ -135,7 +135,7 @@ def restart_proxy(user: User, node: Node) -> None:
 
 def reboot(user: User, node: Node) -> None:
     """Reboots and uncordons a node. The old network starts first, and rewrites its conflist."""
-    before, keys = user.pods()[node.name], looking.allocated(node).values()
+    before, keys = user.pods()[node.name], observe.allocated(node).values()
     node.halt()
     node.boot()
     start_old_network(node)
@@ -145,7 +145,7 @@ def reboot(user: User, node: Node) -> None:
     assert "proto 87" in shell(node, "ip route")
     until(lambda: user.pods()[node.name] != before)
     for key in keys:  # a real reboot releases them, but these nodes all keep the machine's boot ID
-        looking.ask(node, f"/v1/allocations/{key}", "DELETE")
+        observe.ask(node, f"/v1/allocations/{key}", "DELETE")
 
 
 def add_pod(user: User, name: str, node: Node) -> None:
@@ -156,7 +156,7 @@ def add_pod(user: User, name: str, node: Node) -> None:
 
 def assert_traffic(user: User, *networks: list[str]) -> None:
     """The pods of each node are in these networks, and all of them reach each other and the Service."""
-    pods, nodes = looking.pods(user.cluster), {node.name: node for node in user.nodes}
+    pods, nodes = observe.pods(user.cluster), {node.name: node for node in user.nodes}
     for name, expected in zip(nodes, networks, strict=True):
         addresses = [pod.address for pod in pods if pod.node == name]
         assert sorted(expected) == sorted(OLD if it.startswith(OLD) else it[: len(NEW)] for it in addresses)
@@ -166,10 +166,10 @@ def assert_traffic(user: User, *networks: list[str]) -> None:
         for address in servers.values():
             user.repeat(f"node {node.number} iptables-save -t nat | grep -F 'destination {address}:80'")
     for pod in pods:
-        namespace = looking.network_namespace(nodes[pod.node], pod)
-        assert {} == probing.unreachable(namespace, [other.address for other in pods], 10)
+        namespace = observe.network_namespace(nodes[pod.node], pod)
+        assert {} == probes.unreachable(namespace, [other.address for other in pods], 10)
         for address in (*servers.values(), *[service] * 8):
-            assert probing.fetch(namespace, address, 80, 10) is None, (pod, address)
+            assert probes.fetch(namespace, address, 80, 10) is None, (pod, address)
     assert_sources(user, service)
 
 
@@ -179,8 +179,8 @@ def assert_sources(user: User, service: str) -> None:
 
     On the same network this is the client pod. Otherwise it is in the guide's `ipBlock` for the pod CIDRs.
     """
-    pods, nodes = looking.pods(user.cluster), {node.name: node for node in user.nodes}
-    namespaces = {pod.address: looking.network_namespace(nodes[pod.node], pod) for pod in pods}
+    pods, nodes = observe.pods(user.cluster), {node.name: node for node in user.nodes}
+    namespaces = {pod.address: observe.network_namespace(nodes[pod.node], pod) for pod in pods}
     with ExitStack() as stack:
         listeners = [
             stack.enter_context(in_network(namespace, partial(socket.create_server, (address, SOURCE_PORT))))
@@ -201,14 +201,14 @@ def assert_sources(user: User, service: str) -> None:
 
 def finding_kinds(node: Node) -> list[str]:
     """The kinds of the problems that `check` reports on a node."""
-    return [problem["kind"] for problem in looking.ask(node, "/v1/check")]
+    return [problem["kind"] for problem in observe.ask(node, "/v1/check")]
 
 
 def assert_remaining(user: User, text: str) -> None:
     """`check` eventually has no other problem than the pending migration, with these counts."""
 
     def details() -> list[str]:
-        return [problem["detail"] for problem in looking.ask(user.nodes[0], "/v1/check")]
+        return [problem["detail"] for problem in observe.ask(user.nodes[0], "/v1/check")]
 
     until(lambda: len(details()) == 1)
     assert f"Still on the old network: {text}" in details()[0]
@@ -226,7 +226,7 @@ def test_old_and_new_pods_reach_each_other_at_every_step(user: User) -> None:
         restart_proxy(user, node)
     user.pods()
 
-    with undisturbed.pinging(user.cluster, looking.pods(user.cluster), print):
+    with disruption_check.pinging(user.cluster, observe.pods(user.cluster), print):
         (install,) = STEPS["Install beside the old network"]
         user.run(install.replace(" --set ", " --set ports.gossip=7783,ports.http=7784 --set ", 1))
         assert "10-flannel.conflist\n" == shell(second, "ls /etc/cni/net.d")
@@ -263,7 +263,7 @@ def test_old_and_new_pods_reach_each_other_at_every_step(user: User) -> None:
         user.pods()
         assert_traffic(user, *networks)
 
-    with undisturbed.pinging(user.cluster, looking.pods(user.cluster), print):
+    with disruption_check.pinging(user.cluster, observe.pods(user.cluster), print):
         wait, finish = STEPS["Remove the old network"]
         user.run(wait)
         for node in user.nodes:

@@ -16,12 +16,12 @@ from typing import Any
 
 import pytest
 
-from simulations.testbeds.kubernetes import installing, looking, workload
+from simulations.testbeds.kubernetes import install, observe, workload
 from simulations.testbeds.kubernetes.base_image import BUSYBOX
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
-from simulations.testbeds.kubernetes.entering import in_network
 from simulations.testbeds.kubernetes.layout import Variant
 from simulations.testbeds.kubernetes.node import Node
+from simulations.testbeds.kubernetes.node_namespaces import in_network
 from support.management import until
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED
 
@@ -60,7 +60,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     made = Cluster(f"balancer-{os.getpid()}")
     try:
         made.start(3, print, with_image=True, variant=Variant(request.param, is_dual_stack=True))
-        installing.install(made, DEPLOY / "kubernetes")
+        install.install(made, DEPLOY / "kubernetes")
         yield made
     finally:
         made.stop()
@@ -118,13 +118,13 @@ def serve(cluster: Cluster) -> dict[str, str]:
     kubectl(cluster, "apply", "-k", str(DEPLOY / "services"))
     until(lambda: cluster.control.kubectl(["get", "weavepool/pods"]).returncode == 0, SLOW_S)
     change(cluster, "weavepool/pods", ranges=["10.32.0.0/13", "fd00:32::/64"])
-    until(lambda: all("fd00:32::" in str(looking.ask(node, "/v1/ring")) for node in cluster.nodes), SLOW_S)
+    until(lambda: all("fd00:32::" in str(observe.ask(node, "/v1/ring")) for node in cluster.nodes), SLOW_S)
     kubectl(cluster, "wait", "--for=condition=Established", "crd/servicegroups.purelb.io")
     workload.apply(cluster, [GROUP])
     workload.start(cluster, 2)
     kubectl(cluster, "rollout", "status", f"deployment/{workload.NAME}", "--timeout=3m")
     change(cluster, f"service/{workload.NAME}", type="LoadBalancer", ipFamilyPolicy="RequireDualStack")
-    return {pod.name.partition("/")[2]: pod.node for pod in looking.pods(cluster) if workload.has(pod.name)}
+    return {pod.name.partition("/")[2]: pod.node for pod in observe.pods(cluster) if workload.has(pod.name)}
 
 
 def check_reach(cluster: Cluster, pods: set[str]) -> None:

@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from simulations.testbeds.cluster_api import definitions
-from simulations.testbeds.kubernetes import installing, looking, reference
+from simulations.testbeds.kubernetes import install, observe, reference
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from support.management import named, until
 from tools.release import provider
@@ -54,7 +54,7 @@ class Management:
 
     def pods(self) -> list[dict[str, Any]]:
         """The replicas."""
-        return looking.objects(self.cluster, "pods", f"--selector=app.kubernetes.io/name={CONTROLLER}")
+        return observe.objects(self.cluster, "pods", f"--selector=app.kubernetes.io/name={CONTROLLER}")
 
     def leader(self) -> dict[str, Any]:
         """The pod that holds the Lease."""
@@ -78,7 +78,7 @@ class Management:
 
     def addresses(self) -> dict[str, str]:
         """The address of each claim."""
-        items = looking.objects(self.cluster, f"ipaddresses.{GROUP}")
+        items = observe.objects(self.cluster, f"ipaddresses.{GROUP}")
         return {item["metadata"]["name"]: item["spec"]["address"] for item in items}
 
     def try_pool(self, addresses: str) -> str:
@@ -101,8 +101,8 @@ def management() -> Iterator[Management]:
     try:
         cluster.start(2, print, with_image=True)
         reference.install(cluster)
-        installing.wait_nodes_ready(cluster, time.monotonic())
-        until(lambda: not any(node["spec"].get("taints") for node in looking.objects(cluster, "nodes")))
+        install.wait_nodes_ready(cluster, time.monotonic())
+        until(lambda: not any(node["spec"].get("taints") for node in observe.objects(cluster, "nodes")))
         made = Management(cluster)
         made.kubectl("apply", "-f", "-", typed=yaml.safe_dump_all(map(named, definitions("v1beta2"))))
         yield made

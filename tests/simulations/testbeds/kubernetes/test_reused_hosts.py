@@ -10,10 +10,10 @@ from urllib.parse import quote
 
 import pytest
 
-from simulations.testbeds.kubernetes import installing, workload
+from simulations.testbeds.kubernetes import install, workload
 from simulations.testbeds.kubernetes.cluster import Cluster
-from simulations.testbeds.kubernetes.looking import allocated, ask, objects, pods
 from simulations.testbeds.kubernetes.node import KUBELET, PROXY, Node
+from simulations.testbeds.kubernetes.observe import allocated, ask, objects, pods
 from simulations.testbeds.kubernetes.steps import kubectl, until
 
 MANIFESTS = Path(__file__).resolve().parents[4] / "deploy" / "kubernetes"
@@ -170,7 +170,7 @@ def test_reused_and_cloned_hosts_join_as_new_nodes(tmp_path: Path) -> None:
     cluster = Cluster(f"reused-{os.getpid()}")
     try:
         cluster.start(2, print, with_image=True)
-        installing.install(cluster, MANIFESTS)
+        install.install(cluster, MANIFESTS)
         first, reused = cluster.nodes
         earlier = ask(reused, "/v1/status")["cluster_id"]
         machine = {"key": "vm", "durable": True}

@@ -31,7 +31,7 @@ class InquiryReply:
 
     asker: Peer
     """The identity that asked. Any other identity ignores the reply."""
-    birth: ClusterGenesis | None
+    genesis: ClusterGenesis | None
     """None: the sender belongs to no cluster."""
     seeds: tuple[str, ...]
     """As in `Inquiry`, for the sender."""

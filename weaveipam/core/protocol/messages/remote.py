@@ -38,7 +38,7 @@ class RemoteRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class RemoteAnswer:
+class RemoteResponse:
     """Answers a `RemoteRequest`. Exactly one field besides `request` is set."""
 
     request: int
@@ -51,4 +51,4 @@ class RemoteAnswer:
     claims: ClaimResults | None = None
 
 
-RemoteMessage: TypeAlias = RemoteRequest | RemoteAnswer
+RemoteMessage: TypeAlias = RemoteRequest | RemoteResponse

@@ -80,7 +80,7 @@ class Grant:
     runs: tuple[Run, ...]
     also: tuple[RingRuns, ...] = ()
     """Runs of other rings. All addresses of one key travel in one grant."""
-    leases: tuple[Allocation, ...] = ()
+    allocations: tuple[Allocation, ...] = ()
     """Allocations in these runs. The receiver holds them from now on."""
     cooling: tuple[CoolingRange, ...] = ()
     """Parts of these runs that were released recently, and must cool down."""

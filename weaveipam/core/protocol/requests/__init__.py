@@ -81,7 +81,7 @@ class Refusal:
     """The member or address that the cause is about."""
 
 
-Answer: TypeAlias = (
+Response: TypeAlias = (
     Refusal
     | pools.PoolChanged
     | pools.NetworkChanged
@@ -103,7 +103,7 @@ Answer: TypeAlias = (
     | membership.LeaveProgress
     | routing.RoutingView
     | status.Forming
-    | remote.MemberAnswers
+    | remote.MemberResponses
     | remote.MemberReport
     | RecordPage
     | remote.ClaimResults
@@ -111,7 +111,7 @@ Answer: TypeAlias = (
 )
 
 
-Ask: TypeAlias = Callable[[Request], Awaitable[Answer]]
+Ask: TypeAlias = Callable[[Request], Awaitable[Response]]
 """
 Sends one request to a daemon.
 

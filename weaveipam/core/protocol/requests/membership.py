@@ -113,7 +113,7 @@ class PlannedTransfer:
     heir: Peer
     ring: RingId
     range: Range
-    leases: int
+    allocations: int
     """Durable allocations in the range. They are transferred with it."""
 
 

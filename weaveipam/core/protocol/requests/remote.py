@@ -140,7 +140,7 @@ class AskMembers:
     """
     Sends one request to several members, and answers it here if this daemon is among them.
 
-    `MemberAnswers` answers it, once all of them have answered or `wait_s` is over.
+    `MemberResponses` answers it, once all of them have answered or `wait_s` is over.
     """
 
     request: MemberRequest | None
@@ -165,11 +165,11 @@ class Refused:
 
 
 @dataclass(frozen=True, slots=True)
-class MemberAnswer:
+class MemberResponse:
     """The answer of one member."""
 
     peer: Peer
-    answer: MemberReply
+    response: MemberReply
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,10 +189,10 @@ class SilentMember:
 
 
 @dataclass(frozen=True, slots=True)
-class MemberAnswers:
+class MemberResponses:
     """Answers `AskMembers`."""
 
-    answers: tuple[MemberAnswer, ...]
+    responses: tuple[MemberResponse, ...]
     """Sorted by peer."""
     silent: tuple[SilentMember, ...]
     """Sorted by peer. Empty: the answer is complete."""

@@ -19,7 +19,7 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding, ReadAllocations
 from weaveipam.daemon.kubernetes.check.address_comparison import AddressComparison, Suspect, is_duplicate
 from weaveipam.daemon.kubernetes.check.address_users import is_current, list_uses
-from weaveipam.daemon.kubernetes.check.look import unanswered
+from weaveipam.daemon.kubernetes.check.cluster_scan import unanswered
 from weaveipam.daemon.paging import give_way
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError, Client
@@ -65,7 +65,7 @@ class AddressAudit:
         silent: set[str] = set()
         async for page in read(GetAllocations()):
             silent.update(member.peer.name for member in page.silent if not member.earlier)
-            listings = [each.answer for each in page.answers if isinstance(each.answer, Allocations)]
+            listings = [each.response for each in page.responses if isinstance(each.response, Allocations)]
             for listing in listings:
                 for allocation in listing.allocations:
                     comparison.add_allocation(allocation)
@@ -86,7 +86,8 @@ class AddressAudit:
             query = GetAllocations(address=(first.family, first.address), network=suspect.network)
             async for page in read(query):
                 is_free = (
-                    isinstance(it.answer, Allocations) and not it.answer.allocations for it in page.answers
+                    isinstance(it.response, Allocations) and not it.response.allocations
+                    for it in page.responses
                 )
                 is_allocated = is_allocated or bool(page.silent) or not all(is_free)
         uses = tuple([use for use in suspect.uses if await is_current(self._client, use)])

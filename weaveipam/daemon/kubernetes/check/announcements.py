@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from weaveipam.client.answers import Announcement
+from weaveipam.client.responses import Announcement
 from weaveipam.core.protocol.symptoms import FINDINGS_MAX, SERVICE_UNANNOUNCED
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding

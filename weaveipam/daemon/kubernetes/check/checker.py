@@ -19,8 +19,8 @@ from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, MemberList, Status
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.findings import Finding
-from weaveipam.daemon.kubernetes.check.look import KINDS, Members, look, unanswered
-from weaveipam.daemon.kubernetes.check.reading import get_or_none
+from weaveipam.daemon.kubernetes.check.cluster_scan import KINDS, Members, look, unanswered
+from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.services.outages import Announcing
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.tasks import start_task

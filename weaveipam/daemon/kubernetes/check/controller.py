@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import NamedTuple
 
+from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none, seconds_since
 from weaveipam.daemon.kubernetes.check.pods import PULL_S, Phase, advice, read_pods
-from weaveipam.daemon.kubernetes.check.reading import age_s, get_or_none, seconds_since
 from weaveipam.kube.client import DEPLOYMENTS, LEASES, Client, Object
 
 NAME = "weaveipam-controller"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from weaveipam.daemon.findings import Finding
-from weaveipam.daemon.kubernetes.check.reading import get_or_none
+from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.kube import policies
 from weaveipam.kube.client import DAEMON_SETS, NODES, Client, Object
 from weaveipam.kube.objects import only_identity

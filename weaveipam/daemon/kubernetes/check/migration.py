@@ -7,7 +7,7 @@ from collections.abc import Collection
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding
-from weaveipam.daemon.kubernetes.check.reading import get_or_none
+from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.kube.client import DAEMON_SETS, NODES, PODS, Client, Object
 from weaveipam.kube.discovery import DAEMON_SET
 from weaveipam.kube.migration import LABEL, is_migrating

@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from weaveipam.core.protocol.wording import REMOVAL_RISK, cut_off_by, listed
 from weaveipam.daemon.findings import NO_ANSWER, Finding
+from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.check.pods import Phase, PodState, advice, read_pods
-from weaveipam.daemon.kubernetes.check.reading import get_or_none
 from weaveipam.kube.client import DAEMON_SETS, NODES, Client
 from weaveipam.kube.discovery import DAEMON_SET, Discovery
 from weaveipam.kube.node import OUT_OF_SERVICE, taints_of

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from weaveipam.daemon.findings import Finding
-from weaveipam.daemon.kubernetes.check.reading import get_or_none
+from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.kube.client import (
     CONFIG_MAPS,

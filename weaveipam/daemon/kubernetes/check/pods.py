@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
-from weaveipam.daemon.kubernetes.check.reading import age_s, seconds_since
+from weaveipam.daemon.kubernetes.check.object_helpers import age_s, seconds_since
 from weaveipam.kube.client import ANY_VERSION, PODS, Client, Object
 
 PULL_S = 300.0

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.controller import CHANGE_S, NAME, ControllerState
-from weaveipam.daemon.kubernetes.check.reading import age_s, get_or_none
+from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none
 from weaveipam.kube.client import CONFIG_MAPS, Client, InvalidError, Keep, Object
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_classes import CLASSES, served_classes

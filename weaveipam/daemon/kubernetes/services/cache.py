@@ -1,7 +1,7 @@
 """
 Follows the Services that nodes announce, and their endpoints.
 
-Without the rights of `deploy/services` it reads nothing; see `weaveipam.daemon.kubernetes.services.rights`.
+Without the RBAC permissions of `deploy/services` it reads nothing; see `permissions`.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from weaveipam.client.answers import CalicoDetection
+from weaveipam.client.responses import CalicoDetection
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.endpoints import SERVICE_NAME, EndpointCache, reduce_slice
-from weaveipam.daemon.kubernetes.services.rights import ServiceRights
+from weaveipam.daemon.kubernetes.services.permissions import ServicePermissions
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import (
     ANY_VERSION,
@@ -153,7 +153,7 @@ class ServiceCache:
                 self._changed()
 
         async with asyncio.TaskGroup() as group:
-            await ServiceRights(self._client, answered, failed).run()
+            await ServicePermissions(self._client, answered, failed).run()
 
     async def _read(self) -> None:
         while True:

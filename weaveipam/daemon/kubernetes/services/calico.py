@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TypeAlias
 
-from weaveipam.client.answers import CalicoDetection
+from weaveipam.client.responses import CalicoDetection
 from weaveipam.kube.client import Object
 
 Environment: TypeAlias = Mapping[str, str | None]

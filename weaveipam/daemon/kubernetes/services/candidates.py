@@ -8,7 +8,7 @@ from ipaddress import ip_network
 from typing import NamedTuple
 from zlib import crc32
 
-from weaveipam.core.protocol.abilities import Abilities, Address, Link, Network
+from weaveipam.core.protocol.node_profile import Address, Link, Network, NodeProfile
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import Pool
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence, has_any
@@ -36,13 +36,13 @@ class Rule(NamedTuple):
         """Its interfaces, for people."""
         return " or ".join(dict.fromkeys(name for entry in self.entries for name in entry.interfaces))
 
-    def entry_of(self, node: Abilities) -> Announcers | None:
+    def entry_of(self, node: NodeProfile) -> Announcers | None:
         """The first entry that selects a node."""
         matches = (entry for entry in self.entries if _is_selected(node, entry.selector))
         return next(matches, None)
 
 
-def _is_selected(node: Abilities, selector: str) -> bool:
+def _is_selected(node: NodeProfile, selector: str) -> bool:
     return not selector or crc32(selector.encode()) in node.selectors
 
 
@@ -85,7 +85,7 @@ class PoolRules:
                 return Rule((entry,) if any(entry) else rule.entries, is_fast)
         return rule
 
-    def applied(self, node: Abilities, labels: Mapping[str, str]) -> Abilities:
+    def applied(self, node: NodeProfile, labels: Mapping[str, str]) -> NodeProfile:
         """The abilities of this node, with what its labels mean, and without spare interfaces."""
         matched = sorted(crc32(text.encode()) for text in self._selectors if _selects(text, labels))
         return node._replace(

@@ -12,8 +12,8 @@ from functools import cached_property, lru_cache
 from ipaddress import ip_address, ip_network
 from typing import Literal, NamedTuple
 
-from weaveipam.client import answers
-from weaveipam.core.protocol.abilities import Abilities, Address, Network
+from weaveipam.client import responses
+from weaveipam.core.protocol.node_profile import Address, Network, NodeProfile
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, Candidates, PoolRules, Rule, Segment
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence
 from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous
@@ -68,7 +68,7 @@ class NodeChoice(NamedTuple):
     is_fast: bool = False
     rechecks: bool = False
 
-    def document(self) -> answers.Announcement:
+    def document(self) -> responses.Announcement:
         """The choice in answers."""
         return {
             "address": self.address,
@@ -149,8 +149,10 @@ class NodeElection:
 
     def disturbances(self) -> list[object]:
         """Changes, as JSON, whenever two nodes may have had one address."""
-        hearings = ((name, node.hearing) for name, node in self._profiles.items())
-        counts = sorted((name, hearing.silences) for name, hearing in hearings if hearing.silences)
+        hearings = ((name, node.probe_results) for name, node in self._profiles.items())
+        counts = sorted(
+            (name, probe_results.silences) for name, probe_results in hearings if probe_results.silences
+        )
         unheard = sorted(map(str, self._presence.unheard))
         return [sorted(self._cluster.live), sorted(self._presence.absent), unheard, counts]
 
@@ -255,7 +257,7 @@ class NodeElection:
     ) -> NodeChoice:
         """Where a local address is, by the probes of its chosen node."""
         address, presence, is_me = _parsed(choice.address), self._presence, node == self._me
-        is_isolated = is_me and choice.device in presence.own.hearing.isolated
+        is_isolated = is_me and choice.device in presence.own.probe_results.isolated
         if is_isolated and address not in presence.own.held:
             why = f"no neighbour answers {node} on {choice.device}, so it takes no address. Check that link"
             return choice._replace(why=why, reason="NoNode")
@@ -312,7 +314,7 @@ class _Strangers:
         """The live nodes without a profile, except excluded ones."""
         self._met = self.nodes.intersection(cluster.hosts)
         """Those that gossip knows, so that their profiles are about to arrive."""
-        links = cluster.profiles.get(me, Abilities()).links
+        links = cluster.profiles.get(me, NodeProfile()).links
         self._links = [link.networks for link in links if link.state != "unused"]
         self._all = frozenset(nodes)
         self._segments: dict[tuple[Network, ...], frozenset[str]] = {}

@@ -9,8 +9,8 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from weaveipam.client.answers import CalicoDetection
-from weaveipam.core.protocol.abilities import Abilities
+from weaveipam.client.responses import CalicoDetection
+from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import (
@@ -23,7 +23,7 @@ from weaveipam.core.protocol.requests.status import (
     ServicePools,
 )
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.http.announcements import EncodedAnswer, encoded_answer
+from weaveipam.daemon.http.announcements import EncodedResponse, encoded_response
 from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, ServiceCache, read_snapshot, write_snapshot
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
 from weaveipam.daemon.kubernetes.services.outages import Announcing, OutageTimer
@@ -77,11 +77,11 @@ class ElectionLoop:
         stored = read_snapshot(self._file)
         self._snapshot = stored and stored._replace(hosts={})
         self._state = ElectionState(name, stored.hosts if stored else {}, time.monotonic())
-        self._report: tuple[Abilities | None, float] = None, -math.inf
+        self._report: tuple[NodeProfile | None, float] = None, -math.inf
         """The last one of `weaveipam routes`, and its time."""
         self._inputs = Inputs(None, None)
         """Those of `_answer`."""
-        self._answer = encoded_answer(name, why=self._services.trouble)
+        self._answer = encoded_response(name, why=self._services.trouble)
         self._answered = asyncio.Condition()
         self._outages = OutageTimer()
 
@@ -91,7 +91,7 @@ class ElectionLoop:
         return any(entry.address == address for service in services for entry in service.addresses)
 
     def outages(self) -> int | None:
-        """The number of `EncodedAnswer.outages` in the latest answer. None if it is not known."""
+        """The number of `EncodedResponse.outages` in the latest answer. None if it is not known."""
         return None if self._answer.outages is None else len(self._answer.outages)
 
     def announcing(self) -> Announcing:
@@ -107,7 +107,7 @@ class ElectionLoop:
         if self._has_services or self._inputs.members is None:
             self._due.set()
 
-    async def answer(self, report: Abilities | None, after: str | None, wait_s: float) -> EncodedAnswer:
+    async def answer(self, report: NodeProfile | None, after: str | None, wait_s: float) -> EncodedResponse:
         """See `weaveipam.daemon.http.announcements.PollAnnouncements`."""
         if report is not None:
             self._report = report, time.monotonic()
@@ -197,17 +197,17 @@ class ElectionLoop:
             self._unstored.set()
         if outcome.profile is not None:
             await self._ask(SetProfile(outcome.profile))
-        self._outages.update(outcome.answer.outages or (), time.monotonic())
+        self._outages.update(outcome.response.outages or (), time.monotonic())
         async with self._answered:
-            self._answer, self._inputs = outcome.answer, inputs
+            self._answer, self._inputs = outcome.response, inputs
             self._answered.notify_all()
         return outcome.wake_at
 
     async def _members(self) -> list[MemberView] | None:
-        node, answer = await self._ask(GetForming()), await self._ask(GetMembers())
-        if not isinstance(node, Forming) or not node.cluster_id or not isinstance(answer, MemberList):
+        node, response = await self._ask(GetForming()), await self._ask(GetMembers())
+        if not isinstance(node, Forming) or not node.cluster_id or not isinstance(response, MemberList):
             return None
-        return [view for view in answer.members if not view.removed and view.state is not MemberState.LEFT]
+        return [view for view in response.members if not view.removed and view.state is not MemberState.LEFT]
 
 
 async def _wait(event: asyncio.Event, most_s: float) -> None:

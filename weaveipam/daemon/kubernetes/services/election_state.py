@@ -14,11 +14,11 @@ from functools import lru_cache, partial
 from ipaddress import ip_address
 from typing import NamedTuple
 
-from weaveipam.core.protocol.abilities import Abilities, Address, abilities_in, content_of
 from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
+from weaveipam.core.protocol.node_profile import Address, NodeProfile, content_of, decode_profile
 from weaveipam.core.protocol.requests.status import MemberView, ServicePools
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.http.announcements import EncodedAnswer, encoded_answer
+from weaveipam.daemon.http.announcements import EncodedResponse, encoded_response
 from weaveipam.daemon.kubernetes.services.cache import Snapshot
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.election import NodeElection
@@ -57,7 +57,7 @@ class Inputs(NamedTuple):
     members: Sequence[MemberView] | None
     """Those that have not left, and were not removed. None if this daemon is in no cluster."""
     pools: ServicePools = ServicePools((), ())
-    report: Abilities | None = None
+    report: NodeProfile | None = None
     """The last one of `weaveipam routes`."""
     reported_at: float = -math.inf
     is_ready: bool = True
@@ -74,7 +74,7 @@ class Inputs(NamedTuple):
 class Outcome(NamedTuple):
     """The result of one step."""
 
-    answer: EncodedAnswer
+    response: EncodedResponse
     profile: bytes | None
     """The daemon publishes it. None: the last one stays."""
     wake_at: float
@@ -84,7 +84,7 @@ class Outcome(NamedTuple):
 class _Moment(NamedTuple):
     """The facts that follow from the members and the time."""
 
-    own: Abilities | None
+    own: NodeProfile | None
     live: frozenset[str]
     abandoned: frozenset[str]
     strangers: Mapping[str, str]
@@ -129,15 +129,15 @@ class ElectionState:
         """The time of the last report, and the version of the answer to it."""
         self._changed_at = math.inf
         """Since when the answer has another version."""
-        self._last: tuple[object, EncodedAnswer, bytes] | None = None
+        self._last: tuple[object, EncodedResponse, bytes] | None = None
         """The arguments and results of `_choose`."""
         self._election: tuple[object, NodeElection] | None = None
         """With its input. It stays while only Services and their endpoints change."""
         self._others: dict[str, str | None] = {}
         """The last other node that announced each address."""
         self._terms: Mapping[str, int] | None = None
-        """As `Abilities.terms`. None until `weaveipam routes` has reported."""
-        self._decoded: dict[bytes, Abilities | None] = {}
+        """As `NodeProfile.terms`. None until `weaveipam routes` has reported."""
+        self._decoded: dict[bytes, NodeProfile | None] = {}
         """The current profiles of the members, by their content."""
 
     def step(self, inputs: Inputs, now: float) -> Outcome:
@@ -149,17 +149,19 @@ class ElectionState:
         self._unready_at = math.inf if inputs.is_ready else min(self._unready_at, now)
         self._changed_at = math.inf if is_reported else self._changed_at
         published = next((member.profile for member in members if member.is_self), None)
-        moment = self._moment(inputs, abilities_in(published or b""), now)
+        moment = self._moment(inputs, decode_profile(published or b""), now)
         given = inputs._replace(members=None, reported_at=0), moment
         if self._last is None or self._last[0] != given:
             self._last = given, *self._choose(*given)
-        _, answer, profile = self._last
+        _, response, profile = self._last
         if is_reported:
-            self._reported = inputs.reported_at, answer.version
-        self._changed_at = math.inf if answer.version == self._reported[1] else min(self._changed_at, now)
+            self._reported = inputs.reported_at, response.version
+        self._changed_at = math.inf if response.version == self._reported[1] else min(self._changed_at, now)
         if moment.own is None and inputs.is_on:
             profile = _until_reported(published or b"", is_ready=inputs.is_ready)
-        return Outcome(answer, None if published in (None, profile) else profile, self._wake_at(inputs, now))
+        return Outcome(
+            response, None if published in (None, profile) else profile, self._wake_at(inputs, now)
+        )
 
     def _wake_at(self, inputs: Inputs, now: float) -> float:
         lost = (member for member in inputs.members or () if member.state in _LIMITS_S)
@@ -175,7 +177,7 @@ class ElectionState:
     def _absent_at(self, inputs: Inputs) -> float:
         return min(inputs.reported_at + ABSENT_S, self._changed_at + LATE_S)
 
-    def _moment(self, inputs: Inputs, published: Abilities | None, now: float) -> _Moment:
+    def _moment(self, inputs: Inputs, published: NodeProfile | None, now: float) -> _Moment:
         members = inputs.members or ()
         views = [(view.peer.name, view.endpoint.host, view.profile) for view in members]
         live, strangers = live_names(members), {}
@@ -188,41 +190,43 @@ class ElectionState:
         elif inputs.snapshot is not None:
             self.hosts = {name: host for name, host, profile in views if profile}
         own = self._own(inputs, published, now) if inputs.is_on else None
-        is_cut_off = own is not None and (own.hearing.is_deaf or own.hearing.isolated)
+        is_cut_off = own is not None and (own.probe_results.is_deaf or own.probe_results.isolated)
         abandoned = frozenset() if is_cut_off else abandoned_names(members)
         return _Moment(own, live, abandoned, strangers, None if inputs.members is None else views)
 
-    def _own(self, inputs: Inputs, published: Abilities | None, now: float) -> Abilities | None:
+    def _own(self, inputs: Inputs, published: NodeProfile | None, now: float) -> NodeProfile | None:
         """The abilities of this node. None just after a start, while the last process's profile counts."""
         report = inputs.report
         if report is not None and inputs.snapshot is not None:
             return report._replace(
                 is_running=now < self._absent_at(inputs),
                 is_ready=inputs.is_ready,
-                hearing=report.hearing._replace(is_deaf=self._is_deaf(report, inputs.members or ())),
+                probe_results=report.probe_results._replace(
+                    is_deaf=self._is_deaf(report, inputs.members or ())
+                ),
                 is_holding=report.is_holding and now < self._unready_at + UNREADY_S,
                 is_cordoned=report.is_holding and inputs.is_cordoned,
             )
         if now < self._started_at + STARTING_S:
             return None
         # Others know the node by its links when it answers for an address.
-        last = report or Abilities(published.links if published else ())
+        last = report or NodeProfile(published.links if published else ())
         return last._replace(is_running=False, is_ready=inputs.is_ready)
 
-    def _is_deaf(self, report: Abilities, members: Iterable[MemberView]) -> bool:
+    def _is_deaf(self, report: NodeProfile, members: Iterable[MemberView]) -> bool:
         """Whether this node gets no IP packets. If news of a member arrives, a firewall drops only pings."""
-        if not report.hearing.is_deaf:
+        if not report.probe_results.is_deaf:
             self._when_deaf = None
             return False
         profiles = {member.peer.name: member.profile for member in members if not member.is_self}
         self._when_deaf = profiles if self._when_deaf in (None, profiles) else {}
         return bool(self._when_deaf)
 
-    def _choose(self, inputs: Inputs, moment: _Moment) -> tuple[EncodedAnswer, bytes]:
+    def _choose(self, inputs: Inputs, moment: _Moment) -> tuple[EncodedResponse, bytes]:
         """The answer, and this daemon's profile."""
         snapshot, why = inputs.snapshot, inputs.trouble
         election, profile = self._prepare(inputs, moment)
-        write = partial(encoded_answer, self._name, in_use=election.in_use())
+        write = partial(encoded_response, self._name, in_use=election.in_use())
         if snapshot is None:
             return write(why=why or "the daemon is reading the Services"), profile
         if moment.members is None and snapshot.services:
@@ -242,7 +246,9 @@ class ElectionState:
     def _prepare(self, inputs: Inputs, moment: _Moment) -> tuple[NodeElection, bytes]:
         """The election among the present nodes, and this daemon's profile."""
         known, members, pools = inputs.snapshot or Snapshot(()), moment.members or (), inputs.pools
-        decoded = {content: self._decoded.get(content) or abilities_in(content) for _, _, content in members}
+        decoded = {
+            content: self._decoded.get(content) or decode_profile(content) for _, _, content in members
+        }
         self._decoded = decoded
         cluster = ClusterView(
             nodes={},
@@ -260,7 +266,7 @@ class ElectionState:
             own = rules.applied(with_relevant_conflicts(moment.own, cluster), dict(pools.labels))
             terms = self._update_terms(own, cluster, has_report=inputs.report is not None)
             profile = content_of(own._replace(terms=terms), CONTENT_BYTES_MAX)
-            shown = abilities_in(profile) or own
+            shown = decode_profile(profile) or own
             # Use what the others see, so that all choose alike. They wait for a node that holds.
             own = own._replace(links=shown.links, terms=shown.terms, is_ready=own.is_ready or own.is_holding)
             cluster = cluster._replace(profiles={**cluster.profiles, self._name: own})
@@ -269,23 +275,23 @@ class ElectionState:
             self._election = (cluster, pools, others), NodeElection(self._name, cluster, rules)
         return self._election[1], profile
 
-    def _update_terms(self, own: Abilities, cluster: ClusterView, *, has_report: bool) -> Mapping[str, int]:
+    def _update_terms(self, own: NodeProfile, cluster: ClusterView, *, has_report: bool) -> Mapping[str, int]:
         """Returns the terms to publish. After a restart, they continue from the last process's profile."""
         others = dict(cluster.profiles)
-        published = others.pop(self._name, Abilities()).terms or {}
+        published = others.pop(self._name, NodeProfile()).terms or {}
         if not has_report:
             return published
         held = [str(address) for address in own.held]
         if self._terms is None:
             self._terms = {address: published.get(address, BASE) for address in held}
-        is_cut_off = own.hearing.has_lost_gateway or has_lost_majority(cluster)
+        is_cut_off = own.probe_results.has_lost_gateway or has_lost_majority(cluster)
         self._terms = advance_terms(self._terms, held, others.values(), is_cut_off=is_cut_off)
         return self._terms
 
 
 def _until_reported(published: bytes, *, is_ready: bool) -> bytes:
     """The profile of the last process, corrected if the new pod is not ready."""
-    last = abilities_in(published)
+    last = decode_profile(published)
     if last is None or is_ready or not last.is_ready:
         return published
     return content_of(last._replace(is_ready=False), CONTENT_BYTES_MAX)

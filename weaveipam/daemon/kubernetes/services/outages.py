@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from weaveipam.client.answers import Announcement
 from weaveipam.client.documents import OUTAGE_S
+from weaveipam.client.responses import Announcement
 
 
 class Announcing(NamedTuple):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from weaveipam.core.protocol.abilities import Abilities, Address, Link
+from weaveipam.core.protocol.node_profile import Address, Link, NodeProfile
 
 
 class DaemonPod(NamedTuple):
@@ -24,7 +24,7 @@ class ClusterView(NamedTuple):
     """Those with a profile, and just after the start of this daemon also those that may have one."""
     live: Collection[str]
     """The members that are alive."""
-    profiles: Mapping[str, Abilities]
+    profiles: Mapping[str, NodeProfile]
     """Also of dead members."""
     hosts: Mapping[str, Address] = {}
     """The address that each member advertises."""
@@ -43,8 +43,8 @@ class Presence:
 
     def __init__(self, me: str, cluster: ClusterView) -> None:
         profiles, live = cluster.profiles, cluster.live
-        self.own = profiles.get(me, Abilities())
-        watchers = [node.hearing for name, node in profiles.items() if node.is_running and name in live]
+        self.own = profiles.get(me, NodeProfile())
+        watchers = [node.probe_results for name, node in profiles.items() if node.is_running and name in live]
         self.unheard = frozenset(address for found in watchers for address in (*found.quiet, *found.silent))
         """The addresses of nodes that a watcher asks in vain."""
         # A node does not give way for its own silence: the link of the watcher may be the broken one.
@@ -63,7 +63,7 @@ class Presence:
             if (not _has_link(node, deaf) if name in lost else _pauses(node) or _has_link(node, self.quiet))
         )
         """The nodes that are not chosen now, but whose kernels may still serve addresses."""
-        self._is_deaf = bool(lost) and self.own.hearing.is_deaf
+        self._is_deaf = bool(lost) and self.own.probe_results.is_deaf
         self.is_outside = self._is_deaf or has_lost_majority(cluster)
         """Whether the others may have given this node up: it gets no IP packets, or has lost most nodes."""
 
@@ -77,12 +77,12 @@ def has_lost_majority(cluster: ClusterView) -> bool:
     return 2 * len(cluster.profiles.keys() - cluster.live) > len(cluster.profiles)
 
 
-def _pauses(node: Abilities) -> bool:
+def _pauses(node: NodeProfile) -> bool:
     """Whether a live node has no `weaveipam routes`, or keeps its addresses while its pod is replaced."""
     return not node.is_running or (node.is_holding and not node.is_ready)
 
 
-def _has_link(node: Abilities, addresses: Collection[Address]) -> bool:
+def _has_link(node: NodeProfile, addresses: Collection[Address]) -> bool:
     return any(has_any(link, addresses) for link in node.links)
 
 
@@ -91,12 +91,12 @@ def has_any(link: Link, addresses: Collection[Address]) -> bool:
     return bool(addresses) and any(own.ip in addresses for own in link.addresses)
 
 
-def names_by_hardware(profiles: Mapping[str, Abilities]) -> dict[str, str]:
+def names_by_hardware(profiles: Mapping[str, NodeProfile]) -> dict[str, str]:
     """The node of each hardware address."""
     return {link.hardware: name for name, node in profiles.items() for link in node.links if link.hardware}
 
 
-def with_relevant_conflicts(node: Abilities, cluster: ClusterView) -> Abilities:
+def with_relevant_conflicts(node: NodeProfile, cluster: ClusterView) -> NodeProfile:
     """
     The abilities of a node, without conflicts between an address that it has and a host that is no node.
 

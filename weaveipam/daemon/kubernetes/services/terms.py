@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-from weaveipam.core.protocol.abilities import Abilities
+from weaveipam.core.protocol.node_profile import NodeProfile
 
 YIELDING = 0
 """The term of a contested address on a node that was cut off, because clients probably use the other node."""
@@ -17,7 +17,7 @@ BASE = 1
 
 
 def advance_terms(
-    terms: Mapping[str, int], held: Collection[str], others: Iterable[Abilities], *, is_cut_off: bool
+    terms: Mapping[str, int], held: Collection[str], others: Iterable[NodeProfile], *, is_cut_off: bool
 ) -> dict[str, int]:
     """
     Returns the term of each held address, sorted by address.

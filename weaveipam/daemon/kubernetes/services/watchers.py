@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 from zlib import crc32
 
-from weaveipam.client import answers
-from weaveipam.core.protocol.abilities import Address, Link, Network
+from weaveipam.client import responses
+from weaveipam.core.protocol.node_profile import Address, Link, Network
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence, has_any
 
 WATCHERS = 2
@@ -25,7 +25,7 @@ class WatchedLink(NamedTuple):
     is_needed: bool
     is_fast: bool = False
 
-    def document(self) -> answers.WatchedLink:
+    def document(self) -> responses.WatchedLink:
         """The link in answers."""
         return {
             "node": self.node,
@@ -100,7 +100,7 @@ class Circles:
         others = [place for place in (*circle[at:], *circle[:at]) if place.node != self._me]
         here = own.link.name, str(own.address)
         for place in others[-WATCHERS:]:
-            is_fast = place.node in fast or place.address in self._presence.own.hearing.quiet
+            is_fast = place.node in fast or place.address in self._presence.own.probe_results.quiet
             there = place.node, str(place.address), place.link.hardware
             yield WatchedLink(*there, *here, is_needed=True, is_fast=is_fast)
         for place in [place for place in others[:-WATCHERS] if place.node in self._live][:1]:

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
 
-from weaveipam.client.asynchronous import InternalClient
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.integrations.nephio.errors import PlanError
 from weaveipam.integrations.nephio.fill.claims import Filler
 from weaveipam.integrations.nephio.fill.dry_run import DryRun

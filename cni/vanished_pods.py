@@ -1,0 +1,253 @@
+"""
+Releases the addresses of pods that disappeared without a deletion, as when a runtime has lost its state.
+
+An attachment has two traces on a host: its network namespace, and its cached result.  Its addresses are
+released if both were seen before, and both are missing in two checks in a row.
+
+On Kubernetes, the object of the pod takes the place of a trace that was never seen.  It can be deleted while
+the pod still runs, so it never suffices alone: the network namespace must be gone too (`_has_ended`).
+
+If there is not enough evidence, or the addresses are durable, nothing is released, and `weaveipam check`
+shows the allocation.
+
+A file only counts as missing if its directory can be read and has other entries.  So nothing is released if a
+file system is not mounted or was emptied, or if the daemon runs in a container that does not see the host's
+files.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from cni.podobjects import PodObjects
+from cni.traces import RESULTS, Cached, Evidence, attachment_of, keys_without_result, look
+from ring.address import format_range
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Ask
+from weaveipam.core.protocol.requests.allocation import (
+    Allocations,
+    GetAllocations,
+    Release,
+    Released,
+)
+from weaveipam.core.protocol.requests.conflicts import ReportVanished, UnallocatedPod
+from weaveipam.core.protocol.values import Allocation
+
+INTERVAL_S = 120.0
+"""Seconds between two checks."""
+CHECKS = 2
+"""Checks in a row that must find the same."""
+
+
+@dataclass(slots=True)
+class SeenAttachment:
+    """An attachment whose cached result was seen."""
+
+    cached: Cached
+    seen: bool = False
+    """Whether its network namespace was seen."""
+    missing: int = 0
+    """Checks in a row in which both were missing."""
+
+
+class ConsecutiveMatches:
+    """Finds keys that are the same in several checks in a row."""
+
+    def __init__(self) -> None:
+        self._counts: dict[str, int] = {}
+
+    def note(self, keys: Iterable[str]) -> tuple[str, ...]:
+        """Notes the keys of one check. Returns those that were in the last `CHECKS` ones, in this order."""
+        self._counts = {key: self._counts.get(key, 0) + 1 for key in keys}
+        return tuple(filter(self.is_certain, self._counts))
+
+    def is_certain(self, key: str) -> bool:
+        """Whether a key was in the last `CHECKS` checks."""
+        return self._counts.get(key, 0) >= CHECKS
+
+    def forget(self, container_id: str) -> None:
+        """Drops the keys of a container."""
+        self._counts = {key: count for key, count in self._counts.items() if f"/{container_id}/" not in key}
+
+
+class Vanished:
+    """Finds attachments that have disappeared from this host, and releases their addresses."""
+
+    def __init__(
+        self,
+        ask: Ask,
+        report: Callable[[Report], None],
+        results: Path = RESULTS,
+        interval_s: float = INTERVAL_S,
+        pods: PodObjects | None = None,
+    ) -> None:
+        """`pods` are the pods of the API server; None if this is not Kubernetes."""
+        self._ask = ask
+        self._report = report
+        self._results = results
+        self._interval_s = interval_s
+        self._attachments: dict[str, SeenAttachment] = {}
+        """By the name of the file with the cached result."""
+        self._netns: dict[str, str] = {}
+        """The path of each container's network namespace, from its last ADD or from a cached result."""
+        self._lately: set[str] = set()
+        """Containers attached since the last check, whose results may not be cached yet."""
+        self._pods = pods
+        self._allocated: frozenset[str] = frozenset()
+        """Containers with addresses in the last check. Empty without Kubernetes."""
+        self._seen: frozenset[str] = frozenset()
+        """Paths of network namespaces that existed in an earlier check."""
+        self._ended, self._gone = ConsecutiveMatches(), ConsecutiveMatches()
+        """Keys of containers that have ended and whose pods were deleted; and of all that seem to be gone."""
+        self._has_reported = False
+        """Whether the last report was not empty."""
+
+    def added(self, container_id: str, netns: str) -> None:
+        """A container is being attached, so earlier checks of it do not count."""
+        self._netns[container_id] = netns
+        self._lately.add(container_id)
+        for attachment in self._attachments.values():
+            if attachment.cached.container_id == container_id:
+                attachment.missing = 0
+        self._ended.forget(container_id)
+
+    async def run(self, after_check: Callable[[], Awaitable[None]] | None = None) -> None:
+        """Checks regularly until it is cancelled. `after_check` is other work with the same interval."""
+        while True:
+            try:
+                await self.check()
+                if after_check is not None:
+                    await after_check()
+            except Exception as error:  # noqa: BLE001 - the next check may succeed
+                self._report(Report.error("pod-check-failed", detail=repr(error)))
+            await asyncio.sleep(self._interval_s)
+
+    async def check(self) -> None:
+        """Checks the host's files once, and releases the addresses of missing attachments."""
+        paths = {attachment.cached.netns for attachment in self._attachments.values()} | set(
+            self._netns.values()
+        )
+        evidence = await asyncio.to_thread(look, self._results, frozenset(self._attachments), paths)
+        self._attachments |= {name: SeenAttachment(cached) for name, cached in evidence.fresh.items()}
+        for cached in evidence.fresh.values():
+            if cached.netns:  # an imported container has a result of its old network only
+                self._netns.setdefault(cached.container_id, cached.netns)
+        for name, attachment in list(self._attachments.items()):
+            self._weigh(name, attachment, evidence)
+        watched = {attachment.cached.container_id for attachment in self._attachments.values()} | self._lately
+        watched |= self._allocated
+        self._netns = {name: path for name, path in self._netns.items() if name in watched}
+        self._lately.clear()
+        for name, attachment in list(self._attachments.items()):
+            if attachment.missing >= CHECKS:
+                await self._release(name, attachment)
+        if evidence.names or self._pods is not None:
+            await self._compare(evidence)
+        exist = {path for path, exists in evidence.namespaces.items() if exists}
+        self._seen = (self._seen | exist).intersection(self._netns.values())
+
+    async def _compare(self, evidence: Evidence) -> None:
+        """Compares the allocations of this daemon with the traces on the host, and with the API server."""
+        response = await self._ask(GetAllocations())
+        if not isinstance(response, Allocations):
+            return
+        allocations = {allocation.key: allocation for allocation in response.allocations}
+        doubtful = set(keys_without_result(allocations, evidence.names))
+        unallocated: tuple[UnallocatedPod, ...] = ()
+        if self._pods is not None:
+            places = map(attachment_of, allocations)
+            self._allocated = frozenset(place.container_id for place in places if place is not None)
+            without_pod = self._pods.without_pod(response.allocations)
+            await self._release_ended(self._pods, without_pod, evidence)
+            doubtful.update(allocation.key for allocation in without_pod)
+            unallocated = await self._pods.unallocated(response.allocations)
+        gone = self._gone.note(key for key in sorted(doubtful) if self._has_ended(key, evidence) is not False)
+        if gone or unallocated or self._has_reported:
+            await self._ask(ReportVanished(gone, unallocated))
+            self._has_reported = bool(gone or unallocated)
+
+    async def _release_ended(
+        self, pods: PodObjects, without_pod: Iterable[Allocation], evidence: Evidence
+    ) -> None:
+        """Releases addresses if a pod's object and its container were gone in each of the last checks."""
+        ended = {each.key: each for each in without_pod if self._has_ended(each.key, evidence)}
+        certain = [ended[key] for key in self._ended.note(ended)]
+        if not certain:
+            return  # saves a request to the API server
+        for allocation in await pods.still_without_pod(certain):
+            detail = "its pod was deleted, its network namespace is gone, and DEL was never called"
+            await self._free(allocation.key, detail, partial(self._ended.is_certain, allocation.key))
+
+    def _has_ended(self, key: str, evidence: Evidence) -> bool | None:
+        """
+        Whether a container has ended, by its traces on the host. None: they do not show it.
+
+        It has ended if it has no cached result, and its network namespace disappeared.  If the path of the
+        namespace is not known, each namespace on the host must belong to another container.
+        """
+        place = attachment_of(key)
+        assert place is not None, "these are keys of attachments"
+        attachment = self._attachments.get(place.result)
+        path = self._netns.get(place.container_id) or (attachment.cached.netns if attachment else "")
+        exists = evidence.namespaces.get(path)
+        if exists:
+            return False
+        if place.result in evidence.names:
+            return None
+        if path in self._seen:
+            return True if exists is False else None
+        return True if not evidence.others and self._sees_namespaces(place.network, evidence) else None
+
+    def _sees_namespaces(self, network: str, evidence: Evidence) -> bool:
+        """Whether this daemon sees the namespaces of a network's containers, as another one has one."""
+        return any(
+            attachment.cached.key.startswith(f"cni/{network}/")
+            and evidence.namespaces.get(attachment.cached.netns)
+            and not attachment.cached.netns.startswith("/proc/")  # that directory has no list of them
+            for name, attachment in self._attachments.items()
+            if name in evidence.names
+        )
+
+    def _weigh(self, name: str, attachment: SeenAttachment, evidence: Evidence) -> None:
+        """Updates one attachment after a check."""
+        exists = evidence.namespaces.get(
+            self._netns.get(attachment.cached.container_id) or attachment.cached.netns
+        )
+        attachment.seen = attachment.seen or exists is True
+        if not evidence.names or name in evidence.names or exists is not False:
+            attachment.missing = 0
+        else:
+            attachment.missing += 1
+        if evidence.names and name not in evidence.names and not attachment.seen:
+            del self._attachments[name]  # no further check can change the result
+
+    async def _release(self, name: str, attachment: SeenAttachment) -> None:
+        """Releases the addresses of an attachment. Most were deleted normally, and have none."""
+        detail = "its network namespace and its cached CNI result are gone, and DEL was never called"
+        if await self._free(attachment.cached.key, detail, lambda: attachment.missing >= CHECKS):
+            self._attachments.pop(name, None)
+
+    async def _free(self, key: str, why: str, is_certain: Callable[[], bool]) -> bool:
+        """
+        Releases the addresses of a key, unless they are durable.
+
+        Returns whether nothing is left to do. `is_certain` says whether the container was not attached again
+        meanwhile.
+        """
+        found = await self._ask(GetAllocations(key=key))
+        if not isinstance(found, Allocations):
+            return False  # the next check tries again
+        for allocation in found.allocations:
+            if allocation.durable:
+                continue
+            release = Release(key=key, network=allocation.network)
+            if not is_certain() or not isinstance(await self._ask(release), Released):
+                return False
+            addresses = ", ".join(format_range(given.family, given.range) for given in allocation.given)
+            detail = f"{why}. Its addresses were released"
+            self._report(Report.warning("pod-vanished", key=key, addresses=addresses, detail=detail))
+        return is_certain()

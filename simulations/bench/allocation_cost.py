@@ -1,0 +1,146 @@
+"""
+What an allocation costs the daemon's state machine as pools and allocations grow.
+
+The node is driven directly, without sockets and disks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import chain
+from random import Random
+from statistics import median
+from time import perf_counter
+
+from ring.address import Family, Range
+from ring.ring import Peer, Run, Token
+from simulations.bench.bench import Bench
+from simulations.bench.results import Row, Table
+from simulations.bench.timing import in_turn
+from simulations.scale.members import resident_bytes
+from weaveipam.config.pools import parse_pool
+from weaveipam.core.gossip.settings import GossipSettings
+from weaveipam.core.node.node import Node
+from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.effects import Persist, Reply
+from weaveipam.core.protocol.records import Born, Identity, Leased, Owned, Record
+from weaveipam.core.protocol.requests import Request
+from weaveipam.core.protocol.requests.allocation import Allocate, Release, Want
+from weaveipam.core.protocol.values import Allocation, Assigned, ClusterGenesis, Endpoint, Pool, RingId
+from weaveipam.core.settings import NodeSettings
+from weaveipam.core.state.settings import AllocationSettings
+from weaveipam.daemon.lazy_imports import lasting
+
+ROUNDS = 2000
+MANY_POOLS = 1_000
+MANY_LIVE = 1_000_000
+MANY_RANGES = 1_000
+"""Ranges of the daemon itself, between those of others."""
+GROWTH_MAX = 1.5
+"""Maximum ratio between the cost of an allocation in the large and the small case."""
+
+ME = Peer("n1", 1)
+
+
+def pool(name: str, ranges: str) -> Pool:
+    """A pool of one range without restrictions."""
+    return parse_pool({"name": name, "ranges": ranges, "set_aside": False, "gateway": "none"})
+
+
+def leases(count: int) -> Iterable[Leased]:
+    """This many allocations of pods, from the first addresses of pool p."""
+    for index in range(count):
+        what = Range(0x0A00_0000 + index, 0x0A00_0001 + index)
+        one = Assigned("p", Family.V4, what, 8, None)
+        yield Leased(Allocation(f"cni/pods/{index:064x}/eth0", "default", (one,), durable=False))
+
+
+def scattered(count: int) -> Iterable[Owned]:
+    """Twice this many small ranges, of which every second one belongs to another daemon."""
+    other = Peer("n2", 1)
+    for index in range(count):
+        start = 0x0A00_0000 + 128 * index
+        yield Owned(RingId("default", Family.V4), Run(start, start + 64, Token(0, 1), other, other))
+
+
+class Lone:
+    """The state machine of a daemon that is alone in its cluster."""
+
+    def __init__(self, pools: list[Pool], live: int, owned: Iterable[Owned] = ()) -> None:
+        genesis = ClusterGenesis(bytes(16), (ME,), tuple(sorted(pools, key=lambda pool: pool.name)))
+        held: Iterable[Record] = chain((Identity(ME), Born(genesis)), owned, leases(live))
+        # In the order of digests: random, like pods' keys and addresses.
+        records = sorted(map(codec.encode_record, held))
+        empty_bytes = resident_bytes()
+        with lasting():
+            decoded = map(codec.decode_record, records)
+            self.node = Node.restore(ME, settings(), Random(1), decoded, 0.0)
+        self.now = 0.0
+        while not any(
+            isinstance(effect, Reply) for effect in self.ask(Allocate("ready", wants=(Want(pools=("p",)),)))
+        ):
+            self.now = max(self.now + 0.01, self.node.wake_at)
+            self.node.wake(self.now)
+        self.held_bytes = resident_bytes() - empty_bytes
+
+    def ask(self, request: Request) -> tuple[object, ...]:
+        """The effects of a request."""
+        return self.node.request(1, request, self.now)
+
+    def turn(self) -> float:
+        """Time an allocation and its release, in seconds."""
+        began = perf_counter()
+        given = self.ask(Allocate("bench", wants=(Want(pools=("p",)),)))
+        back = self.ask(Release("bench"))
+        took = perf_counter() - began
+        assert any(isinstance(effect, Reply) for effect in given)
+        assert any(isinstance(effect, Persist) for effect in back)
+        self.now += 0.001
+        if self.node.wake_at <= self.now:
+            self.node.wake(self.now)
+        return took
+
+
+def settings() -> NodeSettings:
+    """Settings of a daemon that forms a cluster alone."""
+    return NodeSettings(
+        endpoint=Endpoint("127.0.0.1", 1),
+        join=(),
+        seeds=(ME.name,),
+        pools=(),
+        gossip=GossipSettings.preset("lan"),
+        allocation=AllocationSettings.preset("test"),
+    )
+
+
+def measure(bench: Bench) -> list[Table]:
+    """Measure an allocation and its release in small and large cases, and the memory of the largest."""
+    others = [pool(f"q{index}", f"11.{index // 256}.{index % 256}.0/24") for index in range(MANY_POOLS - 1)]
+    live = bench.rounds(MANY_LIVE)
+    bench.tell(f"starting with {live:,} allocations")
+    large = Lone([pool("p", "10.0.0.0/8")], live)
+    made = {
+        "one pool, 100 live": Lone([pool("p", "10.0.0.0/8")], 100),
+        f"{MANY_POOLS:,} pools": Lone([pool("p", "10.0.0.0/8"), *others], 100),
+        f"{MANY_RANGES:,} ranges": Lone([pool("p", "10.0.0.0/15")], 0, scattered(MANY_RANGES)),
+        "a pool of an IPv6 /32": Lone([pool("p", "fd00::/32")], 0),
+        f"{live:,} live": large,
+    }
+    taken = in_turn({name: lone.turn for name, lone in made.items()}, bench.rounds(ROUNDS))
+    took = [median(each) for each in taken.values()]
+    growth = [seconds / took[0] for seconds in took]
+    rows = [
+        Row(text="an allocation and its release", unit="s", values=took),
+        Row(text="beside the first case", unit="x", values=growth, bar=GROWTH_MAX),
+        Row(
+            text="memory of each allocation",
+            unit="B",
+            values=[*[None] * (len(made) - 1), large.held_bytes / live],
+        ),
+    ]
+    text = (
+        "The logic of the daemon, without sockets and disk; medians."
+        f" With {MANY_RANGES:,} ranges, other daemons own the addresses between them."
+        " Weave Net's allocator, in Go, needed 2 µs with one range and 5 ms with 1,000, on another machine."
+    )
+    return [Table(title="One allocation", text=text, columns=[*made], rows=rows)]

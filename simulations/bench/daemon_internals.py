@@ -1,0 +1,230 @@
+"""
+The costs inside a daemon: requests without sockets, the commits that they share, and blocking of the loop.
+
+The parts of a daemon run in this process: its driver, its state machine, its store and its sockets.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from random import Random
+from statistics import median
+from typing import ClassVar
+
+import uvloop
+
+from ring.ring import Peer
+from simulations.bench.allocation_cost import ME, pool, settings
+from simulations.bench.bench import Bench
+from simulations.bench.daemons import RANGE, alone, call, start
+from simulations.bench.results import Row, Table
+from simulations.bench.timing import in_turn, seconds_of
+from simulations.scale.fleet import Fleet, Shape
+from simulations.scale.policies import POLICIES
+from weaveipam.core.node.node import Node
+from weaveipam.core.protocol.effects import Effect
+from weaveipam.core.protocol.messages.membership import Rumour
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Released
+from weaveipam.core.protocol.values import Endpoint, MemberState
+from weaveipam.daemon.driver import Driver
+from weaveipam.daemon.inbox import Inbox
+from weaveipam.daemon.lazy_imports import lasting
+from weaveipam.daemon.store import Store
+from weaveipam.daemon.transport import Transport
+
+AT_ONCE = (1, 8, 32, 100)
+"""Numbers of concurrent clients."""
+REQUESTS = 20_000
+"""Requests for each number of clients, half of them allocations."""
+ROUNDS = 1_000
+"""Allocations and releases through each socket."""
+TICK_S = 0.001
+NODES = (100, 1_000)
+"""Members, and runs of the ring, that a new node learns."""
+MERGED_WITHIN_S = 20.0
+
+
+@dataclass(frozen=True, slots=True)
+class Served:
+    """The cost of serving some clients."""
+
+    request_s: float
+    """Time per request, over all concurrent requests."""
+    writing_s: float
+    """Time in the store, per request."""
+    commits: float
+    """Commits per request."""
+    stall_s: float
+    """The longest time for which the event loop was blocked."""
+
+
+def measure(bench: Bench) -> list[Table]:
+    """Measure few and many clients; then one through each socket; then new nodes in two clusters."""
+    served, cold_s = uvloop.run(_serve(bench.directory, bench.rounds(REQUESTS), bench.rounds(ROUNDS)))
+    return [_requests(served, cold_s), _sockets(bench, 2 * served[0].request_s), _merges()]
+
+
+def _requests(served: Sequence[Served], cold_s: float) -> Table:
+    rows = [
+        Row(text="a request", unit="s", values=[load.request_s for load in served]),
+        Row(text="of that in the store", unit="s", values=[load.writing_s for load in served]),
+        Row(text="commits for each request", unit="", values=[load.commits for load in served]),
+        Row(text="longest stall of the event loop", unit="s", values=[load.stall_s for load in served]),
+        Row(
+            text="an allocation after another program has run",
+            unit="s",
+            values=[cold_s, *[None] * (len(served) - 1)],
+        ),
+    ]
+    text = (
+        "Allocations and releases inside the daemon's process. Each client waits for its answer."
+        " Requests that arrive together share a commit. Before each CNI call another program starts, which"
+        " empties the processor's caches: the last row shows the effect."
+    )
+    return Table(title="Requests without a socket", text=text, columns=AT_ONCE, across="clients", rows=rows)
+
+
+def _sockets(bench: Bench, without_s: float) -> Table:
+    with alone(bench.directory) as daemon:
+        start(daemon)
+
+        def by_http() -> object:
+            daemon.ask("POST", "/v1/allocations", {"key": "http"})
+            return daemon.ask("DELETE", "/v1/allocations/http")
+
+        jobs: Mapping[str, Callable[[], float]] = {
+            "CNI socket": lambda: call(daemon, "ADD", "pod") + call(daemon, "DEL", "pod"),
+            "HTTP": partial(seconds_of, by_http),
+        }
+        taken = {name: median(each) for name, each in in_turn(jobs, bench.rounds(ROUNDS)).items()}
+    row = Row(text="an allocation and its release", unit="s", values=[without_s, *taken.values()])
+    text = "One client, which opens a connection for each request."
+    return Table(title="The CNI socket and HTTP", text=text, columns=["none", *taken], rows=[row])
+
+
+async def _serve(directory: Path, requests_count: int, cold_count: int) -> tuple[list[Served], float]:
+    """Results by number of clients; and the seconds of an allocation after another program has run."""
+    inbox, store = Inbox(), Store.open(directory / "store.db").store
+    transport = await Transport.open(Endpoint("127.0.0.1", 0), inbox.deliver)
+    told = replace(settings(), pools=(pool("p", RANGE),))
+    with lasting():
+        node = Node(ME, told, Random(1), asyncio.get_running_loop().time())
+    driver = Driver(node, store, transport, lambda _report: None, inbox)
+    driving = asyncio.ensure_future(driver.run())
+    await _client(driver, 0, 1)  # waits until it serves
+    cold_s = await _cold(driver, cold_count)
+    served = [await _crowd(driver, clients, requests_count) for clients in AT_ONCE]
+    driver.stop()
+    await driving
+    await transport.close()
+    store.close()
+    return served, cold_s
+
+
+async def _crowd(driver: Driver, clients: int, requests_count: int) -> Served:
+    """Run this many clients, which share the requests."""
+    turns = max(1, requests_count // 2 // clients)
+    count = 2 * turns * clients
+    watching = asyncio.ensure_future(_watch(stalls := [0.0]))
+    commits, writing_s = _written(driver)
+    began = time.perf_counter()
+    await asyncio.gather(*(_client(driver, number, turns) for number in range(clients)))
+    took_s = time.perf_counter() - began
+    watching.cancel()
+    commits, writing_s = _written(driver)[0] - commits, _written(driver)[1] - writing_s
+    return Served(took_s / count, writing_s / count, commits / count, max(stalls))
+
+
+def _written(driver: Driver) -> tuple[int, float]:
+    """Commits so far, and seconds that they took."""
+    counts = driver.counters
+    return counts["commits.process"] + counts["commits.host"], sum(driver.commit_seconds.values())
+
+
+async def _client(driver: Driver, number: int, turns: int) -> None:
+    """One client, which allocates and releases an address repeatedly."""
+    key = f"client-{number}"
+    for _ in range(turns):
+        assert isinstance(await driver.ask(Allocate(key)), Allocated)
+        assert isinstance(await driver.ask(Release(key)), Released)
+
+
+async def _cold(driver: Driver, count: int) -> float:
+    """The median of this many allocations, one after the other."""
+    taken = []
+    for _ in range(count):
+        await asyncio.to_thread(subprocess.run, ["true"], check=True)
+        began = time.perf_counter()
+        assert isinstance(await driver.ask(Allocate("cold")), Allocated)
+        taken.append(time.perf_counter() - began)
+        assert isinstance(await driver.ask(Release("cold")), Released)
+    return median(taken)
+
+
+async def _watch(stalls: list[float]) -> None:
+    """Record the delay of the event loop repeatedly."""
+    while True:
+        began = time.perf_counter()
+        await asyncio.sleep(TICK_S)
+        stalls.append(time.perf_counter() - began - TICK_S)
+
+
+class _Timed(Node):
+    """A node that records how long each batch keeps it busy."""
+
+    busy_s: ClassVar[dict[float, float]] = {}
+    """Seconds of processor time by the time of the batch."""
+
+    def receive(self, packet: bytes, source: Endpoint, now: float) -> tuple[Effect, ...]:
+        """As of `Node`."""
+        began = time.thread_time()
+        effects = super().receive(packet, source, now)
+        self.busy_s[now] = self.busy_s.get(now, 0.0) + time.thread_time() - began
+        return effects
+
+
+def _merges() -> Table:
+    whole, longest = [], []
+    for count in NODES:
+        _Timed.busy_s.clear()
+        _join(count)
+        whole.append(sum(_Timed.busy_s.values()))
+        longest.append(max(_Timed.busy_s.values()))
+    rows = [
+        Row(text="all that it is told", unit="s", values=whole),
+        Row(text="longest stall of the event loop", unit="s", values=longest),
+    ]
+    text = (
+        "A daemon joins a cluster and learns all members and owners, with one range for each member;"
+        " processor time. It learns as much when a partition ends."
+    )
+    return Table(title="The state of a cluster", text=text, columns=NODES, across="members", rows=rows)
+
+
+def _join(count: int) -> None:
+    """Let a new node learn everything that one member knows; the other members are known, but not running."""
+    ours = POLICIES["ours"]
+    fleet = Fleet(Shape(1, runs_count=count), ours, "inside")
+    (member,) = fleet.running()
+    others = [
+        Rumour(Peer(f"member-{number}", 1), Endpoint(f"10.9.0.{number}", 1), MemberState.ALIVE, 0)
+        for number in range(count - 1)
+    ]
+    member.kill()
+    member.know(ours, others)
+    with lasting():
+        member.start()
+    fresh = fleet.newcomer()
+    fresh.know(replace(ours, node=_Timed), ())
+    fresh.start()
+    told = fleet.run_until(
+        lambda: fresh.fingerprint == member.fingerprint and fresh.gossip.members.alive_count >= count - 1,
+        MERGED_WITHIN_S,
+    )
+    assert told, "the newcomer did not hear of all"

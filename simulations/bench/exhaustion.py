@@ -1,0 +1,47 @@
+"""As many pods as addresses, started anywhere in a cluster: each gets one, and no pod asks twice."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+from ring.address import Family, format_address, parse_address
+from simulations.bench.bench import Bench
+from simulations.bench.daemons import start_all, together
+from simulations.bench.pod_burst import rush
+from simulations.bench.results import Row, Table
+
+DAEMONS = 10
+ADDRESSES = 1000
+FIRST = "10.0.0.1"
+LAST = 10
+"""Number of last pods whose time is shown."""
+
+
+def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
+    """Allocate all addresses twice: unused ones, and then the same ones just after their release."""
+    count = max(LAST, daemons_count, bench.rounds(ADDRESSES))
+    _, first = parse_address(FIRST)
+    with ExitStack() as stack:
+        daemons = together(
+            bench.directory, daemons_count, f"{FIRST}-{format_address(Family.V4, first + count - 1)}"
+        )
+        for daemon in daemons:
+            stack.enter_context(daemon)
+        start_all(daemons)
+        fresh = rush(daemons, "ADD", count)
+        rush(daemons, "DEL", count)
+        again = rush(daemons, "ADD", count, "other")
+    rushes = {"fresh": fresh, "just given back": again}
+    rows = [
+        Row(text="pods refused", unit="", values=[len(each.refused) for each in rushes.values()], bar=0),
+        Row(text="half are served", unit="s", values=[each.served_s(count // 2) for each in rushes.values()]),
+        Row(
+            text=f"all but {LAST}", unit="s", values=[each.served_s(count - LAST) for each in rushes.values()]
+        ),
+        Row(text="all", unit="s", values=[each.served_s(count) for each in rushes.values()]),
+    ]
+    text = (
+        f"{count:,} pods start on {daemons_count} real daemons, whose pool has {count:,} addresses."
+        " Up to 100 wait at the same time, and none asks twice."
+    )
+    return [Table(title="The last address", text=text, columns=[*rushes], rows=rows)]

@@ -1,0 +1,112 @@
+"""
+How long a container runtime waits while the cluster gossips a lot.
+
+A real daemon gets many datagrams with a change of ownership each, which it checks, merges, stores and
+spreads.
+"""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from itertools import count
+from statistics import median
+from threading import Event, Thread
+
+from ring.address import parse_range
+from ring.ring import Peer, Run, Token
+from simulations.bench.bench import Bench
+from simulations.bench.callers import SOURCE, Program, build, configuration
+from simulations.bench.daemons import RANGE, start_all, together
+from simulations.bench.plugins import OURS, install
+from simulations.bench.results import Row, Table
+from simulations.bench.timing import percentile
+from simulations.testbeds.hosts.processes import Daemon
+from weaveipam.core.protocol.codec import encode_packet
+from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Endpoint, RingId
+
+ROUNDS = 10
+CALLS = 200
+"""ADDs in a round, with and without gossip."""
+PER_S = 200
+"""Datagrams per second to the daemon, each with a change: an idle one gets one or two, without changes."""
+RUN_ADDRESSES = 64
+GROWTH_MAX = 2.0
+"""Maximum factor by which gossip may slow down an ADD, at the 99th percentile."""
+
+
+class Talker:
+    """A member that sends new statements about the second half of all addresses with each datagram."""
+
+    def __init__(self, daemon: Daemon) -> None:
+        host, _, port = daemon.plan.place.bind.rpartition(":")
+        self._target = (host, int(port))
+        self._cluster_id = bytes.fromhex(daemon.ask("GET", "/v1/status")["cluster_id"])
+        self._numbers = count(1)
+
+    @contextmanager
+    def talking(self) -> Iterator[None]:
+        """Send the datagrams until the block ends."""
+        over = Event()
+        thread = Thread(target=self._talk, args=(over,))
+        thread.start()
+        try:
+            yield
+        finally:
+            over.set()
+            thread.join()
+
+    def _talk(self, over: Event) -> None:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
+            sender.bind(("127.0.0.3", 0))
+            header = Header(self._cluster_id, Peer("talker", 1), Endpoint(*sender.getsockname()))
+            due = time.monotonic()
+            while not over.wait(max(0.0, due - time.monotonic())):
+                sender.sendto(encode_packet(header, [self._news()]), self._target)
+                due += 1 / PER_S
+
+    def _news(self) -> Ownership:
+        family, whole = parse_range(RANGE)
+        number, places = next(self._numbers), whole.size // 2 // RUN_ADDRESSES
+        start = whole.stop - (1 + number % places) * RUN_ADDRESSES
+        gone = Peer(f"gone-{number % 100}", 1)
+        return Ownership(
+            RingId(DEFAULT_NETWORK, family),
+            (Run(start, start + RUN_ADDRESSES, Token(0, 1000 + number), gone, gone),),
+        )
+
+
+def measure(bench: Bench) -> list[Table]:
+    """Measure ADDs in a quiet cluster and under gossip, in turn."""
+    seconds: dict[str, list[float]] = {"quiet": [], f"{PER_S:,} changes a second": []}
+    with ExitStack() as stack:
+        daemon, other = together(bench.directory, 2, RANGE)
+        for member in (daemon, other):
+            stack.enter_context(member)
+        start_all((daemon, other))
+        other.kill()  # otherwise it would contradict the statements about its half
+        config = configuration(bench.directory / "conf", {"type": OURS, "socket": str(daemon.cni_socket)})
+        program = Program(install(bench.directory), config, build(SOURCE, bench.directory / "callers"))
+        talker = Talker(daemon)
+        for _ in range(bench.rounds(ROUNDS)):
+            for name in seconds:
+                with ExitStack() as weather:
+                    if name != "quiet":
+                        weather.enter_context(talker.talking())
+                    seconds[name] += program.call("ADD", 0, CALLS).seconds
+                    program.call("DEL", 0, CALLS)
+    late = [percentile(second, 0.99) for second in seconds.values()]
+    rows = [
+        Row(text="ADD", unit="s", values=[median(second) for second in seconds.values()]),
+        Row(text="ADD, p99", unit="s", values=late),
+        Row(text="beside a quiet one", unit="x", values=[each / late[0] for each in late], bar=GROWTH_MAX),
+    ]
+    text = (
+        "One caller, from the start of the program to its exit. Each datagram changes the owner of an"
+        " address, which the daemon checks, stores and passes on."
+    )
+    return [Table(title="ADD beside gossip", text=text, columns=[*seconds], rows=rows)]

@@ -1,0 +1,249 @@
+"""How long a plain allocation waits while the daemons do something large."""
+
+from __future__ import annotations
+
+import itertools
+import multiprocessing
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from functools import partial
+from multiprocessing.connection import Connection
+from pathlib import Path
+
+from ring.address import Family, Range, format_address
+from ring.ring import Peer, Run
+from simulations.bench.bench import Bench
+from simulations.bench.pool_costs import PAUSE_S_MAX, running_cluster, with_many_pools
+from simulations.bench.results import Row, Table
+from simulations.testbeds.hosts.place import Place
+from simulations.testbeds.hosts.processes import Daemon, DaemonError, http_request
+from weaveipam.core.protocol.effects import Durability, Persist
+from weaveipam.core.protocol.records import Identity, Leased, Owned, Record
+from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.state.sticky_names import name_address
+from weaveipam.daemon.store import STORE_NAME, Store
+
+NAMES, ALLOCATIONS, RANGES = 10_000, 100_000, 10_000
+BETWEEN_S = 0.01
+"""Between two allocations at one daemon."""
+AFTER_S = 1.5
+"""Seconds for which allocations go on after the work, as other daemons finish later."""
+PATIENCE_S = 600.0
+LOSS_PAUSE_S_MAX = 0.25
+"""The longest acceptable pause when a daemon with many names is lost."""
+CALM = 0.1
+"""The share of a processor that daemons use at most when their start is over."""
+
+
+def measure(bench: Bench) -> list[Table]:
+    """Measure a cluster with many names, one with many pools, and one with many allocations."""
+    text = (
+        f"Three daemons. A client of each allocates and releases an address every {BETWEEN_S * 1000:g} ms. "
+        "*Busy* is the most processor time that a daemon used during one such request. Unlike the wait, it "
+        "hardly depends on other processes."
+    )
+    rows = [*with_names(bench), *with_pools(bench), *with_allocations(bench)]
+    return [Table(title="Meanwhile", text=text, columns=("longest wait", "busy", "it takes"), rows=rows)]
+
+
+def with_names(bench: Bench) -> Iterator[Row]:
+    """A member joins, and takes the place of an elector. Then another elector is lost, with its names."""
+    count = bench.rounds(NAMES)
+    bench.tell(f"{count:,} names")
+    with running_cluster(bench.directory / "names", 3) as daemons, _newcomer(daemons[0]) as newcomer:
+        first, lost, former = daemons
+        _restart_with([lost, first, former], partial(_names, max(0, count - 3)))
+
+        def replace_elector() -> None:
+            first.ask("POST", "/v1/electors/replace", {"names": [former.name]})
+            first.wait(lambda: not _is_elector(first, former), "with other electors", PATIENCE_S)
+            _allocate_name(first, "last")
+
+        def serve_names() -> None:
+            lost.kill()
+            _allocate_name(first, "later")
+
+        def remove() -> None:
+            ask = partial(first.ask, "POST", f"/v1/peers/{lost.name}/remove")
+            first.wait(lambda: bool(ask()["removed"]), f"without {lost.name}", PATIENCE_S)
+
+        yield _row(f"a member joins, with {count:,} names", daemons, partial(_join, newcomer))
+        yield _row("an elector is replaced, and a new name is served", [*daemons, newcomer], replace_elector)
+        others = [first, former, newcomer]
+        for text, work in (
+            ("the daemon with all these names is off, and a new name is served", serve_names),
+            ("it is removed, and the others keep its names", remove),
+        ):
+            yield replace(_row(text, others, work), bar=[LOSS_PAUSE_S_MAX, LOSS_PAUSE_S_MAX, None])
+
+
+def with_pools(bench: Bench) -> Iterator[Row]:
+    """Each daemon owns a part of each pool."""
+    bench.tell("many pools")
+    with running_cluster(bench.directory / "pools", 3) as daemons, _newcomer(daemons[0]) as newcomer:
+        with_many_pools(daemons, min(bench.share, 1))
+        get = partial(_get, daemons[0])
+        pools = f"{round(len(daemons[0].ask('GET', '/v1/pools')), -2):,} pools"
+        _wait_until_calm(daemons)
+        yield _row(f"the controller counts the addresses of {pools}", daemons, get("/v1/cluster/pools"))
+        yield _row(f"the controller reads {pools}", daemons, get("/v1/changes/pools?after=0"))
+        yield _row(f"a scrape of the metrics, with {pools}", daemons, get("/metrics"))
+        yield _row(f"`check --all`, with {pools}", daemons, get("/v1/cluster/check"))
+        yield _row(f"a member joins, with {pools}", daemons, partial(_join, newcomer))
+
+
+def with_allocations(bench: Bench) -> Iterator[Row]:
+    """One daemon has all allocations. At last, the cluster gets a large pool."""
+    count = bench.rounds(ALLOCATIONS)
+    bench.tell(held := f"{count:,} allocations")
+    with running_cluster(bench.directory / "held", 3) as daemons, _newcomer(daemons[0]) as newcomer:
+        first, second, _ = daemons
+        _restart_with(daemons, lambda me, runs, like: _pods(count * (me.name == first.name), runs, like))
+        yield _row(f"a list of {held}", daemons, _get(first, "/v1/allocations"))
+        yield _row("the same at another daemon", daemons, _get(second, "/v1/cluster/allocations"))
+        yield _row(f"`check --all`, with {held}", daemons, _get(second, "/v1/cluster/check"))
+        yield _row(f"a member joins, with {held}", daemons, partial(_join, newcomer))
+        starts = (0x2000_0000 + 512 * number for number in range(bench.rounds(RANGES)))
+        ranges = [f"{format_address(Family.V4, start)}/24" for start in starts]
+        body = {"name": "wide", "ranges": ranges}
+        create = partial(http_request, first.socket, "POST", "/v1/pools?wait=60", body, PATIENCE_S)
+        yield replace(_row(f"a pool of {len(ranges):,} ranges is created", daemons, create), bar=None)
+
+
+# The work
+
+
+def _get(daemon: Daemon, target: str) -> Callable[[], None]:
+    def get() -> None:
+        response = http_request(daemon.socket, "GET", target, timeout_s=PATIENCE_S)
+        if isinstance(response, dict) and response.get("unanswered"):
+            raise DaemonError(f"members did not answer {target}: {response['unanswered']}")
+
+    return get
+
+
+def _newcomer(member: Daemon) -> Daemon:
+    plan = member.plan
+    endpoint = f"127.0.1.4:{plan.place.bind.rpartition(':')[2]}"
+    place, directory = Place(endpoint, endpoint, None), plan.directory.with_name("n4")
+    return Daemon(replace(plan, name="n4", directory=directory, place=place, seeds=(), pools=()))
+
+
+def _join(newcomer: Daemon) -> None:
+    newcomer.start()
+    newcomer.wait_ready(PATIENCE_S)
+
+
+def _is_elector(asked: Daemon, member: Daemon) -> bool:
+    return any(each["name"] == member.name for each in asked.ask("GET", "/v1/decisions")["electors"])
+
+
+def _allocate_name(daemon: Daemon, name: str) -> None:
+    body = {"key": name, "pool": "pods", "sticky": True}
+    daemon.wait(lambda: bool(daemon.ask("POST", "/v1/allocations", body)), f"serving {name}", PATIENCE_S)
+
+
+# The state before
+
+
+def _restart_with(
+    daemons: Sequence[Daemon], more: Callable[[Peer, Sequence[Run], Allocation], Iterator[Allocation]]
+) -> None:
+    """Write allocations into the stores. `more` gets a member, its runs, and an example with a name."""
+    _allocate_name(daemons[0], "first")  # so this daemon owns the addresses of all names
+    for daemon in daemons:
+        daemon.terminate()
+    opened = [Store.open(daemon.plan.directory / "data" / STORE_NAME) for daemon in daemons]
+    like = next(record.allocation for record in opened[0].records if isinstance(record, Leased))
+    for each in opened:
+        me = next(record.peer for record in each.records if isinstance(record, Identity))
+        runs = [record.run for record in each.records if isinstance(record, Owned) and record.run.owner == me]
+        put: tuple[Record, ...] = tuple(map(Leased, more(me, sorted(runs), like)))
+        each.store.write([Persist(put, (), Durability.HOST)])
+        each.store.close()
+    for daemon in daemons:
+        daemon.start()
+    for daemon in daemons:
+        daemon.wait_ready(PATIENCE_S)
+    _wait_until_calm(daemons)
+
+
+def _pods(count: int, runs: Sequence[Run], like: Allocation) -> Iterator[Allocation]:
+    given = like.addresses[0]
+    free = (address for address in itertools.count(runs[0].start + 2) if address not in given.range)
+    for address in itertools.islice(free, count):
+        assigned = given._replace(range=Range(address, address + 1))
+        yield like._replace(key=f"held/{address:064x}/eth0", addresses=(assigned,), name="")
+
+
+def _names(count: int, _me: Peer, runs: Sequence[Run], like: Allocation) -> Iterator[Allocation]:
+    """The names whose own addresses are in these runs. Their daemon tells the electors when it starts."""
+    pods = _pods(count, runs, like)
+    for name in (f"production/database-{number}" for number in range(count)):
+        address = name_address(name)
+        if any(run.range.covers(address) for run in runs):
+            pod, own = next(pods), like.addresses[-1]._replace(range=address)
+            yield pod._replace(name=name, addresses=(*pod.addresses, own))
+
+
+def _wait_until_calm(daemons: Sequence[Daemon]) -> None:
+    def is_calm() -> bool:
+        before_s = sum(daemon.cpu_s for daemon in daemons)
+        time.sleep(2)
+        return sum(daemon.cpu_s for daemon in daemons) - before_s < 2 * CALM
+
+    daemons[0].wait(is_calm, "calm", PATIENCE_S)
+
+
+# The clients
+
+
+def _row(text: str, daemons: Sequence[Daemon], work: Callable[[], object]) -> Row:
+    """Do some work. The clients have their own process, so that reading a long answer does not delay them."""
+    context = multiprocessing.get_context("spawn")
+    here, there = context.Pipe()
+    clients = context.Process(target=_clients, args=(there, [(each.socket, each.pid) for each in daemons]))
+    clients.start()
+    there.close()
+    try:
+        here.recv()
+        began = time.perf_counter()
+        work()
+        took_s = time.perf_counter() - began
+        time.sleep(AFTER_S)
+        here.send("stop")
+        return Row(text=text, unit="s", values=[*here.recv(), took_s], bar=[PAUSE_S_MAX, PAUSE_S_MAX, None])
+    finally:
+        clients.kill()
+        clients.join()
+        here.close()
+
+
+def _clients(parent: Connection, daemons: Sequence[tuple[Path, int]]) -> None:
+    """Allocate until the parent sends something. Then send the longest wait, and the most processor time."""
+
+    def steadily(daemon: tuple[Path, int]) -> list[tuple[float, float]]:
+        taken = []
+        while not parent.poll(BETWEEN_S):
+            taken += _allocate_and_release(*daemon)
+        return taken
+
+    for daemon in daemons:
+        _allocate_and_release(*daemon)
+    parent.send("ready")
+    with ThreadPoolExecutor(len(daemons)) as threads:
+        parent.send([*map(max, zip(*itertools.chain(*threads.map(steadily, daemons)), strict=True))])
+
+
+def _allocate_and_release(socket: Path, pid: int) -> list[tuple[float, float]]:
+    taken, clock = [], ~pid << 3 | 2  # the processor time of a process, as in clock_getcpuclockid(3)
+    for method, target, body in (
+        ("POST", "/v1/allocations", {"key": "steady", "pool": "pods", "durable": False}),
+        ("DELETE", "/v1/allocations/steady", None),
+    ):
+        began, busy_s = time.perf_counter(), time.clock_gettime(clock)
+        http_request(socket, method, target, body, PATIENCE_S)
+        taken.append((time.perf_counter() - began, time.clock_gettime(clock) - busy_s))
+    return taken

@@ -1,0 +1,114 @@
+"""
+How long a client waits if its daemon is out of addresses, with other daemons near or far.
+
+Virtual time shows exactly which client waits and for how long: daemons are the real ones, network and disk
+are simulated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+from random import Random
+from statistics import median
+
+from simulations.bench.bench import Bench
+from simulations.bench.results import Row, Table
+from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.network import Quality
+from simulations.simulator.world import Layout, World
+from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
+
+ROUND_TRIPS_S = (0.001, 0.05)
+"""Round-trip time to every other daemon."""
+RATES = (20, 2000)
+"""ADDs per second, with random arrivals."""
+ADDS = 2000
+"""Number of ADDs, all at one daemon, which needs the addresses of others for nearly all of them."""
+DAEMONS = 10
+NEEDY = "n4"
+"""The daemon that gets them: the first one that joined the founders."""
+RANGE = "10.0.0.0/20"
+WAITING_MAX = 0.01
+"""Maximum share of ADDs that may wait for another daemon at the lowest rate."""
+SETTLE_S = 10.0
+
+
+@dataclass(slots=True)
+class Clients:
+    """The clients of one daemon, and their waiting times."""
+
+    world: World
+    machine: Machine
+    refused: int = 0
+    at_once: int = 0
+    waited_s: list[float] = field(default_factory=list)
+    """Waiting times of ADDs for which the daemon had to ask another one."""
+
+    def add(self) -> None:
+        """Send one more ADD, now."""
+        began, number = self.world.now, self.world.next_request()
+
+        def heard(answered: Answered | None) -> None:
+            if answered is None or not isinstance(answered.response, Allocated):
+                self.refused += 1
+            elif answered.immediate:
+                self.at_once += 1
+            else:
+                self.waited_s.append(self.world.now - began)
+
+        self.machine.ask(number, Allocate(f"pod-{number}"), heard)
+
+    @property
+    def waiting(self) -> float:
+        """The share of ADDs that waited."""
+        return len(self.waited_s) / max(1, self.at_once + len(self.waited_s))
+
+
+def served(round_trip_s: float, rate: float, count: int, *, ahead: bool = True) -> Clients:
+    """Serve this many clients; `ahead`: whether daemons request space before they run out of it."""
+    layout = Layout(pools=(parse_pool({"name": "pods", "ranges": [RANGE]}),), preset="lan")
+    world = World("moving", layout, lambda _fact: None)
+    world.network.quality = Quality(delay_s=round_trip_s / 2, jitter_s=round_trip_s / 20)
+    if not ahead:
+        world.allocation = replace(world.allocation, watermark_max=0)
+    for machine in world.found([f"n{number}" for number in range(1, DAEMONS + 1)]):
+        machine.start()
+    world.timeline.run(SETTLE_S)
+    clients, rng, at = Clients(world, world.machines[NEEDY]), Random("clients"), world.now
+    for _ in range(count):
+        at += rng.expovariate(rate)
+        world.timeline.at(at, clients.add)
+    world.timeline.run(at + SETTLE_S)
+    return clients
+
+
+def measure(bench: Bench) -> list[Table]:
+    """Measure few and many clients, near and far donors, and the same without requesting ahead."""
+    count = bench.rounds(ADDS)
+    weathers = [(trip_s, rate) for rate in RATES for trip_s in ROUND_TRIPS_S]
+    ahead = [served(trip_s, rate, count) for trip_s, rate in weathers]
+    late = [served(trip_s, rate, count, ahead=False) for trip_s, rate in weathers]
+    bar = [WAITING_MAX if rate == RATES[0] else None for _, rate in weathers]
+    rows = [
+        Row(text="refused", unit="", values=[clients.refused for clients in ahead], bar=0),
+        Row(text="wait for another daemon", unit="%", values=[clients.waiting for clients in ahead], bar=bar),
+        Row(text="those wait, median", unit="s", values=_of_waits(median, ahead)),
+        Row(text="at most", unit="s", values=_of_waits(max, ahead)),
+        Row(text="without asking ahead: wait", unit="%", values=[clients.waiting for clients in late]),
+        Row(text="without: median", unit="s", values=_of_waits(median, late)),
+        Row(text="without: at most", unit="s", values=_of_waits(max, late)),
+    ]
+    text = (
+        f"{count:,} pods start on one of {DAEMONS} daemons. It owns few addresses, and the others many."
+        " Columns: pods in a second, and the time that a packet takes to another daemon and back."
+        " Daemons ask for addresses ahead of need; the last rows are without that. In virtual time."
+    )
+    columns = [f"{rate:,}/s, {1000 * trip_s:g} ms" for trip_s, rate in weathers]
+    return [Table(title="One daemon needs what others have", text=text, columns=columns, rows=rows)]
+
+
+def _of_waits(of: Callable[[Sequence[float]], float], crowds: Sequence[Clients]) -> list[float | None]:
+    """A statistic of the waiting times; None if no client waited."""
+    return [of(crowd.waited_s) if crowd.waited_s else None for crowd in crowds]

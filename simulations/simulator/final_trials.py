@@ -1,0 +1,207 @@
+"""
+What a random run asks of its cluster after the faults: things that must succeed within a time.
+
+Each of these trials belongs to a fault, and has the cluster to itself. So nothing excuses a failure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from random import Random
+
+from simulations.checkers.progress import decision_s
+from simulations.simulator import scaling
+from simulations.simulator.clients import Habits
+from simulations.simulator.cluster_keys import NameClients
+from simulations.simulator.facts import Connected, Reachable
+from simulations.simulator.machine import Machine
+from simulations.simulator.network import Quality
+from simulations.simulator.outages import ZONES
+from simulations.simulator.policies import RequestOptions
+from simulations.simulator.pool_changes import new_pool
+from simulations.simulator.simulated_stage import SimulatedStage
+from weaveipam.core.protocol.requests import Response
+from weaveipam.core.protocol.requests.allocation import Want
+from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
+from weaveipam.core.state.settings import AllocationSettings
+
+LAST_RANGES = ("10.60.0.0/26", "10.60.1.0/26")
+"""The ranges of the pool that is created and widened at the end."""
+SPREAD_S = 0.5
+"""Seconds in which a decision reaches all members that are connected."""
+REPLICATION_S = 10.0
+"""Seconds within which a connected daemon replicates its records."""
+REMOVAL_S = 120.0
+"""Seconds within which the last removal is done."""
+ROUND_TRIPS_S = {"test": (0.1, 0.4), "lan": (0.4, 1.0, 2.0)}
+"""By preset. With longer ones, daemons rightly take each other for dead."""
+BUSY_S = 1.5
+"""Seconds for which a daemon is too busy to hear of a new pool."""
+NOTICE_CHECKS = 3
+"""Times `member_check_s`: how long a scale-down is announced, and how long electors take to spread."""
+
+
+def grow(stage: SimulatedStage, rng: Random) -> None:
+    """
+    Ask for all that most members can do without the others: a new pool, a new member, and a new name.
+
+    Then remove that member with all that are away, and ask for its name again.
+    """
+    world = stage.world
+    names = [machine.name for machine in world.running()]
+    world.layout = replace(world.layout, wire=world.machines[names[0]].settings.wire)
+    stage.expect_majority()
+    for count in range(len(LAST_RANGES)):
+        stage.set_pool("last", LAST_RANGES[: count + 1], rng.choice(names))
+        stage.run(SPREAD_S)
+    (new,) = stage.join(1)
+    for at in (new, rng.choice(names), new):
+        stage.use_name("last", at, "last")
+    world.hear(Connected(world.now, holds=False))
+    stage.fault_state.count("served-by-majority")
+    stage.fault_state.off.clear()
+    stage.lose(new)
+    lost = sorted(stage.fault_state.gone - stage.fault_state.removed)
+    stage.claim("all lost daemons can be removed", stage.remove(lost, rng.choice(names), REMOVAL_S))
+    stage.use_name("last", rng.choice(names), "last")
+    stage.recall_names()
+
+
+def use_new_pool(stage: SimulatedStage, rng: Random) -> None:
+    """Create a pool at one daemon while another is busy, and use it there at once."""
+    world = stage.world
+    if len(world.running()) < len(ZONES):
+        return
+    first, busy = rng.sample(world.running(), 2)
+    waiting = [True]
+
+    def use(response: Response | None) -> None:
+        if isinstance(response, PoolChanged):
+            stage.fault_state.count("used-new-pool")
+            stage.clients.wish(busy, RequestOptions(wants=(Want(pools=("fresh",)),)))
+        waiting.clear()
+
+    _reachable(stage, 0.0)
+    busy.pause()
+    world.timeline.after(BUSY_S, busy.resume)
+    stage.fault_state.change_pool(first, new_pool(world, "fresh", "10.61.0.0/28"), use)
+    stage.wait(lambda: not waiting and not busy.paused, decision_s(0.0))
+    stage.run(BUSY_S)
+    world.hear(Reachable(world.now, holds=False))
+
+
+def ask_outdated(stage: SimulatedStage, rng: Random) -> None:
+    """Create a pool while one daemon is partitioned, and ask that daemon to delete the pool."""
+    world, state = stage.world, stage.fault_state
+    if len(world.running()) < len(ZONES):
+        return
+    stage.run(BUSY_S)  # requests of the settled cluster must not meet the partition
+    outdated, *others = rng.sample(world.running(), len(world.running()))
+    names, waiting = [machine.name for machine in others], state.changing
+    world.network.cut([outdated.name], names)
+    world.network.cut(names, [outdated.name])
+    for machine, change in (
+        (others[0], new_pool(world, "missed", "10.66.0.0/28")),
+        (outdated, ChangePool("missed", None, None, wait_s=BUSY_S)),
+    ):
+        state.change_pool(machine, change)
+        stage.wait(lambda: state.changing <= waiting, 2 * decision_s(0.0))
+    stage.settle()
+
+
+def compete(stage: SimulatedStage, rng: Random) -> None:
+    """Have all daemons propose at once, with long round trips."""
+    round_trip_s = rng.choice(ROUND_TRIPS_S[stage.world.layout.preset])
+    stage.world.network.quality = Quality(delay_s=round_trip_s / 2)
+    _propose(stage, "rival", 62, round_trip_s)
+    stage.world.network.quality = Quality()
+    stage.fault_state.count("competed")
+    stage.settle()
+
+
+def lose_zone(stage: SimulatedStage, rng: Random) -> None:
+    """Switch one zone off if all have about the same size, and have the others decide."""
+    world = stage.world
+    zones = [[host for host in world.running() if world.zones.get(host.name) == zone] for zone in ZONES]
+    sizes = [len(zone) for zone in zones]
+    if sum(sizes) < len(world.running()) or max(sizes) - min(sizes) > 1 or not min(sizes):
+        return
+    stage.run(NOTICE_CHECKS * world.allocation.member_check_s)
+    off = [machine.name for machine in rng.choice(zones)]
+    stage.power_cut(*off)
+    _propose(stage, "zone", 63, 0.0)
+    stage.fault_state.count("served-without-zone")
+    stage.settle()
+
+
+def shrink_and_grow(stage: SimulatedStage, rng: Random) -> None:
+    """Announce a scale-down to any size. Afterwards the rest must decide, and admit a new member."""
+    world = stage.world
+    running = world.running()
+    if len(running) < 2:  # noqa: PLR2004 - one goes, and one stays
+        return
+    going = rng.sample(running, rng.randint(1, len(running) - 1))
+    scaling.announce(stage.fault_state, going, rng.choice(scaling.ANNOUNCEMENTS))
+    stage.run(NOTICE_CHECKS * world.allocation.member_check_s)
+    stage.lose(*(machine.name for machine in going))
+    _propose(stage, "small", 64, 0.0)
+    # With the long wait for restored disks, the new daemon would wait until gossip has noticed the loss.
+    usual_s = AllocationSettings.preset(world.layout.preset).sync_wait_s
+    world.allocation = replace(world.allocation, sync_wait_s=usual_s)
+    (new,) = stage.join(1)
+    is_admitted = stage.wait(lambda: bool(world.machines[new].reports["admitted"]), decision_s(0.0))
+    stage.claim("a new daemon is admitted after an announced scale-down", is_admitted)
+    stage.fault_state.count("served-after-scale-down")
+
+
+def lose_disk(stage: SimulatedStage, rng: Random) -> None:
+    """Give one daemon each kind of durable record, and lose it right after its last response."""
+    world, state = stage.world, stage.fault_state
+    if len(world.running()) < 2 or state.gone - state.removed or world.forgetful:  # noqa: PLR2004 - one stays
+        return
+    lost, other = rng.sample(world.running(), 2)
+    stage.expect_healthy_disks()
+    stage.set_pool("records", ["10.65.0.0/27"], other.name)
+    stage.run(SPREAD_S)
+    stage.clients.add(lost, Habits(durable=1.0), "records")
+    stage.use_name("record", lost.name, "records")
+    stage.run(REPLICATION_S)
+    stage.observer.observe(replicated=True)
+    has_address = NameClients(stage.clients, rng).ask_for_durable("record", lost, "records")
+    stage.claim("a durable cluster-wide key is allocated", stage.wait(has_address, REPLICATION_S, 0.001))
+    stage.lose(lost.name)
+    stage.claim("the lost daemon can be removed", stage.remove([lost.name], other.name, REMOVAL_S))
+    stage.settle()
+    stage.observer.observe(replicated=True)
+    stage.use_name("record", other.name, "records")
+    state.count("survived-lost-disk")
+
+
+def _reachable(stage: SimulatedStage, round_trip_s: float) -> None:
+    stage.expect_healthy_disks()
+    stage.world.hear(Reachable(stage.world.now, round_trip_s))
+
+
+def _propose(stage: SimulatedStage, prefix: str, octet: int, round_trip_s: float) -> None:
+    """Ask each running daemon for a new pool, and wait for all answers."""
+    world, waiting = stage.world, stage.fault_state.changing
+    machines: Sequence[Machine] = world.running()
+    wait_s = len(machines) * decision_s(round_trip_s)
+    _reachable(stage, round_trip_s)
+    for place, machine in enumerate(machines):
+        change = new_pool(world, f"{prefix}-{place}", f"10.{octet}.{place}.0/29")
+        stage.fault_state.change_pool(machine, replace(change, wait_s=wait_s))
+    stage.wait(lambda: stage.fault_state.changing <= waiting or bool(stage.checkers.violations), wait_s)
+    world.hear(Reachable(world.now, holds=False))
+
+
+TRIALS: dict[str, Callable[[SimulatedStage, Random], None]] = {
+    "new-pools": use_new_pool,
+    "pools": ask_outdated,
+    "far": compete,
+    "zones": lose_zone,
+    "scale-down": shrink_and_grow,
+    "remove": lose_disk,
+}
+"""By the fault that a run must have, in their order."""

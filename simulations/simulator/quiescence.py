@@ -1,0 +1,62 @@
+"""Lets a cluster adapt its electors and marks to the members that are down, and states the result."""
+
+from __future__ import annotations
+
+from simulations.checkers.resilience import weaknesses
+from simulations.simulator.absence import has_majority
+from simulations.simulator.facts import Quiet
+from simulations.simulator.host_faults import FaultState
+from simulations.simulator.releases import PREVIOUS
+from simulations.simulator.simulated_stage import SimulatedStage
+from weaveipam.core.decisions.electors import next_electors
+from weaveipam.core.protocol.messages.voting import Candidacy
+from weaveipam.core.protocol.records import ConfigRecord, RosterEntry
+
+PATIENCE_CHECKS = 16
+"""Times `member_check_s`: how long the members may take to notice an absence, and to decide."""
+
+
+def let_adapt(stage: SimulatedStage) -> None:
+    """Wait until the cluster has adapted, or should have. Call it when all faults are over."""
+    if stage.checkers.violations:
+        return
+    world, state = stage.world, stage.fault_state
+
+    def is_adapted() -> bool:
+        quiet = _quiet(state)
+        return quiet is None or not any(weaknesses(quiet))
+
+    check_s = world.allocation.member_check_s
+    stage.wait(is_adapted, PATIENCE_CHECKS * check_s, check_s)
+    if (quiet := _quiet(state)) is not None:
+        world.hear(quiet)
+
+
+def _quiet(state: FaultState) -> Quiet | None:
+    """The electors and marks on the disks. None without a quorum, or beside a release that lacks marks."""
+    world = state.world
+    if not has_majority(world) or any(host.settings.wire is PREVIOUS for host in world.machines.values()):
+        return None
+    running = world.running()
+    records = [record for machine in running for record in machine.disk.read()]
+    configs = (record.config for record in records if isinstance(record, ConfigRecord))
+    config = max(configs, key=lambda config: config.number)
+    live = frozenset(machine.life for machine in running)
+    staying = {
+        machine.life: Candidacy(zone=world.zones.get(machine.name, ""))
+        for machine in running
+        if machine.name not in state.cordons
+    }
+    electing = (machine for machine in running if machine.life in config.electors)
+    rosters = [
+        {record.peer for record in machine.disk.read() if isinstance(record, RosterEntry)}
+        for machine in electing
+    ]
+    members = set.intersection(*rosters).union(config.electors)
+    return Quiet(
+        when=world.now,
+        electors=config.electors,
+        live=live,
+        new_electors=len(next_electors(frozenset(), frozenset(staying), staying)) if staying else 0,
+        unmarked=frozenset(members - live - config.former_peers - config.absent_since.keys()),
+    )

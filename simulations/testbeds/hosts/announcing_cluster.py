@@ -1,0 +1,330 @@
+"""
+Kubernetes nodes without kubelets on one segment, and a client beside them, for the addresses of Services.
+
+Each node has a real daemon and routes process. A server that sends the node's name, and then echoes,
+stands for kube-proxy and the pods. This module writes the objects that controllers would.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import select
+import shutil
+import signal
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, fields, replace
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+from simulations.testbeds.hosts.callers import Callers
+from simulations.testbeds.hosts.closable import Closable
+from simulations.testbeds.hosts.cluster import plan_cluster
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.routed_cluster import RoutesProcess
+from simulations.testbeds.hosts.segments import UPLINK, Segments
+from simulations.testbeds.installation import ACCOUNT as POD_ACCOUNT
+from simulations.testbeds.installation import NAMESPACE, apply, install
+from weaveipam.daemon.kubernetes.pod_cache import DAEMON_LABEL
+from weaveipam.kube.access import ACCOUNT, from_kubeconfig
+from weaveipam.kube.client import NODES, PODS, Client, ExistsError
+from weaveipam.kube.discovery import SLICES
+from weaveipam.kube.objects import Condition, with_conditions
+from weaveipam.kube.service_status import RECORD, SERVICES, Announced, text_of
+
+T = TypeVar("T")
+
+PORT = 80
+OTHER_PORT = 22
+"""Of a program that listens at all addresses of each node. No Service has it."""
+PATIENCE_S = 90.0
+_SPACE = "default"
+_TRY_S = 0.1
+"""Seconds for one attempt of the client."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _PodPlan(DaemonPlan):
+    """A daemon that finds the API server and its account as in a pod."""
+
+    account: Path
+    port: int
+
+    def command(self) -> list[str]:
+        """The argument list."""
+        script = f'mount -t tmpfs none /run && mkdir -p {ACCOUNT} && cp "$0"/* {ACCOUNT} && exec env "$@"'
+        apart = ["unshare", "--mount", "--propagation", "private", "sh", "-c", script, str(self.account)]
+        variables = ["KUBERNETES_SERVICE_HOST=127.0.0.1", f"KUBERNETES_SERVICE_PORT={self.port}"]
+        return [*apart, *variables, *DaemonPlan.command(self), "--kubernetes"]
+
+
+class AnnouncingCluster(Closable):
+    """Node N has 172.30.0.N and fd30:0::N. `close` removes everything but the objects."""
+
+    def __init__(
+        self, directory: Path, kubeconfig: Path, count: int, preset: str, arguments: Sequence[str] = ()
+    ) -> None:
+        """
+        Builds the nodes and their objects; no daemon runs yet.
+
+        Args:
+            directory: For all files.
+            kubeconfig: Of a `simulations.testbeds.apiserver.ApiServer` without Services.
+            count: Of the nodes.
+            preset: Of the daemons.
+            arguments: Of the routes processes, besides the pool.
+        """
+        self._access = from_kubeconfig([kubeconfig])
+        self.has_api_server = True
+        """Whether the nodes reach the API server."""
+        names = [f"node-{number}" for number in range(1, count + 1)]
+        port = int(self._access.server.rpartition(":")[2])
+        with ExitStack() as stack:
+            self.lab = stack.enter_context(Segments())
+            self._client = self.lab.add("client", 0, 100)
+            self._hosts = {name: self.lab.add(name, 0, number) for number, name in enumerate(names, 1)}
+            for name, host in self._hosts.items():
+                for number in (PORT, OTHER_PORT):
+                    _serve(stack, host, ("::", number), partial(_greet, name))
+                _serve(stack, host, ("::ffff:127.0.0.1", port), partial(self._forward, port))
+            account = self._install(directory / "account", kubeconfig.with_name("ca.crt"))
+            self.daemons: dict[str, Daemon] = {}
+            self.routes: dict[str, RoutesProcess] = {}
+            for plan in plan_cluster(names, self.lab, directory, ("pods=10.32.0.0/16",)):
+                values = {field.name: getattr(plan, field.name) for field in fields(plan)}
+                daemon = Daemon(replace(_PodPlan(**values, account=account, port=port), preset=preset))
+                self.daemons[plan.name] = stack.enter_context(daemon)
+                self.routes[plan.name] = stack.enter_context(
+                    RoutesProcess(daemon, ["--pool=pods", *arguments])
+                )
+            self._stack = stack.pop_all()
+
+    def _install(self, account: Path, authority: Path) -> Path:
+        addresses = {name: f"172.30.0.{number}" for number, name in enumerate(self._hosts, 1)}
+        for name in addresses:
+            self.administer(partial(Client.create, kind=NODES, new={"metadata": {"name": name}}))
+        account.mkdir(parents=True)
+        (account / "token").write_text(self.administer(lambda client: install(client, addresses)))
+        (account / "namespace").write_text(NAMESPACE)
+        shutil.copy(authority, account)
+        return account
+
+    def administer(self, act: Callable[[Client], Awaitable[T]]) -> T:
+        """The result of an administrator's request."""
+
+        async def run() -> T:
+            async with Client(self._access) as client:
+                return await act(client)
+
+        return asyncio.run(run())
+
+    def allow(self, manifest: Path) -> None:
+        """Applies the manifest with the rights to announce."""
+        self.administer(lambda client: apply(client, manifest))
+
+    def add_service(
+        self, name: str, addresses: Sequence[Announced], nodes: Iterable[str], policy: str = "Cluster"
+    ) -> None:
+        """Creates a Service with its addresses, and a ready endpoint on each of these nodes."""
+        self.administer(lambda client: create_service(client, name, addresses, nodes, policy))
+
+    def move_endpoints(self, name: str, nodes: Iterable[str]) -> None:
+        """Replaces the endpoints of a Service."""
+        self.administer(
+            lambda client: client.patch(SLICES[0], name, {"endpoints": _endpoints(nodes)}, _SPACE)
+        )
+
+    @contextmanager
+    def cordoned(self, *names: str) -> Iterator[None]:
+        """Cordons these nodes meanwhile, so that they hand over the addresses without an endpoint there."""
+
+        async def write(client: Client, *, is_cordoned: bool) -> None:
+            for name in names:
+                await client.patch(NODES, name, {"spec": {"unschedulable": is_cordoned}})
+
+        self.administer(partial(write, is_cordoned=True))
+        try:
+            yield
+        finally:
+            self.administer(partial(write, is_cordoned=False))
+
+    def wait_for_profiles(self) -> None:
+        """Waits until all nodes are candidates. An earlier Service stays on the node that started first."""
+
+        def knows_all(daemon: Daemon) -> bool:
+            members = daemon.ask("GET", "/v1/members")
+            return sum(bool(member["interface_addresses"]) for member in members) == len(self.daemons)
+
+        self.wait(lambda: all(map(knows_all, self.daemons.values())), "each daemon has all profiles")
+
+    def proxy(self, addresses: Iterable[str]) -> None:
+        """Makes all nodes translate these addresses, as kube-proxy does also if a node does not have them."""
+        for address in addresses:
+            for number, host in enumerate(self._hosts.values(), 1):
+                program, own = ("ip6tables", "fd30::") if ":" in address else ("iptables", "172.30.0.")
+                rule = f"-t nat -A PREROUTING -d {address} -p tcp --dport {PORT} -j DNAT --to {own}{number}"
+                subprocess.run(["ip", "netns", "exec", host, program, "-w", *rule.split()], check=True)
+
+    def set_pod(self, name: str, *, is_ready: bool) -> None:
+        """Writes the pod of a node's daemon, which counts as ready while there is none."""
+        about = {"name": f"weaveipam-{name}", "labels": dict([DAEMON_LABEL])}
+        containers = [{"name": "weaveipam", "image": "weaveipam"}]
+        spec = {
+            "nodeName": name,
+            "hostNetwork": True,
+            "serviceAccountName": POD_ACCOUNT,
+            "containers": containers,
+        }
+        status = {"conditions": [{"type": "Ready", "status": str(is_ready)}]}
+
+        async def write(client: Client) -> None:
+            with suppress(ExistsError):
+                await client.create(PODS, {"metadata": about, "spec": spec}, NAMESPACE)
+            await client.patch(PODS, f"weaveipam-{name}", {"status": status}, NAMESPACE, part="status")
+
+        self.administer(write)
+
+    def start(self, *names: str) -> None:
+        """Connects these nodes, starts their processes, and waits until the daemons are ready."""
+        for name in names:
+            self.lab.heal(name)
+            self.daemons[name].start()
+            self.routes[name].start()
+        for name in names:
+            self.daemons[name].wait_ready(PATIENCE_S)
+
+    def kill(self, name: str) -> None:
+        """Takes a node off the network and kills its processes, as a power cut does."""
+        self.lab.cut(name)
+        self.daemons[name].kill()
+        self.routes[name].kill()
+
+    @contextmanager
+    def stopped(self, name: str) -> Iterator[None]:
+        """Stops both processes of a node meanwhile, as if it had no time for them."""
+        with ExitStack() as stack:
+            for pid in (self.daemons[name].pid, self.routes[name].pid):
+                assert pid is not None
+                os.kill(pid, signal.SIGSTOP)
+                stack.callback(os.kill, pid, signal.SIGCONT)
+            yield
+
+    def drop_ip(self, name: str) -> None:
+        """Makes a node drop all IPv4 packets from the segment. It still answers ARP."""
+        rule = f"-w -t raw -I PREROUTING -i {UPLINK} -j DROP"
+        subprocess.run(["ip", "netns", "exec", self._hosts[name], "iptables", *rule.split()], check=True)
+
+    def callers(self, addresses: Sequence[str]) -> Callers:
+        """Begins to use the Service at these addresses from the client."""
+        return Callers(self._client, [(address, PORT) for address in addresses])
+
+    def reach(self, address: str, port: int = PORT) -> str | None:
+        """The node that answers the client at an address; None if none does at once."""
+
+        def connect() -> str | None:
+            with suppress(OSError), socket.create_connection((address, port), _TRY_S) as connection:
+                connection.settimeout(1)
+                return connection.recv(64).decode() or None
+            return None
+
+        return within(self._client, connect)
+
+    def ip(self, name: str, *words: str) -> Any:
+        """The decoded output of `ip -json` on a node, or on `client`."""
+        command = ["ip", "-json", "-netns", self._hosts.get(name, self._client), *words]
+        return json.loads(subprocess.run(command, check=True, capture_output=True).stdout or "null")
+
+    def holders(self, address: str) -> list[str]:
+        """The nodes that have an address."""
+        return [name for name in self._hosts if any(self.ip(name, "address", "show", "to", address))]
+
+    def wait(self, look: Callable[[], T | None], what: str) -> T:
+        """
+        The first true result of a function.
+
+        Raises:
+            TimeoutError: there was none in time. The message has the logs of the routes processes.
+        """
+        until = time.monotonic() + PATIENCE_S
+        while not (found := look()):
+            if time.monotonic() > until:
+                logs = [f"{name}:\n{routes.log.read_text()[-1500:]}" for name, routes in self.routes.items()]
+                raise TimeoutError("\n".join([f"waited in vain until {what}", *logs]))
+            time.sleep(0.05)
+        return found
+
+    def close(self) -> None:
+        """Ends everything; may be called repeatedly."""
+        self._stack.close()
+
+    def _forward(self, port: int, near: socket.socket) -> None:
+        """Connects a node's loopback to the API server, which is on that of this machine."""
+        with socket.create_connection(("127.0.0.1", port)) as far:
+            while self.has_api_server:
+                for source in select.select([near, far], [], [], 0.2)[0]:
+                    if not (data := source.recv(1 << 16)):
+                        return
+                    (far if source is near else near).sendall(data)
+
+
+async def create_service(
+    client: Client, name: str, addresses: Sequence[Announced], nodes: Iterable[str], policy: str = "Cluster"
+) -> None:
+    """Creates a Service in `default` as the controller leaves it, with a ready endpoint on each node."""
+    spec = {
+        "type": "LoadBalancer",
+        "selector": {"app": name},
+        "ports": [{"port": PORT}],
+        "externalTrafficPolicy": policy,
+    }
+    record = Condition(RECORD, True, "Assigned", text_of(addresses))
+    status = {
+        "loadBalancer": {"ingress": [{"ip": entry.address} for entry in addresses]},
+        "conditions": with_conditions({"metadata": {"generation": 0}}, record),
+    }
+    await client.create(SERVICES, {"metadata": {"name": name}, "spec": spec}, _SPACE)
+    await client.patch(SERVICES, name, {"status": status}, _SPACE, part="status")
+    await create_slice(client, name, nodes)
+
+
+async def create_slice(client: Client, name: str, nodes: Iterable[str]) -> None:
+    """Creates the EndpointSlice of a Service in `default`, with a ready endpoint on each node."""
+    about = {"name": name, "labels": {"kubernetes.io/service-name": name}}
+    new = {"metadata": about, "addressType": "IPv4", "endpoints": _endpoints(nodes)}
+    await client.create(SLICES[0], new, _SPACE)
+
+
+def _endpoints(nodes: Iterable[str]) -> list[dict[str, Any]]:
+    return [{"addresses": [f"10.32.0.{number}"], "nodeName": node} for number, node in enumerate(nodes, 1)]
+
+
+def _greet(name: str, connection: socket.socket) -> None:
+    connection.sendall(name.encode())
+    while data := connection.recv(64):
+        connection.sendall(data)
+
+
+def _serve(stack: ExitStack, host: str, at: tuple[str, int], handle: Callable[[socket.socket], None]) -> None:
+    """Listens on a host until the stack ends, and handles each connection in a thread."""
+    listener = within(host, lambda: socket.create_server(at, family=socket.AF_INET6, dualstack_ipv6=True))
+    stack.enter_context(listener)
+    stack.callback(listener.shutdown, socket.SHUT_RDWR)
+
+    def talk(connection: socket.socket) -> None:
+        with suppress(OSError), connection:
+            handle(connection)
+
+    def accept() -> None:
+        with suppress(OSError):
+            while True:
+                threading.Thread(target=talk, args=(listener.accept()[0],), daemon=True).start()
+
+    threading.Thread(target=accept, daemon=True).start()

@@ -1,0 +1,139 @@
+"""The control plane of a cluster: etcd, the API server, the controller manager and the scheduler."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import time
+from collections.abc import Sequence
+
+from simulations.testbeds.apiserver import ADMISSION_PLUGINS
+from simulations.testbeds.kubernetes import scripts
+from simulations.testbeds.kubernetes.certificates import Authority
+from simulations.testbeds.kubernetes.layout import (
+    API_PORT,
+    CONTROL_ADDRESS,
+    SERVICE_RANGE,
+    SERVICE_RANGE_6,
+    Layout,
+)
+from simulations.testbeds.kubernetes.network import Network
+from simulations.testbeds.kubernetes.node_namespaces import in_network
+from simulations.testbeds.kubernetes.processes import Records, spawn
+from simulations.testbeds.kubernetes.programs import CannotStartError, program
+
+API_SERVER = "kube-apiserver"
+_ETCD = "http://127.0.0.1:2379"
+_READY_TIMEOUT_S = 120.0
+_LOG_LINES = 5
+
+
+class ControlPlane:
+    """Its programs, each with a log of its name."""
+
+    def __init__(self, layout: Layout, network: Network) -> None:
+        self._layout = layout
+        self._network = network
+        self._records = Records(layout.directory / "processes")
+        self._authority = Authority(layout)
+
+    def start(self) -> None:
+        """Starts etcd and the API server, and returns at once."""
+        self._launch(
+            "etcd",
+            f"--data-dir={self._layout.directory / 'etcd'}",
+            f"--listen-client-urls={_ETCD}",
+            f"--advertise-client-urls={_ETCD}",
+        )
+        self.start_api_server()
+
+    def start_api_server(self) -> None:
+        """Starts the API server alone, and returns at once."""
+        keys, authority = self._layout.keys, self._authority
+        ranges = f"{SERVICE_RANGE},{SERVICE_RANGE_6}" if self._layout.variant.is_dual_stack else SERVICE_RANGE
+        self._launch(
+            API_SERVER,
+            f"--etcd-servers={_ETCD}",
+            f"--advertise-address={CONTROL_ADDRESS}",
+            f"--secure-port={API_PORT}",
+            f"--tls-cert-file={keys / 'server.crt'}",
+            f"--tls-private-key-file={keys / 'server.key'}",
+            f"--kubelet-client-certificate={keys / 'server.crt'}",
+            f"--kubelet-client-key={keys / 'server.key'}",
+            f"--client-ca-file={authority.certificate}",
+            "--service-account-issuer=https://kubernetes.default.svc",
+            f"--service-account-key-file={authority.accounts_public}",
+            f"--service-account-signing-key-file={authority.accounts_key}",
+            "--authorization-mode=Node,RBAC",
+            f"--enable-admission-plugins={ADMISSION_PLUGINS}",
+            f"--service-cluster-ip-range={ranges}",
+            # No kube-proxy runs here, so the API server calls the pods of a webhook directly.
+            "--enable-aggregator-routing=true",
+            "--allow-privileged=true",
+            "--kubelet-preferred-address-types=InternalIP",
+        )
+
+    def stop_api_server(self) -> None:
+        """Kills the API server; the others stay, and wait for it."""
+        self._records.end([API_SERVER], signal.SIGKILL)
+
+    def wait_ready(self) -> None:
+        """
+        Waits until the API server answers, then starts the others.
+
+        Raises:
+            CannotStartError: it ended, or did not answer in time.
+        """
+        self.wait_answering()
+        config, authority = self._layout.kubeconfig(), self._authority
+        self._launch(
+            "kube-controller-manager",
+            f"--kubeconfig={config}",
+            "--leader-elect=false",
+            "--use-service-account-credentials=true",
+            f"--service-account-private-key-file={authority.accounts_key}",
+            f"--root-ca-file={authority.certificate}",
+            f"--cluster-signing-cert-file={authority.certificate}",
+            f"--cluster-signing-key-file={authority.key}",
+        )
+        self._launch("kube-scheduler", f"--kubeconfig={config}", "--leader-elect=false")
+
+    def wait_answering(self) -> None:
+        """Waits until the API server is ready; errors as of `wait_ready`."""
+        deadline = time.monotonic() + _READY_TIMEOUT_S
+        while self.kubectl(["get", "--raw", "/readyz"], quiet=True).returncode != 0:
+            if self._records.pid(API_SERVER) is None:
+                raise CannotStartError(f"the API server has ended:\n{self._log_tail()}")
+            if time.monotonic() > deadline:
+                raise CannotStartError(
+                    f"the API server is not ready after {_READY_TIMEOUT_S:.0f} s:\n{self._log_tail()}"
+                )
+            time.sleep(0.2)
+
+    def stop(self) -> None:
+        """Kills everything; may be called repeatedly."""
+        self._records.end(self._records.names(), signal.SIGKILL)
+
+    def kubectl(
+        self, arguments: Sequence[str], *, text: str | None = None, quiet: bool = False
+    ) -> subprocess.CompletedProcess[str]:
+        """
+        The result of `kubectl`, run as administrator.
+
+        Args:
+            arguments: As on its command line.
+            text: For its standard input.
+            quiet: Whether to give up at once if the API server does not answer.
+        """
+        timeout = ["--request-timeout=5s"] if quiet else []
+        command = [str(self._layout.directory / scripts.KUBECTL), *timeout, *arguments]
+        return subprocess.run(command, check=False, input=text, capture_output=True, text=True)
+
+    def _launch(self, name: str, *options: str) -> None:
+        command = [program(name), *options]
+        log = self._layout.logs / f"{name}.log"
+        self._records.add(name, in_network(self._network.control, lambda: spawn(command, log)))
+
+    def _log_tail(self) -> str:
+        path = self._layout.logs / f"{API_SERVER}.log"
+        return "\n".join(path.read_text(errors="replace").splitlines()[-_LOG_LINES:])

@@ -1,0 +1,169 @@
+"""Measure weaveipam on a real cluster, and compare it with the standard plugins where possible."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from statistics import mean
+from threading import Event
+from typing import NamedTuple
+
+from simulations.testbeds.kubernetes import faults, install, observe, probes, reference, workload
+from simulations.testbeds.kubernetes.cluster import Cluster
+from simulations.testbeds.kubernetes.findings import Pod
+from simulations.testbeds.kubernetes.layout import Variant
+from simulations.testbeds.kubernetes.processes import resources
+from simulations.testbeds.kubernetes.programs import CannotStartError
+from simulations.testbeds.kubernetes.runner import Plan
+
+PODS_COUNT = 100
+_IDLE_S = 30.0
+_READY_TIMEOUT_S = 600.0
+_RESTART_S = 15.0
+"""How long pings go on after processes were killed: long enough for the kubelet to start them again."""
+
+_REACH_TIMEOUT_S = 10.0
+_MIB = 1 << 20
+Say = Callable[[str], None]
+
+
+class Measure(NamedTuple):
+    """One number, and its maximum."""
+
+    name: str
+    value: float
+    bar: float
+    unit: str
+
+    @property
+    def holds(self) -> bool:
+        """Whether the number is within its limit."""
+        return self.value <= self.bar
+
+    def line(self) -> str:
+        """The measure as readable text."""
+        verdict = "held" if self.holds else "MISSED"
+        return f"{self.name:<52}{self.value:8.2f} {self.unit:<4} bar {self.bar:.2f}  {verdict}"
+
+
+def measure(cluster: Cluster, plan: Plan, say: Say) -> list[Measure]:
+    """
+    Starts a cluster and takes all measurements; the cluster keeps running.
+
+    Raises:
+        CannotStartError: the cluster did not start, or pods were not ready in time.
+    """
+    cluster.start(plan.nodes, say, plan.images, with_image=True, variant=Variant(plan.proxy_mode))
+    found: list[Measure] = []
+    for part in (partial(_ready, plan), _idle, _reached, _lost, _many):
+        measures = part(cluster, say)
+        found += measures
+        for number in measures:
+            say(number.line())
+    return found
+
+
+def _ready(plan: Plan, cluster: Cluster, _say: Say) -> list[Measure]:
+    passed_s = install.install(cluster, plan.manifests)
+    return [Measure("from apply to every node Ready", passed_s, 20, "s")]
+
+
+def _idle(cluster: Cluster, say: Say) -> list[Measure]:
+    """Memory and processor time of the daemon that uses most."""
+    say(f"look at idle daemons for {_IDLE_S:.0f} s")
+    pids = [pid for node in cluster.nodes for pid in faults.container_processes(cluster, node, "weaveipam")]
+    before = {pid: resources(pid) for pid in pids}
+    time.sleep(_IDLE_S)
+    after = {pid: resources(pid) for pid in pids}
+    share = max(after[pid].cpu_s - before[pid].cpu_s for pid in pids) / _IDLE_S
+    memory = max(usage.memory_bytes for usage in after.values()) / _MIB
+    return [
+        Measure("memory of an idle daemon", memory, 80, "MiB"),
+        Measure("processor time of an idle daemon", 100 * share, 1, "%"),
+    ]
+
+
+def _reached(cluster: Cluster, say: Say) -> list[Measure]:
+    """The longest time between two pods being Ready and reaching each other."""
+    say("start pods, and send packets between them as soon as they are Ready")
+    count = 4 * len(cluster.nodes)
+    workload.start(cluster, count)
+    nodes = {node.name: node for node in cluster.nodes}
+    known: dict[str, Pod] = {}
+    waits = [0.0]
+    deadline = time.monotonic() + _READY_TIMEOUT_S
+
+    def reach(pod: Pod, others: Collection[str]) -> float:
+        began = time.monotonic()
+        namespace = observe.network_namespace(nodes[pod.node], pod)
+        silent = probes.unreachable(namespace, others, _REACH_TIMEOUT_S)
+        return _READY_TIMEOUT_S if silent else time.monotonic() - began
+
+    with ThreadPoolExecutor(max_workers=16) as pool:
+        while len(known) < count:
+            fresh = {pod.address: pod for pod in observe.pods(cluster) if pod.is_ready}
+            new = [pod for address, pod in fresh.items() if address not in known]
+            known |= fresh
+            waits += pool.map(reach, new, [known.keys() - {pod.address} for pod in new])
+            _demand_time(deadline)
+    return [Measure("from two pods Ready until they reach each other", max(waits), 1, "s")]
+
+
+def _lost(cluster: Cluster, say: Say) -> list[Measure]:
+    """Pings between two nodes that were lost while processes of weaveipam were killed on both."""
+    found = []
+    for containers in (("weaveipam",), ("routes",), ("weaveipam", "routes")):
+        say(f"kill {' and '.join(containers)} on two nodes while a pod pings another")
+        nodes = {node.name: node for node in cluster.nodes}
+        pods = {pod.node: pod for pod in observe.pods(cluster) if pod.is_ready}
+        one, other = sorted(pods)[:2]
+        namespace = observe.network_namespace(nodes[one], pods[one])
+        stop = Event()
+        with ThreadPoolExecutor(max_workers=1) as pool:
+            counts = pool.submit(probes.count_lost, namespace, pods[other].address, stop)
+            time.sleep(1)
+            for name in (one, other):
+                for container in containers:
+                    faults.kill_container(cluster, nodes[name], container)
+            time.sleep(_RESTART_S)
+            stop.set()
+        sent, lost = counts.result()
+        found.append(Measure(f"pings lost of {sent}, {' and '.join(containers)} killed", lost, 0, ""))
+    return found
+
+
+def _many(cluster: Cluster, say: Say) -> list[Measure]:
+    """How long many pods take to be Ready, with our network and the other one, in turn."""
+    times: dict[bool, list[float]] = {True: [], False: []}
+    for ours in (True, False, False, True):
+        _remove_pods(cluster)
+        if ours:
+            reference.remove(cluster)
+        else:
+            reference.install(cluster)
+        began = time.monotonic()
+        workload.start(cluster, PODS_COUNT)
+        deadline = began + _READY_TIMEOUT_S
+        while sum(pod.is_ready for pod in observe.pods(cluster)) < PODS_COUNT:
+            _demand_time(deadline)
+            time.sleep(0.5)
+        times[ours].append(time.monotonic() - began)
+        name = "weaveipam" if ours else "bridge and host-local"
+        say(f"{PODS_COUNT} pods were Ready after {times[ours][-1]:.1f} s with {name}")
+    name = f"{PODS_COUNT} pods Ready; the bar is bridge and host-local"
+    return [Measure(name, mean(times[True]), mean(times[False]), "s")]
+
+
+def _remove_pods(cluster: Cluster) -> None:
+    workload.start(cluster, 0)
+    deadline = time.monotonic() + _READY_TIMEOUT_S
+    while observe.pods(cluster):
+        _demand_time(deadline)
+        time.sleep(0.5)
+
+
+def _demand_time(deadline: float) -> None:
+    if time.monotonic() > deadline:
+        raise CannotStartError(f"pods were not as expected after {_READY_TIMEOUT_S:.0f} s")

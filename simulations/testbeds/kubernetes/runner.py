@@ -1,0 +1,117 @@
+"""One run: start a cluster, install weaveipam, cause faults, and check the cluster after each."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+
+from simulations.testbeds.kubernetes import checks, install, silent_outages, workload
+from simulations.testbeds.kubernetes.cluster import Cluster
+from simulations.testbeds.kubernetes.faults import FAULTS
+from simulations.testbeds.kubernetes.layout import Variant
+from simulations.testbeds.kubernetes.outages import NODES_MIN, OUTAGES
+from simulations.testbeds.kubernetes.steps import FaultError
+
+PODS_A_NODE = 3
+
+_SHOWN_MAX = 10
+"""Maximum number of sentences about one kind of problem."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan:
+    """The parameters of a run."""
+
+    seed: int
+    nodes: int
+    faults: Sequence[str]
+    """Names of `FAULTS`, from which the seed draws."""
+    count: int
+    """How many faults there are."""
+    manifests: Path
+    images: Path | None
+    proxy_mode: str = "iptables"
+
+
+def draw(plan: Plan) -> list[str]:
+    """The faults of a run, in order: every kind that the nodes suffice for, before any is repeated."""
+    chance = Random(f"{plan.seed} order")
+    drawn: list[str] = []
+    kinds = sorted(name for name in plan.faults if plan.nodes >= NODES_MIN or name not in OUTAGES)
+    while kinds and len(drawn) < plan.count:
+        drawn += chance.sample(kinds, len(kinds))
+    return drawn[: plan.count]
+
+
+def play(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> list[str]:
+    """
+    The problems found, in sentences; none if everything held. The cluster keeps running.
+
+    Args:
+        cluster: One that has not been started.
+        plan: What to do with it.
+        say: Called with a sentence about each step.
+
+    Raises:
+        CannotStartError: the cluster did not start, or refused the manifests.
+    """
+    cluster.start(plan.nodes, say, plan.images, with_image=True, variant=Variant(plan.proxy_mode))
+    passed_s = install.install(cluster, plan.manifests)
+    say(f"every node is Ready, {passed_s:.1f} s after `kubectl apply`")
+    with silent_outages.watching(cluster) as unreported:
+        wrong = _run_faults(cluster, plan, say)
+    return wrong + _judge("during the run", sorted(unreported))
+
+
+def _run_faults(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> list[str]:
+    chance = Random(plan.seed)
+    pods_count = PODS_A_NODE * plan.nodes
+    workload.start(cluster, pods_count)
+    wrong = _judge("after the start", checks.wait_well(cluster, pods_count))
+    for name in draw(plan):
+        if wrong:
+            return wrong
+        say(f"all is well: {pods_count} pods reach each other and their Service")
+        try:
+            FAULTS[name](cluster, chance, say)
+        except (FaultError, OSError) as error:
+            return _judge(f"during the fault {name}", [str(error)])
+        _replace_pods(cluster, chance)
+        wrong = _judge(f"after the fault {name}", checks.wait_well(cluster, pods_count))
+    if not wrong:
+        say("all is well; looking for addresses that nobody can use")
+        wrong = _judge("at the end", checks.wait_nothing_lost(cluster) or checks.wait_quiet(cluster))
+    return wrong
+
+
+def keep_logs(cluster: Cluster, directory: Path) -> None:
+    """Copies the logs of the control plane, the nodes and their pods, and the API server's objects."""
+    directory.mkdir(parents=True)
+    shutil.copytree(cluster.layout.logs, directory / "control-plane")
+    for node in cluster.nodes:
+        shutil.copytree(node.logs, directory / node.name)
+        pods = node.directory / "disk" / "var" / "log" / "pods"
+        if pods.exists():
+            shutil.copytree(pods, directory / node.name / "pods")
+    for name, kinds in {"objects.txt": "nodes,pods,services,daemonsets", "events.txt": "events"}.items():
+        response = cluster.control.kubectl(["get", kinds, "--all-namespaces", "--output=wide"], quiet=True)
+        (directory / name).write_text(response.stdout + response.stderr)
+
+
+def _replace_pods(cluster: Cluster, chance: Random) -> None:
+    """Deletes a third of the pods, so that others need addresses."""
+    names = cluster.control.kubectl(["get", "pods", f"--selector=app={workload.NAME}", "--output=name"])
+    pods = sorted(names.stdout.split())
+    if pods:
+        chosen = chance.sample(pods, len(pods) // 3)
+        cluster.control.kubectl(["delete", "--wait=false", *chosen])
+
+
+def _judge(when: str, sentences: Sequence[str]) -> list[str]:
+    shown = [f"{when}: {sentence}" for sentence in sentences[:_SHOWN_MAX]]
+    if len(sentences) > _SHOWN_MAX:
+        shown.append(f"{when}: and {len(sentences) - _SHOWN_MAX} more")
+    return shown

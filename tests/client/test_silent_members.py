@@ -1,0 +1,19 @@
+"""Words for members that have not answered."""
+
+from weaveipam.client.silent_members import advice_for, name_of
+
+OLD = {"name": "c", "incarnation": "01", "state": "dead"}
+"""COMPAT(0.1.0, stored): an entry as it appears in a support bundle of that release."""
+
+
+def test_an_earlier_identity_has_its_incarnation() -> None:
+    """Its name alone would be that of a running daemon."""
+    assert ["c", "c", "c#01"] == [
+        name_of({**OLD, **more}) for more in ({}, {"earlier": False}, {"earlier": True})
+    ]
+
+
+def test_the_advice_is_that_of_the_daemon() -> None:
+    """Members that seem to run have none. Without any, there is no command that could be wrong."""
+    assert "start d" == advice_for([{**OLD, "advice": ""}, {**OLD, "advice": "start d"}])
+    assert "remove" not in advice_for([OLD])

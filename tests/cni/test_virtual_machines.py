@@ -1,0 +1,29 @@
+"""Recognising pods of virtual machines."""
+
+from __future__ import annotations
+
+import pytest
+
+from cni.virtual_machines import machine_of
+
+LONG = "m" * 42
+
+
+@pytest.mark.parametrize(
+    ("pod", "expected"),
+    [
+        ("ns/virt-launcher-vm1-bcdfg", "ns/virt-launcher-vm1-*"),
+        ("ns/virt-launcher-vm1-a1e2i", "ns/virt-launcher-vm1-*"),
+        ("ns/virt-launcher-db-0-hjklm", "ns/virt-launcher-db-0-*"),
+        ("other/virt-launcher-vm1-bcdfg", "other/virt-launcher-vm1-*"),
+        (f"ns/virt-launcher-{LONG}-bcdfg", f"ns/virt-launcher-{LONG}-*"),
+        (f"ns/virt-launcher-{LONG}m-bcdfg", ""),  # may have been cut
+        ("ns/virt-launcher-vm1", ""),
+        ("ns/virt-launcher-bcdfg", ""),
+        ("ns/web-bcdfg", ""),
+        ("virt-launcher-vm1-bcdfg/web-0", ""),
+    ],
+)
+def test_pods_of_a_machine_have_one_pattern(pod: str, expected: str) -> None:
+    """It has the namespace, and the name without its random part."""
+    assert expected == machine_of(pod)

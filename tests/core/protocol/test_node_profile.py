@@ -1,0 +1,64 @@
+"""The content of a profile."""
+
+from __future__ import annotations
+
+import json
+from ipaddress import ip_address, ip_interface
+from typing import Any
+
+import pytest
+
+from weaveipam.core.protocol.node_profile import (
+    Link,
+    NodeProfile,
+    ProbeResults,
+    content_of,
+    document_of,
+    profile_from_document,
+)
+
+ADDRESS = ip_address("192.0.2.9")
+UPLINK = Link("eth0", (ip_interface("192.0.2.1/24"),), "02:00:00:00:00:01", "recovering", is_default=True)
+
+
+def test_it_is_read_as_it_was_written() -> None:
+    """Keys and fields of a later release are ignored."""
+    node = NodeProfile((UPLINK,), (ADDRESS,), {ADDRESS: "m"}, {ADDRESS: "no"}, selectors=(7,))
+    probe_results = ProbeResults(
+        (ADDRESS,), (ADDRESS,), 2, (ADDRESS,), ("eth0",), is_deaf=True, has_lost_gateway=True
+    )
+    node = node._replace(is_holding=True, held=frozenset({ADDRESS}), probe_results=probe_results)
+    node = node._replace(terms={str(ADDRESS): 2}, is_cordoned=True)
+    document = json.loads(json.dumps(document_of(node)))
+    document["links"][0].append("later")
+
+    assert node == profile_from_document({**document, "later": 1})
+    assert {} == document_of(NodeProfile())
+
+
+@pytest.mark.parametrize(
+    "document",
+    [None, [], {"links": [[]]}, {"links": 7}, {"gateways": [7]}, {"conflicts": []}, {"is_running": "no"}],
+)
+def test_other_forms_are_refused(document: Any) -> None:
+    """The error is always a ValueError."""
+    with pytest.raises(ValueError, match="Error: "):
+        profile_from_document(document)
+
+
+def test_a_large_host_keeps_its_uplink() -> None:
+    """Its profile fits, with one address of each network and the interface of the default route."""
+    crowded = UPLINK._replace(addresses=tuple(ip_interface(f"192.0.2.{n}/24") for n in range(1, 250)))
+    others = [Link(f"vlan{n}", (ip_interface(f"10.0.{n}.1/24"),)) for n in range(250)]
+
+    content = content_of(NodeProfile((*others, crowded)), 2000)
+
+    assert len(content) <= 2000
+    assert UPLINK == profile_from_document(json.loads(content)).links[0]
+
+
+def test_too_many_terms_cost_no_link() -> None:
+    """The node still announces, and the daemons choose by hash."""
+    node = NodeProfile((UPLINK,), terms={f"192.0.2.{n}": 2 for n in range(250)})
+
+    assert NodeProfile((UPLINK,)) == profile_from_document(json.loads(content_of(node, 2000)))

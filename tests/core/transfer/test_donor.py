@@ -1,0 +1,183 @@
+"""How an owner answers requests, and what happens to allocations of grants that end."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from ring.address import Family, Range
+from ring.ring import Peer, Ring, Run, Token
+from support.members import Member, Members, header
+from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.protocol.effects import Persist, SendMessage, Step
+from weaveipam.core.protocol.messages.transfer import (
+    Grant,
+    Need,
+    PieceFindings,
+    PieceRequest,
+    PieceSurvey,
+    RefusalReason,
+    SpaceRefusal,
+    SpaceRequest,
+)
+from weaveipam.core.protocol.records import Leased, Lent
+from weaveipam.core.protocol.values import (
+    Allocation,
+    ClusterGenesis,
+    Loan,
+    NodeBlock,
+    Order,
+    Pool,
+    PoolRange,
+    RingId,
+)
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.settings import AllocationSettings
+from weaveipam.core.transfer.donor import Donor
+from weaveipam.core.transfer.leave_plan import RangeBundle
+
+ME, YOU = Peer("me", 1), Peer("you", 1)
+V4 = RingId("default", Family.V4)
+POOLS = (Pool("blue", "default", (PoolRange(Family.V4, Range(0, 64), 26),)),)
+"""The first 32 addresses are mine, the others yours."""
+HEADER = header(YOU)
+REQUEST = PieceRequest(7, "blue", V4, Range(8, 16))
+
+
+@pytest.fixture
+def members() -> Members:
+    """One other member is reachable."""
+    return Members(YOU)
+
+
+@pytest.fixture
+def local() -> LocalState:
+    """The state of a daemon that owns half of a pool."""
+    made = LocalState(ME, AllocationSettings())
+    made.join_cluster(ClusterGenesis(bytes(16), (ME, YOU), POOLS))
+    made.readiness.serving = True
+    return made
+
+
+@pytest.fixture
+def donor(members: Members, local: LocalState) -> Donor:
+    """This daemon as a donor."""
+    return Donor(members, Random(1), local)
+
+
+def messages(steps: list[Step]) -> list[object]:
+    """The messages among some steps."""
+    return [step.message for step in steps if isinstance(step, SendMessage)]
+
+
+def test_a_piece_is_granted_as_a_whole(donor: Donor, local: LocalState) -> None:
+    """The owner grants exactly the requested range, and only once."""
+    (grant,) = messages(donor.give_piece(HEADER, REQUEST, 1.0))
+
+    assert isinstance(grant, Grant)
+    assert [(run.start, run.stop, run.owner) for run in grant.runs] == [(8, 16, YOU)]
+    assert donor.give_piece(HEADER, REQUEST, 1.0) == []
+    assert sum(pool_space.owned for pool_space in local.pools.spaces.values()) == 24
+
+
+@pytest.mark.parametrize("why", ["removed", "unreachable", "new identity", "not serving"])
+def test_unreachable_or_removed_peers_get_nothing(
+    donor: Donor, members: Members, local: LocalState, why: str
+) -> None:
+    """A piece is refused to members that are removed, unreachable or replaced."""
+    if why == "removed":
+        local.trust.update(frozenset(), (), frozenset([YOU]), 1)
+    elif why == "unreachable":
+        members.present.clear()
+    elif why == "new identity":
+        members.present["you"] = Member(Peer("you", 2))
+    local.readiness.serving = why != "not serving"
+    steps = donor.give_piece(HEADER, REQUEST, 1.0)
+
+    assert messages(steps) == [SpaceRefusal(7, RefusalReason.NOT_READY)]
+    assert sum(pool_space.owned for pool_space in local.pools.spaces.values()) == 32
+
+
+def test_withheld_addresses_are_not_granted(donor: Donor, local: LocalState) -> None:
+    """Addresses that a decision may remove are not free in surveys, and are not granted."""
+    local.set_pools(POOLS, (RingRanges(V4, (Range(12, 14),)),), 1.0)
+    survey = PieceSurvey(6, "blue", V4, (Range(0, 8), Range(8, 16)))
+
+    assert messages(donor.survey(HEADER, survey)) == [PieceFindings(6, (Range(0, 8),))]
+    assert messages(donor.give_piece(HEADER, REQUEST, 1.0)) == [SpaceRefusal(7, RefusalReason.NONE_FREE)]
+
+
+def test_a_block_in_which_a_reserved_address_is_in_use_is_not_given(members: Members) -> None:
+    """Addresses that a key at another member uses count too."""
+    pool_range = replace(POOLS[0].ranges[0], reserved=(Range(9, 10), Range(17, 18)))
+    pool = replace(POOLS[0], ranges=(pool_range,), per_node=(NodeBlock(Family.V4, 29),))
+    made = LocalState(ME, AllocationSettings())
+    made.join_cluster(ClusterGenesis(bytes(16), (ME, YOU), (pool,)))
+    made.readiness.serving = True
+    made.lend([Lent(Loan(V4, Range(9, 10), "k"), Peer("other", 1))], 100.0)
+    mine = Donor(members, Random(1), made)
+    asked = [replace(REQUEST, request=at, piece=Range(at, at + 8)) for at in (8, 16)]
+    answers = [messages(mine.give_piece(HEADER, request, 1.0)) for request in asked]
+
+    assert [SpaceRefusal(8, RefusalReason.NONE_FREE)] == answers[0]
+    assert isinstance(answers[1][0], Grant)
+
+
+def test_sequential_pools_give_the_lowest_address(donor: Donor, local: LocalState) -> None:
+    """The owner grants no more than requested. For `LOOK`, it grants nothing."""
+    local.set_pools((replace(POOLS[0], order=Order.SEQUENTIAL),), (), 1.0)
+    asked = SpaceRequest(5, "blue", V4, (Range(3, 60),), 2, Need.LOOK)
+    assert messages(donor.give(HEADER, asked, 1.0)) == [PieceFindings(5, (Range(4, 6),))]
+    assert sum(pool_space.owned for pool_space in local.pools.spaces.values()) == 32
+
+    (grant,) = messages(donor.give(HEADER, replace(asked, need=Need.FREE), 1.0))
+    assert isinstance(grant, Grant)
+    assert [(run.start, run.stop, run.owner) for run in grant.runs] == [(4, 6, YOU)]
+    beyond = replace(asked, request=6, within=(Range(40, 60),))
+    assert messages(donor.give(HEADER, beyond, 1.0)) == [SpaceRefusal(6, RefusalReason.NONE_FREE)]
+
+
+def test_a_deleted_pool_has_no_pieces(donor: Donor, local: LocalState) -> None:
+    """Daemons that still know the pool are refused."""
+    local.set_pools((), (), 1.0)
+    survey = PieceSurvey(6, "blue", V4, (Range(0, 8),))
+
+    assert messages(donor.survey(HEADER, survey)) == [PieceFindings(6, ())]
+    assert messages(donor.give_piece(HEADER, REQUEST, 1.0)) == [SpaceRefusal(7, RefusalReason.NONE_FREE)]
+
+
+def test_a_returned_key_is_renamed_if_it_is_in_use(donor: Donor, local: LocalState) -> None:
+    """Its allocation gets a new key if the daemon has used the old one since."""
+
+    def hold(address: int) -> None:
+        assigned = local.pools.assigned(V4, Range(address, address + 1))
+        local.receive_allocation(Allocation("k", "default", (assigned,), durable=True))
+
+    hold(3)
+    donor.transfer(RangeBundle(YOU, ((V4, Range(0, 8)),)), 1.0)
+    hold(10)
+    local.trust.update(frozenset(), (), frozenset([YOU]), 1)
+    local.merge(V4, Ring.of([Run(0, 8, Token(1, 0), ME, ME)]))
+    steps = donor.follow_decisions()
+
+    (persist,) = (step for step in steps if isinstance(step, Persist))
+    assert [("k of you", 3)] == [
+        (record.allocation.key, record.allocation.addresses[0].range.start)
+        for record in persist.put
+        if isinstance(record, Leased)
+    ]
+    assert {"k": 10, "k of you": 3} == {
+        allocation.key: allocation.addresses[0].range.start for allocation in local.allocations
+    }
+
+
+def test_an_address_that_was_transferred_is_not_reported_as_in_use(donor: Donor, local: LocalState) -> None:
+    """The member that asks may not know its new owner yet, and then goes on searching."""
+    request = SpaceRequest(5, "blue", V4, (Range(3, 4),), 1, Need.FREE)
+    local.lend([Lent(Loan(V4, Range(3, 4), "k"), YOU)], 100.0)
+    assert messages(donor.give(HEADER, request, 1.0)) == [SpaceRefusal(5, RefusalReason.TAKEN)]
+    donor.transfer(RangeBundle(YOU, ((V4, Range(3, 4)),)), 1.0)
+
+    assert messages(donor.give(HEADER, request, 1.0)) == [SpaceRefusal(5, RefusalReason.NONE_FREE)]

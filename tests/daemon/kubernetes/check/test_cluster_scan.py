@@ -1,0 +1,407 @@
+"""The findings at a real API server, with the roles of the manifests."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import json
+import re
+import socket
+import time
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, install, slice_of
+from support.patience import PATIENCE_S
+from support.pod_states import CRASHING, CREATING, IMAGE, LONG_AGO, NO_IMAGE, RUNNING, set_node, set_pod
+from weaveipam.client.documents import OUTAGE_S
+from weaveipam.config.config import load
+from weaveipam.config.pools import parse_pool
+from weaveipam.controller.manager import in_background
+from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
+from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
+from weaveipam.daemon.kubernetes.check import controller, services
+from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED, Members, look
+from weaveipam.daemon.kubernetes.check.controller import NAME, ControllerState
+from weaveipam.daemon.kubernetes.check.nodes import LOOKED_MAX
+from weaveipam.daemon.kubernetes.services.outages import Announcing, OutageTimer
+from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import (
+    CONFIG_MAPS,
+    DAEMON_SETS,
+    DEPLOYMENTS,
+    LEASES,
+    NODES,
+    PODS,
+    Client,
+    Kind,
+    NotFoundError,
+    Object,
+)
+from weaveipam.kube.discovery import DAEMON_SET, OBJECT, SLICES
+from weaveipam.kube.keys import SECRET, SECRETS, KeySecret
+from weaveipam.kube.migration import LABEL
+from weaveipam.kube.node import OUT_OF_SERVICE
+from weaveipam.kube.service_classes import CLASSES
+from weaveipam.kube.service_status import RECORD, SERVICES, SETTINGS, Announced, text_of
+
+pytestmark = pytest.mark.slow
+
+ONE = Members(frozenset("a"))
+
+
+@dataclass(frozen=True)
+class Site:
+    """An installation whose controller leads."""
+
+    admin: Client
+    daemon: Client
+
+    async def look(self, members: Members = ONE, keys: SharedKeys | None = None) -> list[Finding]:
+        """The findings of a daemon."""
+        return await look(self.daemon, keys, members, PATIENCE_S)
+
+    async def only(self, kind: str, words: str, members: Members = ONE) -> Finding:
+        """Waits until there is one finding, with these words. The server's cache of pods can lag."""
+        until = time.monotonic() + PATIENCE_S
+        while True:
+            found = await self.look(members)
+            if [kind] == [finding.kind for finding in found] and words in found[0].detail:
+                return found[0]
+            assert time.monotonic() < until, found
+
+    async def lease(self, renewed: str | None = None, holder: str = "c") -> None:
+        """Writes the Lease. By default it was renewed just now."""
+        renewed = renewed or datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+        spec = {"holderIdentity": holder, "renewTime": renewed, "acquireTime": LONG_AGO}
+        try:
+            await self.admin.patch(LEASES, NAME, {"spec": spec}, NAMESPACE)
+        except NotFoundError:
+            await self.admin.create(LEASES, {"metadata": {"name": NAME}, "spec": spec}, NAMESPACE)
+
+    async def service(self, name: str, of_class: str | None = None) -> None:
+        """Creates a Service of the type LoadBalancer."""
+        spec = {"type": "LoadBalancer", "ports": [{"port": 80}], "loadBalancerClass": of_class}
+        await self.admin.create(SERVICES, {"metadata": {"name": name}, "spec": spec}, "default")
+
+
+@pytest.fixture
+async def site(any_kubeconfig: Path) -> AsyncIterator[Site]:
+    """Installs the objects anew, and deletes those of earlier tests."""
+    access = from_kubeconfig([any_kubeconfig])
+    async with Client(access) as admin:
+        for kind, namespace in ((PODS, NAMESPACE), (NODES, None), (SERVICES, "default")):
+            for item in (await admin.listing(kind, namespace)).items:
+                if item["metadata"]["name"] != "kubernetes":
+                    await admin.delete(kind, item["metadata"]["name"], namespace)
+        with contextlib.suppress(NotFoundError):
+            await admin.delete(CONFIG_MAPS, SETTINGS, NAMESPACE)
+        token = await install(admin, {"a": "192.0.2.1"})
+        await apply(admin, MANIFESTS / "controller.yaml")
+        own = replace(access, certificate=None, key=None, token=token, namespace=NAMESPACE, _tls=None)
+        async with Client(own) as daemon:
+            made = Site(admin, daemon)
+            await made.lease()
+            async with asyncio.timeout(PATIENCE_S):
+                while await made.look():  # noqa: ASYNC110 - the server caches roles
+                    await asyncio.sleep(0.05)
+            yield made
+
+
+async def test_a_new_leader_and_an_installation_are_no_problem(site: Site) -> None:
+    """The Lease is released, or does not exist yet."""
+    await site.lease(holder="")
+    assert [] == await site.look()
+    await site.admin.delete(LEASES, NAME, NAMESPACE)
+    assert [] == await site.look()
+
+
+async def test_a_wrong_clock_is_no_problem(site: Site) -> None:
+    """A Lease that changes has a leader, whatever time it shows."""
+
+    async def renew() -> None:
+        for number in range(10**6):
+            await site.lease(f"2020-01-01T00:00:00.{number:06}Z")
+            await asyncio.sleep(0.1)
+
+    await site.admin.delete(DEPLOYMENTS, NAME, NAMESPACE)
+    await site.lease(LONG_AGO)
+    async with in_background(renew()):
+        assert [] == await site.look()
+
+
+async def test_a_cluster_may_have_no_controller(site: Site) -> None:
+    """It is missed only if it has left a Lease, or a Service waits for it."""
+    await site.admin.delete(DEPLOYMENTS, NAME, NAMESPACE)
+    await site.lease(LONG_AGO)
+    assert f"delete lease {NAME}" in (await site.only("controller-down", "there is no Deployment")).cure
+    await site.admin.delete(LEASES, NAME, NAMESPACE)
+    assert [] == await site.look()
+
+    await site.admin.create(CONFIG_MAPS, {"metadata": {"name": SETTINGS}}, NAMESPACE)
+    await site.service("web")
+    assert ("default/web",) == (await site.only("controller-down", "default/web")).services
+
+
+@pytest.mark.parametrize(
+    ("state", "lease", "expected"),
+    [
+        (None, {}, "`kubectl -n kube-system describe deployment/weaveipam-controller`"),
+        (NO_IMAGE, {}, f"cannot get the image {IMAGE}"),
+        (CRASHING, {}, "logs weaveipam-controller-a -c controller`"),
+        (RUNNING, {}, "does not renew the Lease"),
+        (RUNNING, None, "there is no Lease"),
+    ],
+)
+async def test_the_pods_say_why_no_controller_leads(
+    site: Site, state: Object | None, lease: Object | None, expected: str
+) -> None:
+    """That counts once the Deployment is no longer new."""
+    await set_pod(site.admin, NAME, "a", state)
+    old = {"metadata": {"creationTimestamp": LONG_AGO}}
+
+    async with asyncio.timeout(PATIENCE_S):
+        while expected not in str(await controller.explain(site.daemon, old, lease)):  # noqa: ASYNC110 - a cache
+            await asyncio.sleep(0.05)
+    new = await site.admin.get(DEPLOYMENTS, NAME, NAMESPACE)
+    assert ControllerState() == await controller.explain(site.daemon, new, lease)
+
+
+async def test_only_our_services_count(site: Site) -> None:
+    """The settings say whether those without a class are ours. PureLB's count while Services are on."""
+    for name, of_class in {
+        "own": CLASSES[0],
+        "pure": CLASSES[1],
+        "other": "example.org/lb",
+        "plain": None,
+    }.items():
+        await site.service(name, of_class)
+    await site.service("served", CLASSES[0])
+    status = {"loadBalancer": {"ingress": [{"ip": "192.0.2.9"}]}}
+    await site.admin.patch(SERVICES, "served", {"status": status}, "default", part="status")
+
+    async def pending() -> list[str]:
+        return [service.name.partition("/")[2] for service in await services.read_pending(site.daemon)]
+
+    assert ("default/own",) == (await site.only("service-pending", "apply -k deploy/services")).services
+    await site.admin.create(CONFIG_MAPS, {"metadata": {"name": SETTINGS}}, NAMESPACE)
+    assert ["own", "plain", "pure"] == await pending()
+    assert [] == await site.look(), "the controller has not had time for them"
+    await site.admin.patch(CONFIG_MAPS, SETTINGS, {"data": {"without-class": "ignore"}}, NAMESPACE)
+    assert ["own", "pure"] == await pending()
+    await site.admin.patch(CONFIG_MAPS, SETTINGS, {"data": {"other-classes": "example.org/lb"}}, NAMESPACE)
+    assert ["other", "own", "pure"] == await pending()
+
+
+async def test_services_are_unannounced_without_the_permission_to_watch_them(site: Site) -> None:
+    """This happens when the component for Services is removed while Services still have their addresses."""
+    for name, entry in {
+        "web": Announced("192.0.2.9", "local"),
+        "bgp": Announced("192.0.2.8", "none"),
+    }.items():
+        await site.service(name)
+        record = {"type": RECORD, "status": "True", "reason": "Assigned", "message": text_of([entry])}
+        status = {
+            "loadBalancer": {"ingress": [{"ip": entry.address}]},
+            "conditions": [{**record, "lastTransitionTime": "2020-01-01T00:00:00Z"}],
+        }
+        await site.admin.patch(SERVICES, name, {"status": status}, "default", part="status")
+
+    assert await site.look() == []
+    (finding,) = await look(site.daemon, None, ONE, PATIENCE_S, Announcing(is_forbidden=True))
+    assert (finding.kind, finding.services) == ("service-unannounced", ("default/web",))
+
+    await site.admin.patch(SERVICES, "web", json.loads(finding.cure.split("'")[1]), "default", part="status")
+    assert await look(site.daemon, None, ONE, PATIENCE_S, Announcing(is_forbidden=True)) == []
+
+
+async def test_only_a_lasting_outage_is_reported(site: Site) -> None:
+    """A failover is no problem, and the time of an outage starts again after it has ended."""
+    entry: Any = {"address": "192.0.2.9", "services": ["default/web"], "why": "no node has the labels a=b"}
+    timer = OutageTimer()
+    for now, entries in enumerate(([entry], [], [entry], [entry])):
+        timer.update(entries, now)
+    assert timer.lasting(OUTAGE_S + 1) == []
+
+    (finding,) = await look(site.daemon, None, ONE, PATIENCE_S, Announcing(timer.lasting(OUTAGE_S + 2)))
+    assert finding.detail.startswith("No node announces Service default/web: no node has the labels a=b. Run")
+
+
+def test_services_with_one_reason_are_one_finding() -> None:
+    """The number of findings is limited, and no Service is left out."""
+    full = [services.Pending(f"n/full-{n}", 1, True, "Exhausted", "pool p is full") for n in range(9)]
+    odd = [services.Pending(f"n/odd-{n}", 1, True, "InvalidAddress", f"`x{n}` is wrong") for n in range(9)]
+    pending = [*full, *odd, services.Pending("n/unseen", 600), services.Pending("n/new", 1)]
+    found = list(services.findings(ControllerState(leads_s=600), pending, NAMESPACE))
+
+    assert [9, 1, 1, 1, 1, 5, 1] == [len(finding.services) for finding in found]
+    assert not any("`x" in finding.cure for finding in found)
+    assert ("n/unseen",) == found[-1].services
+
+
+def keys_of(ring: KeyRing, folder: Path, reports: list[Report]) -> SharedKeys:
+    """The keys of a member."""
+    KeyringFile(folder / COPY_NAME).write(ring)
+    return SharedKeys(load({"data_dir": str(folder)}, {}, None, host_name="a"), (), reports.append)
+
+
+async def test_the_key_comes_back(site: Site, tmp_path: Path) -> None:
+    """A member fills an empty Secret. One that is missing, damaged or immutable needs an operator."""
+    ring, reports = KeyRing((new_key(),)), list[Report]()
+    keys = keys_of(ring, tmp_path, reports)
+    damaged = {"data": {"keyring": base64.b64encode(b"no key").decode()}}
+    for content in (damaged, {"immutable": True}, None):
+        await site.admin.delete(SECRETS, SECRET, NAMESPACE)
+        if content is not None:
+            await site.admin.create(SECRETS, {"metadata": {"name": SECRET}, **content}, NAMESPACE)
+        (finding,) = await site.look(keys=keys)
+        assert ("key-missing", content is not None) == (finding.kind, "delete secret" in finding.cure)
+    assert [] == await site.look(keys=None), "daemons with a key file need no Secret"
+
+    await site.admin.create(SECRETS, {"metadata": {"name": SECRET}}, NAMESPACE)
+    assert [] == await site.look(keys=keys)
+    assert ring == (await KeySecret(site.daemon).read()).ring
+    assert ["key-restored"] == [report.event for report in reports]
+
+
+async def test_a_cluster_may_have_no_key(site: Site, tmp_path: Path) -> None:
+    """Its Secret stays empty."""
+    assert [] == await site.look(keys=keys_of(UNSEALED, tmp_path, []))
+    assert (await KeySecret(site.daemon).read()).ring is None
+
+
+async def test_new_nodes_need_the_config_map(site: Site) -> None:
+    """Its loss is a finding."""
+    await site.admin.delete(CONFIG_MAPS, OBJECT, NAMESPACE)
+    await site.only("cluster-object-missing", f"create configmap {OBJECT}")
+
+
+async def test_a_host_that_runs_is_never_to_be_started_or_removed(site: Site) -> None:
+    """The state of the daemon's pod gives the cure."""
+    members = Members(frozenset("ab"), ("b",))
+    await set_node(site.admin, "b")
+    for state, words in (
+        (None, "describe daemonset/weaveipam"),
+        (CREATING, "Wait a minute"),
+        (NO_IMAGE, "rollout undo daemonset/weaveipam"),
+        (CRASHING, "logs weaveipam-b -c weaveipam"),
+        (RUNNING, "--node b check"),
+    ):
+        await set_pod(site.admin, DAEMON_SET, "b", state)
+        finding = await site.only("no-answer", words, members)
+        assert not re.search("taint|delete|remove|Start", finding.detail)
+
+
+async def test_the_advice_follows_the_node(site: Site) -> None:
+    """It names only steps that are still to do, and that work without a controller if there is none."""
+    members = Members(frozenset("ab"), ("b",))
+    await set_node(site.admin, "b", "Unknown")
+    await site.only("no-answer", "`kubectl delete node b` or `kubectl taint node b ", members)
+
+    await site.admin.patch(DEPLOYMENTS, NAME, {"spec": {"replicas": 0}}, NAMESPACE)
+    await site.lease(holder="")
+    silent, down = await site.look(members)
+    assert ("controller-down", False) == (down.kind, "kubectl" in silent.cure)
+
+    await site.admin.patch(NODES, "b", {"spec": {"taints": [{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]}})
+    tainted = (await site.look(members))[0]
+    await site.admin.delete(NODES, "b")
+    for finding in (tainted, (await site.look(members))[0]):
+        assert finding.cure.startswith("First look at the console")
+        assert finding.cure.endswith("Only if the host is permanently down, run `weaveipam peer remove b`.")
+
+
+async def test_many_nodes_with_one_cause_are_one_finding(site: Site) -> None:
+    """Only some are read. Earlier identities need another cure, and waiting removals none."""
+    names = tuple(f"n{number:02}" for number in range(LOOKED_MAX + 5))
+    gone, earlier = await site.look(Members(frozenset(("a", *names)), names, ("a#01",), ("z",)))
+
+    assert (*names, "z") == gone.nodes
+    assert names[-1] not in gone.cure
+    assert "5 more members" in gone.cause
+    assert "`weaveipam peer remove a#01`" in earlier.cure
+
+
+async def test_a_node_that_never_had_a_daemon(site: Site) -> None:
+    """It counts if its host runs, and its pod is not just starting."""
+    part = slice_of({"a": "192.0.2.1", "new": "192.0.2.2"})
+    await site.admin.patch(SLICES[0], part["metadata"]["name"], part, NAMESPACE)
+    await set_node(site.admin, "new", "False")
+    await set_pod(site.admin, DAEMON_SET, "new", NO_IMAGE)
+    assert ("new",) == (await site.only("daemon-missing", IMAGE)).nodes
+    await set_pod(site.admin, DAEMON_SET, "new", RUNNING)
+    await site.only("daemon-missing", "kubectl weaveipam")
+
+    await set_pod(site.admin, DAEMON_SET, "new", CREATING)
+    change = {"status": {"desiredNumberScheduled": 3}}
+    await site.admin.patch(DAEMON_SETS, DAEMON_SET, change, NAMESPACE, part="status")
+    await site.only("daemon-missing", "no pod for 1 of its nodes")
+
+
+async def test_a_missing_right_is_a_finding(site: Site) -> None:
+    """The roles of an earlier release lack some. The other parts are still checked."""
+    rules = [{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [OBJECT], "verbs": ["get"]}]
+    await site.admin.delete(CONFIG_MAPS, OBJECT, NAMESPACE)
+    await site.admin.patch(
+        Kind("roles", "rbac.authorization.k8s.io"), "weaveipam", {"rules": rules}, NAMESPACE
+    )
+    async with asyncio.timeout(PATIENCE_S):
+        while (found := await site.look())[0].kind != UNCHECKED:  # noqa: ASYNC110 - the server caches roles
+            await asyncio.sleep(0.05)
+
+    assert [UNCHECKED, "cluster-object-missing"] == [finding.kind for finding in found]
+    assert found[0].cure.startswith("Apply the manifests")
+
+
+async def test_a_server_that_hangs_is_a_finding(any_kubeconfig: Path) -> None:
+    """The look ends in time, and the advice about silent members assumes nothing."""
+    with socket.create_server(("127.0.0.1", 0)) as mute:
+        access = replace(
+            from_kubeconfig([any_kubeconfig]), server=f"https://127.0.0.1:{mute.getsockname()[1]}"
+        )
+        async with Client(access, 10 * PATIENCE_S) as client, asyncio.timeout(PATIENCE_S):
+            unchecked, silent = await look(client, None, Members(frozenset("ab"), ("b",)), 0.2)
+
+    assert (UNCHECKED, True) == (unchecked.kind, "no answer within 0.2 s" in unchecked.cause)
+    assert not re.search("taint|delete|remove|Start", silent.detail)
+
+
+async def test_a_migration_counts_the_remaining_nodes_and_pods(site: Site) -> None:
+    """Ended pods and nodes that get no daemon do not count."""
+    members = ONE._replace(pools=(parse_pool({"name": "pods", "ranges": ["10.48.0.0/16"]}),))
+    for name, system in (("linux-1", "linux"), ("linux-2", "linux"), ("windows", "windows")):
+        await site.admin.create(NODES, {"metadata": {"name": name, "labels": {"kubernetes.io/os": system}}})
+    for name, address in (("old", "10.244.0.2"), ("ended", "10.244.0.3"), ("new", "10.48.0.2")):
+        await set_pod(site.admin, name, "linux-1", RUNNING)
+        status = {
+            "podIP": address,
+            "podIPs": [{"ip": address}],
+            "phase": "Failed" if name == "ended" else "Running",
+        }
+        await site.admin.patch(PODS, f"{name}-linux-1", {"status": status}, NAMESPACE, part="status")
+    assert [] == await site.look(members)
+
+    routes = {"name": "routes", "image": IMAGE, "args": ["--migration-labels=file"]}
+    pod = {"nodeSelector": {"kubernetes.io/os": "linux"}, "containers": [routes]}
+    before = (await site.admin.get(DAEMON_SETS, DAEMON_SET, NAMESPACE))["spec"]["template"]
+    await site.admin.patch(DAEMON_SETS, DAEMON_SET, {"spec": {"template": {"spec": pod}}}, NAMESPACE)
+    try:
+        await site.only(
+            "migration-pending", "2 nodes (linux-1, linux-2) and 1 pod (kube-system/old-", members
+        )
+        for name in ("linux-1", "linux-2"):
+            await site.admin.patch(NODES, name, {"metadata": {"labels": {LABEL: "true"}}})
+        await site.only("migration-pending", "0 nodes and 1 pod", members)
+        await set_pod(site.admin, "old", "linux-1", None)
+        assert [] == await site.look(members)
+    finally:
+        await site.admin.patch(DAEMON_SETS, DAEMON_SET, {"spec": {"template": before}}, NAMESPACE)

@@ -1,0 +1,51 @@
+"""A daemon learns of its right to read Services, on a real API server."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from simulations.testbeds.installation import apply, install
+from support.patience import PATIENCE_S
+from weaveipam.controller.manager import in_background
+from weaveipam.daemon.kubernetes.services.permissions import BINDING, BINDINGS, ServicePermissions
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import Client, Kind
+
+pytestmark = pytest.mark.slow
+
+RIGHTS = Path(__file__).parents[4] / "deploy" / "services" / "node-rights.yaml"
+
+
+@pytest.mark.parametrize("may_watch", [True, False], ids=["present roles", "earlier roles"])
+async def test_the_right_comes_and_goes(any_kubeconfig: Path, *, may_watch: bool) -> None:
+    """No request fails. Only the binding can confirm an answer, which makes the next pause long."""
+    answers: asyncio.Queue[tuple[bool, bool]] = asyncio.Queue()
+    failures: list[Exception] = []
+
+    async def answered(is_allowed: bool, is_confirmed: bool) -> None:
+        answers.put_nowait((is_allowed, is_confirmed))
+
+    async def expect(*, is_allowed: bool) -> None:
+        while await answers.get() != (is_allowed, may_watch):
+            pass
+
+    access = from_kubeconfig([any_kubeconfig])
+    async with Client(access) as admin, asyncio.timeout(PATIENCE_S):
+        token = await install(admin, {"a": "192.0.2.1"})
+        if not may_watch:
+            await admin.patch(Kind("clusterroles", BINDINGS.group), "weaveipam", {"rules": []})
+        async with Client(replace(access, certificate=None, key=None, token=token)) as client:
+            while await client.may("watch", BINDINGS, BINDING) != may_watch:  # noqa: ASYNC110 - a cache
+                await asyncio.sleep(0.01)
+            async with in_background(ServicePermissions(client, answered, failures.append).run()):
+                await expect(is_allowed=False)
+                await apply(admin, RIGHTS)
+                await expect(is_allowed=True)
+                await admin.delete(BINDINGS, BINDING)
+                await expect(is_allowed=False)
+
+    assert not failures

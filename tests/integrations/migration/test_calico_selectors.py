@@ -1,0 +1,52 @@
+"""Selectors of Calico become selectors of Kubernetes."""
+
+import pytest
+
+from weaveipam.integrations.migration.calico_selectors import translate
+
+
+@pytest.mark.parametrize(
+    ("calico", "kubernetes"),
+    [
+        ("", ""),
+        ("all()", ""),
+        ("all() || zone == 'a'", ""),
+        ("zone == 'a'", "zone=a"),
+        ('zone != "a"', "zone!=a"),
+        ("has(gpu) && !has(old)", "gpu,!old"),
+        ("zone in {'b', 'a'} && example.com/rack not in {\"7\"}", "example.com/rack!=7,zone in (a,b)"),
+        ("zone == 'a' || zone in { 'b' }", "zone in (a,b)"),
+        ("!(zone == 'a' || has(gpu))", "!gpu,zone!=a"),
+        ("zone == ''", "zone="),
+        ("in in {'in'}", "in=in"),
+    ],
+)
+def test_the_translation_selects_the_same(calico: str, kubernetes: str) -> None:
+    """All conditions that both languages have are translated."""
+    assert kubernetes == translate(calico)
+
+
+@pytest.mark.parametrize("calico", ["!all()", "zone in {}", "has(a) && !all()"])
+def test_a_selector_can_select_nothing(calico: str) -> None:
+    """Calico's users turn pools off in this way."""
+    assert translate(calico) is None
+
+
+@pytest.mark.parametrize(
+    ("calico", "why"),
+    [
+        ("zone == 'a' || has(gpu)", "no || between different conditions"),
+        ("name contains 'web'", "no 'contains'"),
+        ("name starts with 'web'", "no 'starts with'"),
+        ("global()", "no global()"),
+        ("zone == 'a,b'", "'a,b' is no value of a label"),
+        ("zone = 'a'", "character 5"),
+        ("zone == 'a", "character 8"),
+        ("(zone == 'a'", "character 13"),
+    ],
+)
+def test_the_error_says_what_is_missing(calico: str, why: str) -> None:
+    """Kubernetes has fewer operators, and does not allow every text as a value."""
+    with pytest.raises(ValueError, match=r".") as caught:
+        translate(calico)
+    assert why in str(caught.value)

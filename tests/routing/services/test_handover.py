@@ -1,0 +1,26 @@
+"""For how long open connections go on to the previous node."""
+
+from __future__ import annotations
+
+from ipaddress import ip_address
+
+from weaveipam.routing.services.choice import Choice
+from weaveipam.routing.services.handover import PASSING_S, Handovers
+
+ADDRESS, NODE = ip_address("192.0.2.200"), ip_address("192.0.2.1")
+MOVED = Choice(ADDRESS, "a/web", is_remote=False, here=True, previous=NODE)
+
+
+def test_it_begins_before_the_address_is_taken() -> None:
+    """The time counts from the last turn without the address."""
+    moves = Handovers()
+
+    assert {ADDRESS: NODE} == moves.previous([MOVED], [], 0)
+    assert {ADDRESS: NODE} == moves.previous([MOVED], [ADDRESS], PASSING_S - 1)
+    assert {} == moves.previous([MOVED], [ADDRESS], PASSING_S)
+
+
+def test_it_needs_a_move() -> None:
+    """Nothing is passed on for an address that the host had before, or whose previous node is lost."""
+    assert {} == Handovers().previous([MOVED], [ADDRESS], 0)
+    assert {} == Handovers().previous([MOVED._replace(previous=None)], [], 0)

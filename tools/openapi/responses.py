@@ -1,0 +1,118 @@
+"""Builds JSON Schemas from the types in `weaveipam/client/responses/`."""
+
+from __future__ import annotations
+
+import ast
+import inspect
+from functools import cache
+from itertools import pairwise
+from string import Template
+from types import NoneType, UnionType
+from typing import Annotated, Any, NotRequired, Union, get_args, get_origin, is_typeddict
+
+from weaveipam.client import responses
+from weaveipam.core.protocol.refusals import Cause
+from weaveipam.core.protocol.requests.history import ENDED_MAX, Ending
+from weaveipam.daemon.http.fields import Schema
+
+CAUSES = {
+    Cause.UNKNOWN_MEMBER: "the daemon does not know the member in `subject`",
+    Cause.UNUSABLE_ADDRESS: "`subject` is not allocatable, or is in another pool or another node's block",
+    Cause.NODE_LIMIT: "the node has reached the `node_limit` of its pools",
+    Cause.HELD: "the pool in `subject` holds the address until a restore has claimed it",
+    Cause.SERVICE_POOL: "another client's first request for the Service pool in `subject` has to wait",
+}
+_WORDS = {
+    "causes": " ".join(f"`{cause}`: {CAUSES[cause]}." for cause in Cause),
+    "endings": ", ".join(Ending),
+    "ended_max": ENDED_MAX,
+}
+_PLAIN = {str: "string", int: "integer", float: "number", bool: "boolean"}
+
+
+def ref(name: str) -> Schema:
+    """The schema with this name."""
+    return {"$ref": f"#/components/schemas/{name}"}
+
+
+def nullable(schema: Schema) -> Schema:
+    """The same schema, which also allows null."""
+    if "type" in schema and not schema.keys() & {"enum", "properties", "additionalProperties", "items"}:
+        return {**schema, "type": [schema["type"], "null"]}
+    words = {key: value for key, value in schema.items() if key == "description"}
+    rest = {key: value for key, value in schema.items() if key != "description"}
+    return {**words, "anyOf": [*rest.get("anyOf", [rest]), {"type": "null"}]}
+
+
+def by_name(schema: Schema) -> Schema:
+    """An object with any keys, and values of one schema."""
+    return {"type": "object", **({"additionalProperties": schema} if schema else {})}
+
+
+def schema_of(hint: Any) -> Schema:
+    """The schema of a type. It refers to the schemas of `records`."""
+    if is_typeddict(hint):
+        return ref(hint.__name__)
+    origin, arguments = get_origin(hint), get_args(hint)
+    if origin is Annotated:
+        return _marked(*arguments)
+    if origin is NotRequired:
+        return schema_of(arguments[0])
+    if origin in (Union, UnionType):
+        assert arguments[1:] == (NoneType,), hint
+        return nullable(schema_of(arguments[0]))
+    if origin is list:
+        return {"type": "array", "items": schema_of(arguments[0])}
+    if origin is dict:
+        return by_name(schema_of(arguments[1]))
+    return {} if hint is Any else {"type": _PLAIN[hint]}
+
+
+def _marked(hint: Any, mark: responses.Named | responses.Format | responses.OneOf) -> Schema:
+    match mark:
+        case responses.Named():
+            return ref(mark.name)
+        case responses.Format():
+            return {**schema_of(hint), "format": mark.name}
+        case responses.OneOf():
+            return {**schema_of(hint), "enum": [*mark.values]}
+
+
+def records(*hints: Any) -> dict[str, Schema]:
+    """The schemas of all `TypedDict`s in these types, by name."""
+    found: dict[str, Schema] = {}
+    for hint in hints:
+        if is_typeddict(hint):
+            found |= {hint.__name__: _record(hint), **records(*hint.__annotations__.values())}
+        found |= records(*get_args(hint))
+    return found
+
+
+def _record(of: Any) -> Schema:
+    hints, descriptions = of.__annotations__, _descriptions(of.__name__)
+    assert hints.keys() == descriptions.keys(), f"describe {hints.keys() - descriptions.keys()} of {of}"
+    return {
+        "description": _line(of.__doc__),
+        "type": "object",
+        "required": [name for name in hints if name in of.__required_keys__],
+        "properties": {name: {"description": descriptions[name], **schema_of(hints[name])} for name in hints},
+    }
+
+
+@cache
+def _descriptions(response: str) -> dict[str, str]:
+    """The docstring of each field, also of inherited ones. Only the source has them."""
+    (definition,) = ast.parse(inspect.getsource(getattr(responses, response))).body
+    assert isinstance(definition, ast.ClassDef), response
+    found: dict[str, str] = {}
+    for base in map(ast.unparse, definition.bases):
+        if base != "TypedDict":
+            found |= _descriptions(base)
+    for field, below in pairwise(definition.body):
+        if isinstance(field, ast.AnnAssign) and isinstance(below, ast.Expr):
+            found[ast.unparse(field.target)] = _line(ast.literal_eval(below.value))
+    return found
+
+
+def _line(docstring: str) -> str:
+    return Template(" ".join(docstring.split())).substitute(_WORDS)

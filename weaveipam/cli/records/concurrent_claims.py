@@ -1,0 +1,169 @@
+"""Sends many claims to a daemon concurrently, so that they share disk syncs and round trips."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import chain, zip_longest
+from typing import Any, TypeVar
+
+from weaveipam.cli.common import Failure, Unreachable, client, require_daemon
+from weaveipam.cli.output import StepCounter
+from weaveipam.cli.records.claimer import Claim
+from weaveipam.cli.records.results import Result
+from weaveipam.client.async_transport import CONNECTIONS_MAX, AsyncTransport
+from weaveipam.client.errors import RefusedError, UnreachableError
+from weaveipam.client.sync_transport import target_of
+from weaveipam.core.protocol.requests import Reason
+
+S = TypeVar("S")
+T = TypeVar("T")
+
+CLAIM_WAIT_S = 15.0
+"""Seconds that a claim may wait for the owner of its addresses, and for the electors."""
+PREFETCH_WAIT_S = 2.0
+TIMEOUTS_MAX = 64
+"""Consecutive claims that may time out before the command gives up."""
+BATCH_CLAIMS, BATCH_BYTES = 128, 1 << 19
+"""A batch of a restore ends with this many claims, or after this much JSON."""
+BATCHES_AT_ONCE = 4
+"""They leave half of a daemon's 1,024 pending requests to its other clients."""
+BATCH_WAIT_S = 2 * CLAIM_WAIT_S
+_CLAIM = target_of("allocations", wait_s=CLAIM_WAIT_S)
+_PREFETCH = target_of("allocations", wait_s=PREFETCH_WAIT_S, dry_run="true")
+
+
+def send_claims(claims: Sequence[Claim], prefetches: Sequence[Mapping[str, Any]]) -> list[Result]:
+    """
+    Sends the claims, and returns their results in the same order.
+
+    Args:
+        claims: The claims.
+        prefetches: Requests that are first sent as dry runs, which moves their addresses to the daemon.
+
+    Raises:
+        Failure: the daemon stopped responding, or the claims keep timing out.
+    """
+    return _run(len(claims), lambda sender: sender.send(claims, prefetches))
+
+
+def restore_claims(claims: Sequence[Claim], prefetches: Sequence[tuple[str, dict[str, Any]]]) -> list[Result]:
+    """As `send_claims`, for held addresses. Each claim and prefetch goes to its node, in batches."""
+    first = [Claim(node, body, release=False) for node, body in prefetches]
+    return _run(len(claims), lambda sender: sender.restore(claims, first))
+
+
+def _run(count: int, send: Callable[[_Sender], Awaitable[list[Result]]]) -> list[Result]:
+    async def run() -> list[Result]:
+        transport = AsyncTransport(client().endpoint)
+        try:
+            return await send(_Sender(transport, count))
+        finally:
+            await transport.aclose()
+
+    require_daemon()
+    try:
+        return asyncio.run(run())
+    except UnreachableError as error:
+        raise Unreachable(str(error), "repeat the command to claim the remaining addresses") from None
+
+
+class _Sender:
+    def __init__(self, transport: AsyncTransport, count: int) -> None:
+        self._transport = transport
+        self._progress = StepCounter(f"of {count} allocations")
+        self._timeouts = 0
+        self._silent: set[str] = set()
+        """The members that have not responded to a batch. They get no more."""
+
+    async def send(self, claims: Sequence[Claim], prefetches: Sequence[Mapping[str, Any]]) -> list[Result]:
+        await _map_concurrently(self._prefetch, prefetches, CONNECTIONS_MAX)
+        return await _map_concurrently(self._claim, claims, CONNECTIONS_MAX)
+
+    async def _prefetch(self, body: Mapping[str, Any]) -> None:
+        with suppress(RefusedError):  # each claim then obtains its own address, which is only slower
+            await self._transport.ask("POST", _PREFETCH, body, PREFETCH_WAIT_S)
+
+    async def _claim(self, claim: Claim) -> Result:
+        body = claim.body
+        try:
+            await self._transport.ask("POST", _CLAIM, body, CLAIM_WAIT_S)
+            if claim.release:
+                release = target_of("allocations", body["key"], network=body["network"])
+                await self._transport.ask("DELETE", release)
+        except RefusedError as error:
+            return self._count(Result.failed(error.reason, error.detail))
+        return self._count(Result.restored())
+
+    async def restore(self, claims: Sequence[Claim], prefetches: Sequence[Claim]) -> list[Result]:
+        results: dict[int, Result] = {}
+
+        async def prefetch(batch: Sequence[int]) -> None:
+            await self._send_batch([prefetches[index] for index in batch], dry_run=True)
+
+        async def claim(batch: Sequence[int]) -> None:
+            sent = await self._send_batch([claims[index] for index in batch], dry_run=False)
+            results.update(zip(batch, map(self._count, sent), strict=True))
+
+        await _map_concurrently(prefetch, list(_batches(prefetches)), BATCHES_AT_ONCE)
+        await _map_concurrently(claim, list(_batches(claims)), BATCHES_AT_ONCE)
+        return [results[index] for index in range(len(claims))]
+
+    async def _send_batch(self, claims: Sequence[Claim], *, dry_run: bool) -> list[Result]:
+        node, _, release = claims[0]
+        if node not in self._silent:
+            flags = {"dry_run": json.dumps(dry_run), "release": json.dumps(release)}
+            target = target_of("cluster", "restore", wait_s=BATCH_WAIT_S, node=node, **flags)
+            try:
+                body = {"claims": [claim.body for claim in claims]}
+                response = await self._transport.ask("POST", target, body, BATCH_WAIT_S)
+            except RefusedError as error:
+                return [Result.failed(error.reason, error.detail)] * len(claims)
+            if not response["unanswered"]:
+                failed = {it["index"]: Result.failed(it["type"], it["detail"]) for it in response["refused"]}
+                return [failed.get(index) or Result.restored() for index in range(len(claims))]
+            self._silent.add(node)
+        return [Result.failed(Reason.NOT_READY, f"{node} did not respond")] * len(claims)
+
+    def _count(self, result: Result) -> Result:
+        """Returns the result of a claim. Raises Failure after too many timeouts."""
+        self._progress.step()
+        self._timeouts = self._timeouts + 1 if result.reason == Reason.NOT_READY else 0
+        if self._timeouts >= TIMEOUTS_MAX:
+            advice = "run weaveipam check, and then repeat the command to claim the remaining addresses"
+            raise Failure(f"claims keep failing: {result.detail}", advice)
+        return result
+
+
+def _batches(claims: Sequence[Claim]) -> Iterator[list[int]]:
+    """The indexes of the claims that can share a request. The nodes take turns, so they work in parallel."""
+    batches: dict[tuple[str, bool], list[list[int]]] = {}
+    sizes: dict[tuple[str, bool], int] = {}
+    for index, (node, body, release) in enumerate(claims):
+        group = batches.setdefault((node, release), [])
+        if not group or len(group[-1]) == BATCH_CLAIMS or sizes[node, release] > BATCH_BYTES:
+            group.append([])
+            sizes[node, release] = 0
+        group[-1].append(index)
+        sizes[node, release] += len(json.dumps(body))
+    return filter(None, chain.from_iterable(zip_longest(*batches.values())))
+
+
+async def _map_concurrently(function: Callable[[S], Awaitable[T]], items: Sequence[S], count: int) -> list[T]:
+    """Applies a function to all items, `count` at a time. The first error stops the rest."""
+    queue = enumerate(items)
+    results: dict[int, T] = {}
+
+    async def work() -> None:
+        for index, item in queue:
+            results[index] = await function(item)
+
+    try:
+        async with asyncio.TaskGroup() as workers:
+            for _ in range(count):
+                workers.create_task(work())
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from None
+    return [results[index] for index in range(len(items))]

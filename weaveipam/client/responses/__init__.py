@@ -1,0 +1,15 @@
+"""
+The response types of the HTTP API, shared by the daemon and its clients.
+
+`make generate` copies the types and their docstrings to `openapi.json`, and expands placeholders such as
+`$causes`. A daemon of the previous release omits the newest fields, so read those with `get`.
+"""
+
+from weaveipam.client.responses.allocations import *  # noqa: F403 - no second list of the names
+from weaveipam.client.responses.cluster import *  # noqa: F403 - no second list of the names
+from weaveipam.client.responses.common import *  # noqa: F403 - no second list of the names
+from weaveipam.client.responses.configuration import *  # noqa: F403 - no second list of the names
+from weaveipam.client.responses.members import *  # noqa: F403 - no second list of the names
+from weaveipam.client.responses.pools import *  # noqa: F403 - no second list of the names
+from weaveipam.client.responses.routing import *  # noqa: F403 - no second list of the names
+from weaveipam.client.responses.state import *  # noqa: F403 - no second list of the names

@@ -1,0 +1,178 @@
+"""The response types for routes and Service announcements."""
+
+from typing import TypedDict
+
+from weaveipam.client.responses.common import (
+    Family,
+)
+
+
+class RoutedRange(TypedDict):
+    """A range of a pool."""
+
+    family: Family
+    """The address family."""
+    range: str
+    """The address range."""
+    prefix_length: int
+    """The prefix length of the subnet."""
+    gateway: str | None
+    """The gateway of the subnet."""
+
+
+class RoutedPool(TypedDict):
+    """A pool that is routed."""
+
+    name: str
+    """The name of the pool."""
+    network: str
+    """The name of the network."""
+    ranges: list[RoutedRange]
+    """The pool's ranges."""
+    reserve: list[str]
+    """The addresses in the pool's `reserve` setting."""
+    masquerade: bool | None
+    """The pool's `masquerade` setting, or null if it has none."""
+    manual: bool
+    """Whether the pool serves only requests that specify it."""
+
+
+class MemberAddresses(TypedDict):
+    """The addresses of a member."""
+
+    name: str
+    """The name of the member."""
+    host: str | None
+    """The member's IP address or host name."""
+    owned: list[str]
+    """The ranges that the member owns."""
+    lent: list[str]
+    """
+    The ranges that this daemon owns and the member uses. In this daemon's own entry, the ranges that it uses
+    and other members own.
+    """
+
+
+class RoutingView(TypedDict):
+    """Which member owns or uses which addresses."""
+
+    version: str
+    """Identifies the content. Equal responses have equal versions, even after a restart."""
+    name: str
+    """The name of this daemon."""
+    state: str
+    """`forming`, `joining`, `syncing`, `ready`, `leaving` or `left`."""
+    ready: bool
+    """Whether the daemon can allocate addresses."""
+    known: bool
+    """Whether the daemon knows the owners. If not, ignore the empty `pools` and `members`."""
+    pools: list[RoutedPool]
+    """The pools that are routed."""
+    unrouted: dict[str, str]
+    """The requested pools that cannot be routed, each with the reason."""
+    missing: list[str]
+    """The names in `unrouted` for which no pool exists."""
+    members: list[MemberAddresses]
+    """This daemon, and all members that own or use addresses of the pools."""
+    older: list[str]
+    """Always empty. Version 0.2.0 listed the members that ran 0.1.0 here."""
+
+
+class WatchedLink(TypedDict):
+    """An interface of another node or of a gateway, which this node probes."""
+
+    node: str
+    """The other node. Empty for a gateway."""
+    address: str
+    """The IP address that is probed."""
+    hardware: str
+    """The MAC address of the probed interface. Empty for a gateway."""
+    device: str
+    """The interface on this node that sends the probes."""
+    source: str
+    """The source address of the probes."""
+    is_needed: bool
+    """Whether the node is monitored. If not, its responses only show that this node is not isolated."""
+    is_fast: bool
+    """Whether the node has an address from a pool with `fast_failover`."""
+
+
+class Announcement(TypedDict):
+    """How one Service address is announced."""
+
+    address: str
+    """The Service address."""
+    services: list[str]
+    """The Services that use the address, as `NAMESPACE/NAME`."""
+    mode: str
+    """`local` (layer 2) or `remote` (BGP)."""
+    node: str | None
+    """The node that responds to ARP or NDP for a `local` address."""
+    here: bool
+    """Whether this node has the address."""
+    why: str
+    """Why the node was elected, or why no node announces the address and what to do."""
+    announced: bool
+    """Whether any node announces the address."""
+    reason: str
+    """
+    `NoEndpoints`, `AddressInUse` or `NoNode`, or empty if the address is announced. While an address moves,
+    `NoNode` can last for a few seconds.
+    """
+    chosen: str | None
+    """The node elected for a `local` address, even while another host or an absent node has the address."""
+    device: str | None
+    """The interface on the elected node."""
+    previous: str | None
+    """The IP of the previous node, if the address has moved here from a running node."""
+    second: str | None
+    """Another node that also responds for the address."""
+    is_fast: bool
+    """Whether the address is from a pool with `fast_failover`."""
+    rechecks: bool
+    """Whether this node may be isolated, and therefore checks whether a second node has the address."""
+    owner: str | None
+    """The node that uses this address as its own node IP, if any."""
+    length: int | None
+    """The prefix length on the interface, or null for the default."""
+    skips_dad: bool
+    """Whether IPv6 duplicate address detection is skipped."""
+    ports: list[str] | None
+    """The ports of the Services, such as `80/TCP`. Null if unknown."""
+
+
+class CalicoDetection(TypedDict):
+    """How Calico detects this node's address in one IP family."""
+
+    version: int
+    """4 or 6."""
+    method: str
+    """The autodetection method, such as `first-found`. Empty if the node has no calico-node pod."""
+    address: str
+    """The address in Calico's annotation of the Node. Empty if there is none yet."""
+
+
+class Announcements(TypedDict):
+    """The nodes that announce Service addresses."""
+
+    name: str
+    """The name of this node."""
+    version: str
+    """Identifies the content. Equal responses have equal versions, even after a restart."""
+    known: bool
+    """False until the daemon has read the Services and joined a cluster."""
+    why: str
+    """Why the response may be incomplete. Empty if it is complete."""
+    members: str
+    """Changes when the live members change, and whenever two nodes may have had the same address."""
+    watched: list[WatchedLink]
+    """The interfaces that this node probes."""
+    calico: list[CalicoDetection]
+    """Calico's autodetection. This node adds no address that Calico could choose. Empty without Calico."""
+    in_use: dict[str, str]
+    """
+    The addresses of gateways and of the API server, each with its role. The controller never assigns them.
+    Node addresses are omitted.
+    """
+    addresses: list[Announcement]
+    """One entry for each Service address."""

@@ -1,0 +1,172 @@
+"""The response types for the state of one daemon."""
+
+from typing import Annotated, Any, TypedDict
+
+from weaveipam.client.responses.common import (
+    DaemonState,
+    Identity,
+    OneOf,
+    Place,
+    Time,
+)
+from weaveipam.client.responses.pools import (
+    Pool,
+)
+
+
+class Status(Identity, DaemonState):
+    """The state of this daemon."""
+
+    version: str
+    """The daemon's weaveipam version."""
+    ready: bool
+    """Whether the daemon can allocate addresses."""
+    pools: list[Pool]
+    """All pools."""
+    pending: int
+    """The number of pending requests."""
+    outgoing: int
+    """The number of transfers that their receivers have not acknowledged yet."""
+    conflicts: list[str]
+    """Human-readable descriptions of up to 100 conflicts."""
+    contested: int
+    """The number of addresses that both this daemon and another one claim to own."""
+    foreign: int
+    """The number of addresses that are in use here, but are owned by other daemons."""
+    unadopted: int
+    """The number of `foreign` addresses that their owner does not protect yet."""
+    lent: int
+    """The number of this daemon's addresses that are in use on other daemons."""
+    twice: int
+    """The number of duplicate IPs, which are allocated to two keys."""
+    closed: list[Identity]
+    """Identities whose removal is decided, and that still own addresses."""
+    sealed: bool
+    """Whether all packets are encrypted."""
+
+
+class Run(Place):
+    """A range of addresses with a single owner."""
+
+    owner: str
+    """The daemon that owns the range."""
+    owner_incarnation: str
+    """The daemon's incarnation number, as 16 hexadecimal digits."""
+    generation: int
+    """The first part of the token, which is the version of this ownership record."""
+    epoch: int
+    """The second part of the token."""
+    author: str
+    """The daemon that wrote this ownership record."""
+    author_incarnation: str
+    """The daemon's incarnation number, as 16 hexadecimal digits."""
+
+
+class Problem(TypedDict):
+    """Something that needs attention."""
+
+    kind: str
+    """
+    `not-ready`, `ring-unsound`, `owner-away`, `identity-left-over`, `accounts-wrong`, `not-voting`,
+    `decisions-split`, `foreign-cluster`, `pod-gone`, `pod-unallocated`, `in-use-twice`, `foreign`,
+    `foreign-unadopted`, `name-lost`, `allocation-lost`, `records-may-be-lost`, `store-cut`, `store-damaged`,
+    `unreplicated`, `restore-unfinished`, `previous-allocations`, `no-quorum`, `requests-refused`,
+    `object-unserved`, or a finding about the network, Kubernetes or NetBox. Later releases can have more.
+    """
+    detail: str
+    """A sentence with the problem and its remedy."""
+
+
+class Holder(TypedDict):
+    """A key and the daemon that holds it."""
+
+    key: str
+    """The key that uses the addresses."""
+    holder: str
+    """The daemon that holds the key."""
+    holder_incarnation: str
+    """The daemon's incarnation number, as 16 hexadecimal digits."""
+
+
+class ForeignAddresses(Place):
+    """Addresses that a key on this daemon uses, but that another daemon owns."""
+
+    key: str
+    """The key that uses the addresses."""
+    owner: str
+    """The daemon that owns the addresses."""
+    owner_incarnation: str
+    """The daemon's incarnation number, as 16 hexadecimal digits."""
+    adopted: bool
+    """Whether the owner protects the addresses for the key."""
+
+
+class LentAddresses(Place, Holder):
+    """Addresses that this daemon owns, but that a key on another daemon uses."""
+
+
+class AddressesUsedTwice(Place):
+    """Duplicate IPs, which are allocated to two keys."""
+
+    holders: list[Holder]
+    """The two keys."""
+
+
+class Conflicts(TypedDict):
+    """Duplicate IPs, and addresses that are in use on a daemon other than their owner."""
+
+    contested: list[dict[str, Any]]
+    """Always empty. Version 0.1.0 listed addresses with two owners here."""
+    foreign: list[ForeignAddresses]
+    """Addresses that are in use here, but are owned by other daemons."""
+    lent: list[LentAddresses]
+    """Addresses that this daemon owns, but that are in use on other daemons."""
+    twice: list[AddressesUsedTwice]
+    """Addresses that are allocated to two keys."""
+
+
+class Resolution(TypedDict):
+    """The owner of a range."""
+
+    detail: str
+    """A human-readable statement of who owns the range."""
+
+
+class Event(TypedDict):
+    """An event of this daemon."""
+
+    id: int
+    """The event's ID. Later events have higher IDs."""
+    at: Time
+    """When the event occurred, by the clock of the daemon's host."""
+    level: Annotated[str, OneOf(("info", "warning", "error"))]
+    """The severity."""
+    event: str
+    """The event's name in the log."""
+    text: str
+    """A human-readable description."""
+
+
+class Events(TypedDict):
+    """The latest events."""
+
+    events: list[Event]
+    """The events, oldest first."""
+    last: int
+    """The position to pass as `after` in the next request."""
+
+
+class Health(TypedDict):
+    """The response of a healthy daemon."""
+
+    status: str
+    """Always `ok`."""
+
+
+class Readiness(TypedDict):
+    """The response of a daemon that can allocate addresses."""
+
+    ready: bool
+    """Always true."""
+    state: str
+    """`forming`, `joining`, `syncing`, `ready`, `leaving` or `left`."""

@@ -1,0 +1,112 @@
+"""
+Decides whether users may change pools and claims.
+
+It asks only the API server, so every controller can do it, not just the leader.
+
+It reads all addresses of a pool if the pool gets other settings or is deleted. Other changes cost nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from weaveipam.controller.free_list import AddressRange
+from weaveipam.controller.machine_claims import refusals
+from weaveipam.controller.machine_claims.cluster_api import POOLS, VERSIONS, ClusterApiClaims
+from weaveipam.controller.machine_claims.contract import ClaimFormat, PoolFormat, is_moved
+from weaveipam.controller.machine_claims.metal3 import Metal3Claims, Metal3Pool
+from weaveipam.controller.webhook.server import Decision
+from weaveipam.kube.client import Client, NotFoundError, Object
+
+_POOLS: Mapping[tuple[str, str], PoolFormat] = {
+    (form.kind.group, form.kind.name): form for form in (*POOLS, Metal3Pool())
+}
+_CLAIMS: Mapping[str, tuple[ClaimFormat, ...]] = {
+    ClusterApiClaims.name: tuple(ClusterApiClaims(version) for version in VERSIONS),
+    Metal3Claims.name: (Metal3Claims(),),
+}
+"""By the names of formats, in all versions that the API server may have. The preferred one is the first."""
+
+ALLOWED = Decision()
+
+
+class AdmissionReviews:
+    """Answers the webhook."""
+
+    def __init__(self, client: Client) -> None:
+        """`client` may list the addresses of all contracts."""
+        self._client = client
+
+    async def decide(self, request: Mapping[str, Any]) -> Decision:
+        """Decides about the `request` of an AdmissionReview."""
+        kind = request["kind"]["group"], request["kind"]["kind"]
+        item, before = request.get("object"), request.get("oldObject")
+        if form := _POOLS.get(kind):
+            if item:
+                return await self._changed(form, item, before)
+            return await self._deleted(form, before or {})
+        if item:
+            for claims in (versions[0] for versions in _CLAIMS.values()):
+                if kind == (claims.claims.group, claims.claims.name):
+                    return _claimed(claims, item, before)
+        return ALLOWED
+
+    async def _changed(self, form: PoolFormat, item: Object, before: Object | None) -> Decision:
+        if before and item["spec"] == before["spec"]:
+            return ALLOWED  # even if it is invalid: finalizers and labels must be writable
+        offer, error = refusals.read(form, item)
+        if offer.flaws:
+            error = refusals.invalid(form, item, *offer.flaws)
+        if error:
+            return Decision(error)
+        if before:
+            old, old_error = refusals.read(form, before)
+            lost = refusals.outside(offer, await self._used(form, item)) if old != offer else ()
+            if lost and not old_error:  # addresses that were outside before do not matter
+                lost = tuple(set(lost).difference(refusals.outside(old, lost)))
+            if lost:
+                return Decision(refusals.missing(form, item, lost))
+        return Decision(warnings=offer.notes)
+
+    async def _deleted(self, form: PoolFormat, item: Object) -> Decision:
+        about = item["metadata"]
+        if not form.unguarded or is_moved(item) or form.unguarded in (about.get("annotations") or {}):
+            return ALLOWED
+        used = await self._used(form, item)
+        return Decision(refusals.needed(form, item, used)) if used else ALLOWED
+
+    async def _used(self, form: PoolFormat, item: Object) -> list[AddressRange]:
+        """The addresses of all objects that refer to a pool."""
+        namespace = item["metadata"].get("namespace", "")
+        wanted = form.key_of((namespace, item["metadata"]["name"]))
+        ips = []
+        for name in form.claim_finalizers:
+            for claims in _CLAIMS[name]:
+                try:
+                    listing = await self._client.listing(claims.addresses, namespace or None, keep=_reduced)
+                except NotFoundError:
+                    continue  # the API server has another version, or none
+                for address in listing.items:
+                    pool = claims.pool_of(address)
+                    if (pool._replace(namespace="") if form.is_global else pool) == wanted:
+                        ips.append(claims.ip_of(address, form))
+                break
+        return [ip for ip in ips if ip]
+
+
+def _claimed(form: ClaimFormat, claim: Object, before: Object | None) -> Decision:
+    """Refuses a request for something that is no address."""
+    if before and form.requested(before) == form.requested(claim):
+        return ALLOWED
+    try:
+        refusals.requested(form, claim)
+    except ValueError as error:
+        return Decision(str(error))
+    return ALLOWED
+
+
+def _reduced(item: Object) -> Object:
+    """An address without everything that this module does not use."""
+    about = item["metadata"]
+    return {"metadata": {"namespace": about["namespace"], "name": about["name"]}, "spec": item["spec"]}

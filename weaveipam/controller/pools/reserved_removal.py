@@ -1,0 +1,33 @@
+"""Prepares the removal of reserved addresses from their pool."""
+
+from __future__ import annotations
+
+from weaveipam.client.internal_client import InternalClient
+from weaveipam.client.results import Allocation
+from weaveipam.controller.pool_cache import user_of
+from weaveipam.controller.pools.spec import AddressSet, Table, texts_of
+from weaveipam.core.protocol.keys import GATEWAY, is_of_node
+from weaveipam.core.protocol.wording import listed
+
+
+async def vacate(daemon: InternalClient, pool: Table, addresses: AddressSet) -> str:
+    """
+    Releases the nodes' own addresses among some, if no others are in use. Otherwise returns the obstacle.
+
+    `weaveipam routes` allocates another address when the pool has changed.
+    """
+    own: list[Allocation] = []
+    for text in texts_of(addresses):
+        found, silent = await daemon.listing(network=pool["network"], pool=pool["name"], within=text)
+        if users := [user_of(allocation) for allocation in found if not _is_own(allocation)]:
+            return f"still in use: {listed(users)}"
+        if silent:
+            return f"no answer from {listed([member.name for member in silent])}, which may use some"
+        own += found
+    for allocation in own:
+        await daemon.release(allocation)
+    return ""
+
+
+def _is_own(allocation: Allocation) -> bool:
+    return is_of_node(allocation.key, allocation.node or "") or allocation.key.startswith(GATEWAY)

@@ -18,6 +18,7 @@ import pytest
 
 from simulations.simulator import network as simulated
 from simulations.simulator.timeline import Timeline
+from simulations.testbeds.ports import free_port
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX, Channel, Send
 from weaveipam.core.protocol.values import Endpoint
@@ -303,11 +304,11 @@ async def test_both_channels_have_one_port(loopback: _Loopback) -> None:
 @pytest.mark.parametrize("kind", [socket.SOCK_DGRAM, socket.SOCK_STREAM])
 async def test_a_port_in_use_is_the_operators_fault(loopback: _Loopback, kind: socket.SocketKind) -> None:
     """If the port of either channel is in use, nothing is opened, and the error names the endpoint."""
+    port = free_port()  # with port 0, the kernel could choose one that is in use for the other channel
     with socket.socket(socket.AF_INET, kind) as taken:
-        taken.bind(("127.0.0.1", 0))
+        taken.bind(("127.0.0.1", port))
         if kind == socket.SOCK_STREAM:
             taken.listen()
-        port = taken.getsockname()[1]
 
         with pytest.raises(ConfigError, match=f"127.0.0.1:{port}: Address already in use"):
             await loopback.station(port)

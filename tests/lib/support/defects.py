@@ -320,7 +320,7 @@ DEFECTS = (
     defect(
         "moving-name-not-protected",
         "The address of a sticky name is free at its receiver, although its grant is still under way.",
-        Mutation(take_contents, "any(lease.name for lease in leases.values())", "False"),
+        Mutation(take_contents, "any(lease.name for lease in allocations.values())", "False"),
         caught_by="names",
         seed=3,
         nodes=3,
@@ -554,8 +554,8 @@ DEFECTS = (
         "In a cluster that 0.2.0 has formed, owners never store their names, not even after a restart.",
         Mutation(
             LocalState._pools_of,
-            "birth.pools",
-            "setattr(self, 'is_of_0_2', not birth.by_majority) or birth.pools",
+            "genesis.pools",
+            "setattr(self, 'is_of_0_2', not genesis.by_majority) or genesis.pools",
         ),
         Mutation(
             NameClaims.follow,

@@ -1,9 +1,13 @@
 """
-Applies the difference between two configurations to one pool, as `kubectl apply` does.
+Plans how to apply a configuration change to one pool, using a three-way merge like `kubectl apply`.
 
-Settings that are equal in both stay as the cluster has them. Ranges, `exclude` and `reserve` are sets.
-A range that is taken out *drains*: it stays in the pool, wholly reserved, until nobody uses it.
-It also does if a user has given it another size, as kubectl removes an entry that a user has edited.
+The merge compares the last applied configuration (`old`) with the new one (`new`), and applies only the
+differences to the pool in the cluster (`present`). A setting that is equal in both configurations keeps the
+value that it has in the cluster. The ranges, `exclude` and `reserve` are merged as sets.
+
+A range that is removed from the configuration *drains*: it stays in the pool, fully reserved, until none of
+its addresses are in use. It drains even if a user has resized it, just as kubectl removes an entry that a
+user has edited. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -18,60 +22,74 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 _SETS = ("exclude", "reserve")
 _INHERITED = ("gateway", "dns", "routes", "vlan")
-"""Settings that a range keeps if it gets another size."""
+"""The settings that a range keeps when it is resized."""
 _CANNOT_DRAIN = ("per_node", "limit", "kind")
-"""With these, a reserved range would keep clients from the other ranges of its pool."""
+"""Settings that prevent draining, because a reserved range would keep clients from the other ranges."""
 
 
 class Drain(NamedTuple):
-    """The unfinished part of a change."""
+    """The state of an unfinished drain, which is carried from one plan to the next."""
 
     ranges: Sequence[str] = ()
-    """Ranges of the pool that go, unless the configuration has them."""
+    """The pool's ranges that will be removed, unless the configuration contains them."""
     reserved: Sequence[str] = ()
-    """Addresses that are reserved only because they go."""
+    """The addresses that are reserved only because they are draining."""
     former: Sequence[Table] = ()
-    """Earlier configurations with these ranges, oldest first. They count if a range is put back."""
+    """
+    Earlier configurations with these ranges, oldest first.
+
+    They are the merge base if a range is restored.
+    """
 
     def plus(self, other: Drain) -> Drain:
-        """The ranges and addresses of both."""
+        """Returns a drain with the ranges and reserved addresses of both, and with this drain's `former`."""
         ranges, reserved = sorted({*self.ranges, *other.ranges}), sorted({*self.reserved, *other.reserved})
         return Drain(ranges, reserved, self.former)
 
 
 class Plan(NamedTuple):
-    """The two steps of a change. The tables may be invalid. An empty one means that there is no pool."""
+    """
+    A pool change in two steps: one to apply immediately, and one to apply after the drain.
+
+    The tables have not been validated. An empty table means that the pool does not exist.
+    """
 
     now: Table
+    """The pool during the drain. It equals `final` if nothing has to drain."""
     final: Table
-    """The pool when nobody uses `leaving` any more."""
+    """The pool once none of the addresses in `leaving` are in use."""
     leaving: AddressSet
+    """The addresses that have to drain."""
     drain: Drain
-    """For the next plan, after `now` was applied."""
+    """The state to pass to the next plan, once `now` has been applied."""
     added: Sequence[str] = ()
-    """The ranges that `now` adds."""
+    """The ranges that `now` adds to the pool."""
 
 
 class _Parts(NamedTuple):
-    """A table in the form in which it is compared."""
+    """A pool table, split into the parts that are merged separately."""
 
     settings: Table
+    """The settings of the pool as a whole."""
     ranges: dict[str, Table]
+    """The settings of each range, by the range's text."""
     sets: dict[str, AddressSet]
+    """The addresses in `exclude` and in `reserve`, across all ranges."""
 
 
 def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
     """
-    The change of a pool. All tables are as `pool_table` writes them, or empty for no pool.
+    Plans the change of one pool. Each table has the format of `pool_table`, or is empty for no pool.
 
     Args:
         current: The pool in the cluster.
-        applied: The pool in the configuration that was last applied.
-        wanted: The pool in the present configuration.
-        drain: That of the last plan.
+        applied: The pool in the last applied configuration.
+        wanted: The pool in the new configuration.
+        drain: The drain state from the previous plan.
     """
     present, old, new = map(_parts, (current, applied, wanted))
     if not current:
+        # A pool that a user has deleted is only recreated if its configuration has changed.
         created = {} if wanted == applied else _table(new)
         return Plan(created, created, {}, Drain(), [*new.ranges] if created else [])
     dropped = without(address_set(old.ranges), address_set(new.ranges))
@@ -81,14 +99,16 @@ def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
     gone = ({*old.ranges, *resized, *drain.ranges} - new.ranges.keys()) & present.ranges.keys()
     ranges = _final_ranges(present, old, new, gone)
     leaving = without(address_set(gone), address_set(ranges))
+    # The previous plan's reservations are not the user's, so leave them out of the merge.
     present.sets["reserve"] = without(present.sets["reserve"], address_set(drain.reserved))
     sets = {key: _merged_set(present.sets[key], old.sets[key], new.sets[key], leaving) for key in _SETS}
     settings = _merged(present.settings, old.settings, new.settings) if wanted else present.settings
-    if "block_size" in settings:  # a family that drains still needs its size
+    if "block_size" in settings:  # a family that is draining still needs its block size
         settings["block_size"] = present.settings.get("block_size", {}) | settings["block_size"]
     final = _table(_Parts(settings, ranges, sets))
     if not leaving or (final and any(key in settings for key in _CANNOT_DRAIN)):
         return Plan(final, final, {}, Drain(), sorted(ranges.keys() - present.ranges.keys()))
+    # Until the drain ends, the pool keeps the removed ranges and reserves the addresses that are leaving.
     held = {text: present.ranges[text] for text in sorted(gone) if _meets(text, leaving)}
     meanwhile = _around(held, ranges)
     reserved = without(leaving, sets["reserve"])
@@ -103,7 +123,7 @@ def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
 
 
 def _with_former(old: _Parts, former: _Parts, draining: Sequence[str]) -> _Parts:
-    """The last configuration, with what an earlier one has set for the ranges that drain."""
+    """Returns the last applied configuration, plus an earlier one's settings for the draining ranges."""
     ranges = {text: entry for text, entry in former.ranges.items() if text in draining}
     others = without(address_set(former.ranges), without(address_set(draining), address_set(old.ranges)))
     sets = {key: joined(old.sets[key], without(former.sets[key], others)) for key in _SETS}
@@ -111,7 +131,7 @@ def _with_former(old: _Parts, former: _Parts, draining: Sequence[str]) -> _Parts
 
 
 def _final_ranges(present: _Parts, old: _Parts, new: _Parts, gone: set[str]) -> dict[str, Table]:
-    """The ranges that stay and those that are added, with their settings."""
+    """Returns the ranges that remain or are added, with their settings."""
     staying = {
         text: _merged(entry, old.ranges.get(text, {}), new.ranges.get(text, {}))
         for text, entry in present.ranges.items()
@@ -130,7 +150,7 @@ def _final_ranges(present: _Parts, old: _Parts, new: _Parts, gone: set[str]) -> 
 
 
 def _inherited(text: str, present: _Parts, old: _Parts) -> Table:
-    """The settings that users gave to the range which a new one replaces."""
+    """Returns the settings that a new range inherits: those that users gave to the range it replaces."""
     addresses = address_set([text])
     former = next((other for other in present.ranges if _meets(other, addresses)), "")
     entry, configured = present.ranges.get(former, {}), old.ranges.get(former, {})
@@ -138,7 +158,7 @@ def _inherited(text: str, present: _Parts, old: _Parts) -> Table:
 
 
 def _around(held: Mapping[str, Table], ranges: Mapping[str, Table]) -> dict[str, Table]:
-    """The ranges that drain, and the parts of the others that do not overlap with them."""
+    """Returns the draining ranges, plus the parts of the final ranges that do not overlap them."""
     taken, found = address_set(held), dict(held)
     for text, entry in ranges.items():
         for piece in texts_of(without(address_set([text]), taken)):
@@ -147,7 +167,7 @@ def _around(held: Mapping[str, Table], ranges: Mapping[str, Table]) -> dict[str,
 
 
 def _merged(present: Table, old: Table, new: Table) -> Table:
-    """The present settings, with those changed that differ between the configurations."""
+    """Returns the `present` settings with the differences between `old` and `new` applied."""
     found = dict(present)
     for key in {**old, **new}:
         if old.get(key) == new.get(key):
@@ -162,7 +182,7 @@ def _merged(present: Table, old: Table, new: Table) -> Table:
 
 
 def _merged_set(present: AddressSet, old: AddressSet, new: AddressSet, leaving: AddressSet) -> AddressSet:
-    """As `_merged`. A range that drains keeps its addresses out until it is gone."""
+    """Applies the differences between two address sets, but removes no address that is still draining."""
     return joined(without(present, without(without(old, new), leaving)), without(new, old))
 
 
@@ -181,7 +201,7 @@ def _parts(table: Table) -> _Parts:
 
 
 def _table(parts: _Parts) -> Table:
-    """The reverse of `_parts`. It has all settings, so that it replaces all."""
+    """Converts parts back to a table. The table is complete, so that writing it replaces every setting."""
     if not parts.ranges:
         return {}
     whole = address_set(parts.ranges)

@@ -1,8 +1,8 @@
 """
-Stores the pools of the configuration that was last applied, in a ConfigMap.
+Stores the last applied pool configuration in the ConfigMap `weaveipam-pools`.
 
-No manifest has this object, and it has no labels. So it survives an uninstallation and a prune, as the pools
-on the nodes do.
+`config_sync` compares each new configuration with this state. The ConfigMap is in no manifest and has no
+labels, so it survives an uninstall or a prune, just like the pools on the nodes.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from weaveipam.kube.discovery import APPLIED_POOLS
 
 
 class ConfigState:
-    """The content of the ConfigMap. Change it, and call `write`."""
+    """The contents of the ConfigMap. To update it, modify the attributes and call `write`."""
 
     def __init__(self, client: Client, source: Object) -> None:
         self._client = client
@@ -26,18 +26,19 @@ class ConfigState:
         self.is_known = "applied" in data
         """False until a controller has seen a valid configuration."""
         self.applied: dict[str, Table] = json.loads(data.get("applied", "{}"))
-        """By the name of the pool, as `drains`."""
+        """The last applied table of each pool, by pool name."""
         self.drains = {name: Drain(**drain) for name, drain in json.loads(data.get("draining", "{}")).items()}
+        """The unfinished drain of each pool, by pool name."""
         self.problems: list[str] = data.get("problems", "").splitlines()
-        """Why the present configuration is not applied. `weaveipam check` shows them."""
+        """The reasons why the current configuration has not been applied. `weaveipam check` shows them."""
 
     @classmethod
     async def read(cls, client: Client, namespace: str) -> Self:
-        """Reads the ConfigMap. Creates an empty one if it is missing."""
+        """Reads the ConfigMap, and creates an empty one if it does not exist."""
         return cls(client, await client.ensure(CONFIG_MAPS, APPLIED_POOLS, namespace, {}))
 
     async def write(self) -> None:
-        """Writes the changes. Raises `ConflictError` if another controller has written meanwhile."""
+        """Saves any changes. Raises `ConflictError` if another controller has written in the meantime."""
         drains = {name: drain._asdict() for name, drain in self.drains.items() if drain.ranges}
         data = {"draining": json.dumps(drains, sort_keys=True), "problems": "\n".join(self.problems)}
         if self.is_known:

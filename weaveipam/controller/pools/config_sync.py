@@ -1,4 +1,10 @@
-"""Applies changes of the `[[pool]]` tables in the daemons' ConfigMap to the cluster."""
+"""
+Watches the daemons' ConfigMap, and applies changes of its `[[pool]]` tables to the cluster.
+
+`config_plan` computes each change from the last applied configuration, which `config_state` stores. A change
+that removes a range takes two steps: the range is first reserved so that it *drains*, and is removed once
+none of its addresses are in use.
+"""
 
 from __future__ import annotations
 
@@ -33,20 +39,20 @@ from weaveipam.kube.workqueue import DONE, Result, RetryError
 
 NAME, FILE = "weaveipam", "config.toml"
 DEFAULT_RANGE = "10.32.0.0/13"
-"""That of the manifests and the chart."""
+"""The default pod range of the manifests and the Helm chart."""
 RETRY_S = 10.0
 """Seconds between two attempts to finish a change."""
 
 
 class ConfigSync:
     """
-    Follows the ConfigMap.
+    Keeps the cluster's pools in line with the pools in the ConfigMap.
 
     Args:
-        controller: It must keep the pools of its manager current.
-        is_edited: Whether the WeavePool of a pool has an edit that the controller has not seen yet.
-        changed: Gets the names of pools whose `conditions` may have changed.
-        pod_network: Whether weaveipam is the pod network, so that the last pool for pods must stay.
+        controller: The controller to run in. It must keep its manager's pool cache up to date.
+        is_edited: Returns whether a pool's WeavePool has an edit that the controller has not processed yet.
+        changed: Called with the names of the pools whose entry in `conditions` may have changed.
+        pod_network: Whether weaveipam provides the pod network. If so, the last pod pool cannot be removed.
     """
 
     def __init__(
@@ -58,7 +64,7 @@ class ConfigSync:
         pod_network: bool,
     ) -> None:
         self.conditions: dict[str, Condition] = {}
-        """For the WeavePools of pools whose change is not finished."""
+        """The condition for the WeavePool of each pool with an unfinished change, by pool name."""
         self._manager = manager = controller.manager
         self._pools = manager.pools
         self._is_edited = is_edited
@@ -71,7 +77,7 @@ class ConfigSync:
     async def _reconcile(self, key: Key) -> Result:
         item = self._objects.objects.get(key)
         if item is None or FILE not in (item.get("data") or {}):
-            return DONE  # an uninstallation keeps the pools
+            return DONE  # an uninstall does not delete the pools
         state = await ConfigState.read(self._manager.client, self._manager.namespace)
         try:
             wanted = {pool.name: pool_table(pool) for pool in pools_in(item["data"][FILE], FILE)}
@@ -79,7 +85,8 @@ class ConfigSync:
                 state.applied, state.is_known = await self._adopt(item, wanted), True
             conditions = await self._apply(item, state, wanted)
         except ConfigError as error:
-            with suppress(ConfigError):  # earlier drains go on, as this change may need their addresses
+            # Continue earlier drains, because the rejected change may need their addresses.
+            with suppress(ConfigError):
                 await self._apply(item, state, dict(state.applied))
             state.problems = str(error).splitlines()
             conditions = dict.fromkeys(state.applied | state.drains, _not_applied(state.problems[0]))
@@ -92,9 +99,11 @@ class ConfigSync:
 
     async def _adopt(self, item: Object, wanted: Mapping[str, Table]) -> dict[str, Table]:
         """
-        The pools of the first configuration that count as applied. Reports the ranges that the cluster lacks.
+        Returns the pools to treat as already applied, when there is no last applied configuration yet.
 
-        Users may have made each difference on purpose. Only the first pools for Services are taken for new.
+        Any difference from the cluster may be a deliberate change by a user, so none is applied, and ranges
+        that the cluster lacks are only reported. The exception is Service pools: if the cluster has none yet,
+        the configured ones are treated as new.
         """
         await self._refresh()
         present = self._pools.tables.values()
@@ -117,7 +126,11 @@ class ConfigSync:
     async def _apply(
         self, item: Object, state: ConfigState, wanted: Mapping[str, Table]
     ) -> dict[str, Condition]:
-        """Changes the pools, and returns their conditions. After a ConfigError, nothing was changed."""
+        """
+        Changes the pools, and returns their conditions.
+
+        If it raises ConfigError, it has changed nothing.
+        """
         differing = {
             name for name in {*wanted, *state.applied} if wanted.get(name) != state.applied.get(name)
         }
@@ -132,16 +145,17 @@ class ConfigSync:
 
         await self._refresh()
         if any(map(self._is_edited, names)):
-            raise RetryError  # the edit would replace all settings of the pool afterwards
+            raise RetryError  # the pending edit would later overwrite all of the pool's settings
         plans = {name: plan_of(name) for name in names}
         _check(self._pools.tables, plans)
         if self._pod_network:
             _check_pod_pool_remains(self._pools.tables, plans)
         conditions, problems, may_drain = {}, [], True
+        # Pools that gain ranges come first, so that the users of draining ranges have somewhere to go.
         for name in sorted(names, key=lambda name: not plans[name].added):
-            step = plan_of(name)  # again, because the pools before it have taken time
+            step = plan_of(name)  # plan again, because changing the earlier pools has taken time
             if step.leaving and name in differing and not may_drain:
-                continue  # its users need the new addresses first
+                continue  # adding ranges has failed, and this pool's users need them first
             try:
                 await self._begin(item, state, name, step, wanted.get(name, {}))
             except RefusedError as error:
@@ -156,14 +170,15 @@ class ConfigSync:
         return conditions
 
     async def _begin(self, item: Object, state: ConfigState, name: str, step: Plan, wanted: Table) -> None:
-        """Makes the part of a change that needs no empty range."""
+        """Applies the first step of a plan, which does not have to wait for a range to drain."""
         current = self._pools.tables.get(name)
         if step.now and not (current and is_same(step.now, parse_pool(current), exactly=True)):
-            # First, so that the next leader can undo the change if this one stops in between.
+            # Save the drain state first, so that the next leader can undo the change if this leader stops
+            # halfway.
             state.drains[name] = state.drains.get(name, Drain()).plus(step.drain).plus(Drain(step.added))
             await state.write()
             await self._pools.put(name, step.now)
-            version = item["metadata"]["resourceVersion"]  # so that each change has an event of its own
+            version = item["metadata"]["resourceVersion"]  # gives each change a distinct event
             message = f"pool {name} has the changes of version {version}"
             await self._record(item, Event("Applied", message, is_warning=False))
             if step.leaving:
@@ -175,7 +190,7 @@ class ConfigSync:
         await state.write()
 
     async def _finish(self, state: ConfigState, name: str, plan_of: Callable[[str], Plan]) -> str:
-        """Removes the ranges that drain. Returns what is in the way; empty if they are gone."""
+        """Tries to remove the draining ranges. Returns what prevents that, or an empty string on success."""
         step = plan_of(name)
         try:
             if step.now and (obstacle := await vacate(self._manager.daemon, step.now, step.leaving)):
@@ -193,7 +208,7 @@ class ConfigSync:
 
 
 def _check(tables: Mapping[str, Table], plans: Mapping[str, Plan]) -> None:
-    """Raises ConfigError if the plans contradict the present pools."""
+    """Raises ConfigError if a plan is invalid, clashes with another pool, or reverts to the default range."""
     pools = {name: parse_pool(table) for name, table in tables.items()}
     for name, step in plans.items():
         try:
@@ -215,7 +230,7 @@ def _check(tables: Mapping[str, Table], plans: Mapping[str, Plan]) -> None:
 
 
 def _check_pod_pool_remains(tables: Mapping[str, Table], plans: Mapping[str, Plan]) -> None:
-    """Raises ConfigError if the plans remove the last pool for pods."""
+    """Raises ConfigError if the plans would remove the last pool that serves pods."""
     final = {**tables, **{name: step.final for name, step in plans.items()}}
     if any(map(_serves_pods, tables.values())) and not any(map(_serves_pods, final.values())):
         raise ConfigError("no pool for pods would be left. Add another one before you take out the last")

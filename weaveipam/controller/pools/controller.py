@@ -1,4 +1,9 @@
-"""Keeps one WeavePool for each pool of the cluster. `sync` makes both equal."""
+"""
+Maintains one WeavePool object for each pool in the cluster.
+
+This module handles the life cycle: it creates the object for a pool that has none, and deletes a pool or an
+object when its counterpart is deleted. `sync` keeps the settings of each pair equal.
+"""
 
 from __future__ import annotations
 
@@ -33,19 +38,27 @@ from weaveipam.kube.objects import DEFINITIONS, Condition, is_uninstall
 from weaveipam.kube.workqueue import DONE, Result
 
 COUNT_S = 10.0
-"""Seconds between two counts of the addresses in use."""
+"""Seconds between two refreshes of the pools' usage counts."""
 COUNT_PAUSE_S = 1.0
-"""The same while pools are changed. They are counted sooner, so that new pools have counts."""
+"""
+The minimum interval between two counts, in seconds.
+
+A pool change triggers an early count for new pools.
+"""
 COUNT_PAUSE_FACTOR = 20
-"""With very many pools, counts are rarer: the pause is so many times as long as the answer took."""
+"""The pause after a count, as a multiple of its duration. It makes counts rarer if there are many pools."""
 COUNT_SOON_MAX = 100
-"""With more pools, a changed one waits for the next regular count, because each count reads all pools."""
+"""The number of pools above which a change triggers no early count, because each count reads all pools."""
 DELETE_S = 10.0
-"""Seconds between two attempts to delete a pool in use, and until the object of a missing pool is deleted."""
+"""
+Seconds between two attempts to delete a pool that is in use.
+
+It is also how long a pool must be missing before its WeavePool is deleted.
+"""
 
 
 def register(manager: Manager, *, pod_network: bool = True) -> None:
-    """Adds the controller of WeavePools and WeaveReservations. `pod_network` is as for `ConfigSync`."""
+    """Registers the controller for WeavePools and WeaveReservations. See `ConfigSync` for `pod_network`."""
     manager.add("pools", partial(_setup, pod_network=pod_network))
 
 
@@ -57,7 +70,7 @@ async def _setup(controller: Controller, *, pod_network: bool) -> None:
 
 
 async def _check_definition(client: Client) -> None:
-    """Raises if the API server would drop settings of pools, because its definition of objects is older."""
+    """Raises ConfigError if the WeavePool CRD is outdated, because the API server would drop settings."""
     definition = await client.get(DEFINITIONS, f"{POOLS.plural}.{POOLS.group}")
     schema = definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
     known = schema["properties"]["spec"]["properties"]
@@ -81,24 +94,24 @@ class PoolController:
         self._index = PoolIndex()
         self._config = ConfigSync(controller, self._is_edited, self._enqueue, pod_network=pod_network)
         self._cluster = ""
-        """The id of the cluster whose pools are known."""
+        """The ID of the cluster whose pools are cached."""
         self._missing: dict[Key, str] = {}
-        """Pools without an object, by the name that the object will have."""
+        """The names of the pools that have no WeavePool, by the key that the new object will have."""
         self._to_check: set[str] = set()
-        """Pools that may lack an object. They are checked after each reading, until they have one."""
+        """Pools that may lack a WeavePool. They are checked after each cache refresh until they have one."""
         self._delete_at: dict[Key, float] = {}
-        """When objects are deleted if their pools are still missing."""
+        """For each WeavePool whose pool is missing, when to delete it unless the pool appears."""
         self._count_soon = controller.every(
             COUNT_S, self._counts.refresh, pause_s=COUNT_PAUSE_S, pause_factor=COUNT_PAUSE_FACTOR
         )
         controller.watch(self._objects, self._note_object, self._deletions.note)
 
     def note_pools(self, changed: Collection[str]) -> None:
-        """Enqueues the objects of changed pools, and pools without an object."""
+        """Enqueues the WeavePools of changed pools, and the pools that have no WeavePool."""
         if changed:
             self._reservations.note_pools(changed)
             self._enqueue(changed)
-            self._queue.add_all(self._sync.refused)  # another pool may have given up their addresses
+            self._queue.add_all(self._sync.refused)  # another pool may have freed the addresses they need
             if len(self._pools.tables) <= COUNT_SOON_MAX:
                 self._count_soon()
         if self._cluster != self._pools.cluster:
@@ -115,7 +128,7 @@ class PoolController:
         item = self._objects.objects.get(key)
         self._queue.add(key)
         if left := self._index.note(key, item):
-            self._enqueue([left])  # another object may count now
+            self._enqueue([left])  # another WeavePool may take over that pool
             self._to_check.add(left)
             if item is not None:
                 self._enqueue_if_missing(left)
@@ -125,7 +138,7 @@ class PoolController:
             self._queue.add_all(self._index.of(pool))
 
     def _enqueue_if_missing(self, pool: str) -> None:
-        """Has the object of a pool created, if it has none. Pools for names get none."""
+        """Enqueues the creation of a pool's WeavePool if it has none. Internal pools for names get none."""
         table = self._pools.tables.get(pool)
         if table is not None and not self._index.of(pool) and not are_names(ranges_of(table)):
             key = ("", object_name(pool, is_taken=("", object_name(pool)) in self._objects.objects))
@@ -143,7 +156,7 @@ class PoolController:
             self._sync.refused.pop(key, None)
             await self._replace(key)
             return DONE
-        self._deletions.deleted.pop(key, None)  # somebody has created it again
+        self._deletions.deleted.pop(key, None)  # the object has been created again
         pool = pool_name(item)
         first = self._index.of(pool)[0]
         if first != key:
@@ -155,7 +168,7 @@ class PoolController:
         if self._is_gone(item, pool):
             now = self._manager.clock.now()
             left_s = self._delete_at.setdefault(key, now + DELETE_S) - now
-            if left_s > 0:  # the daemon may not know a new pool yet
+            if left_s > 0:  # the local daemon may not have heard of a new pool yet
                 return Result(left_s)
             await self._deletions.delete_object(item)
             return DONE
@@ -163,7 +176,7 @@ class PoolController:
         return await self._reconcile_pool(key, item, pool)
 
     async def _reconcile_pool(self, key: Key, item: Object, pool: str) -> Result:
-        """Makes a pool and its only object equal. If the object asks for it, deletes both."""
+        """Syncs a pool with its WeavePool, and deletes both if the WeavePool is marked for deletion."""
         if is_reapplied(item):
             item = await self._objects.patch(
                 item, {"metadata": {"annotations": {WHEN_UNUSED: None, RECREATED: None}}}
@@ -181,12 +194,12 @@ class PoolController:
         return DONE
 
     async def _replace(self, key: Key) -> None:
-        """Deletes the pool of a deleted object, or creates the object of a pool that has none."""
+        """Deletes the pool of a deleted WeavePool, or creates the WeavePool for a pool that has none."""
         if last := self._deletions.deleted.get(key):
             pool = pool_name(last)
             if pool in self._pools.tables and not self._index.of(pool):
                 if await is_uninstall(self._manager.client, POOLS, last):
-                    self._missing[key] = pool  # it gets an object again if weaveipam is installed again
+                    self._missing[key] = pool  # the pool gets a new object if weaveipam is reinstalled
                 elif obstacle := await self._deletions.delete_pool(pool):
                     await self._create(key, pool, recreated(last), obstacle)
             self._deletions.deleted.pop(key, None)
@@ -198,12 +211,16 @@ class PoolController:
         self._missing.pop(key, None)
 
     async def _create(self, key: Key, pool: str, new: Object, obstacle: str = "") -> None:
-        """Creates the object of an existing pool."""
+        """
+        Creates the WeavePool for an existing pool.
+
+        `obstacle` is what blocks a pending deletion, if any.
+        """
         new = {"apiVersion": POOLS.api_version, "kind": POOLS.name, **new}
         item = await self._objects.create(new)
         self._index.note(key, self._objects.objects.get(key))
         item = await self._sync.note_reserved(item, self._reservations.shares.get(pool, ()))
-        # At once, because this is no edit of a user.
+        # Write the status immediately, so that the new object is not mistaken for a user's edit.
         condition = deleting(item, obstacle) if obstacle else in_force(self._sync.table(pool))
         item = await self._sync.write(item, pool, condition)
         if obstacle:
@@ -215,5 +232,5 @@ class PoolController:
         return any(item and self._sync.is_edited(item) for item in items)
 
     def _is_gone(self, item: Object, pool: str) -> bool:
-        """Whether the pool was deleted by a command."""
+        """Returns whether a WeavePool's pool has been deleted by other means, such as the CLI."""
         return pool not in self._pools.tables and was_in_force(item) and not self._sync.is_edited(item)

@@ -1,10 +1,12 @@
 """
-Deletes pools whose objects were deleted, and objects whose pools were deleted.
+Deletes a pool when its WeavePool is deleted, and a WeavePool when its pool is deleted.
 
-Objects have no finalizer.  `kubectl delete -k deploy/kubernetes` deletes the definition of the objects
-together with this controller and its rights.  Objects with a finalizer would then stay for ever, and the
-command would wait for them.  So the controller acts when it sees that an object was deleted.  If its pool is
-in use, it creates the object again, with the annotation `WHEN_UNUSED`, which anybody may set or remove.
+WeavePools have no finalizer, because `kubectl delete -k deploy/kubernetes` deletes their CRD together with
+this controller and its RBAC permissions. Objects with a finalizer would then never go away, and the command
+would hang.
+
+Instead, the controller acts after it sees that a WeavePool was deleted. If the pool is still in use, it
+recreates the object with the annotation `WHEN_UNUSED`, which users may also set or remove themselves.
 """
 
 from __future__ import annotations
@@ -27,25 +29,29 @@ from weaveipam.kube.informer import Key, key_of
 POOLS = Kind("weavepools", "weaveipam.io", name="WeavePool")
 
 WHEN_UNUSED = "weaveipam.io/delete-when-unused"
-"""The annotation of an object whose pool is deleted as soon as its addresses are released."""
+"""The annotation that marks a WeavePool for deletion as soon as all addresses of its pool are released."""
 RECREATED = "weaveipam.io/recreated"
-"""Says that the controller has set `WHEN_UNUSED`, so that applying the object again cancels the deletion."""
+"""
+An annotation that shows that the controller set `WHEN_UNUSED`.
+
+In that case, reapplying the WeavePool cancels the deletion.
+"""
 _LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
 
 class PoolDeletions:
-    """Deletions that are not finished."""
+    """Tracks and carries out the deletion of pools and WeavePools."""
 
     def __init__(self, manager: Manager, counts: PoolCounts) -> None:
         self.deleted: dict[Key, Object] = {}
-        """Objects that somebody has deleted, in their last state."""
+        """The last known state of WeavePools that someone else has deleted, until the deletion is handled."""
         self._manager = manager
         self._counts = counts
         self._own: set[str] = set()
-        """UIDs of objects that this controller has deleted, until the watch shows it."""
+        """The UIDs of WeavePools that this controller has deleted, until the watch reports the deletion."""
 
     def note(self, item: Object) -> None:
-        """Notes that an object was deleted."""
+        """Records that the watch has reported the deletion of a WeavePool."""
         uid = item["metadata"]["uid"]
         if uid in self._own:
             self._own.discard(uid)
@@ -53,15 +59,15 @@ class PoolDeletions:
             self.deleted[key_of(item)] = item
 
     def pools(self) -> set[str]:
-        """The pools of the objects in `deleted`."""
+        """Returns the pool names of the WeavePools in `deleted`."""
         return set(map(pool_name, self.deleted.values()))
 
     def is_own(self, item: Object) -> bool:
-        """Whether this controller has deleted an object that the informer still has."""
+        """Returns whether this controller has deleted a WeavePool that is still in the informer's cache."""
         return item["metadata"]["uid"] in self._own
 
     async def delete_object(self, item: Object) -> None:
-        """Deletes the object of a pool that is gone."""
+        """Deletes a WeavePool whose pool no longer exists."""
         self._own.add(item["metadata"]["uid"])
         try:
             await self._manager.client.delete(POOLS, item["metadata"]["name"])
@@ -71,9 +77,10 @@ class PoolDeletions:
 
     async def delete_pool(self, pool: str) -> str:
         """
-        Deletes a pool if no pod uses it. Otherwise returns what is in the way.
+        Deletes a pool unless pods use it. Returns what prevents the deletion, or an empty string on success.
 
-        The nodes' own addresses are released, because each node takes one from some pool that is routed.
+        Addresses that the nodes use for themselves do not block the deletion and are released, because each
+        node allocates such an address from any routed pool.
         """
         pools, daemon = self._manager.pools, self._manager.daemon
         network = pools.tables.get(pool, {}).get("network", DEFAULT_NETWORK)
@@ -83,15 +90,15 @@ class PoolDeletions:
             if used := in_use(rows):
                 nodes = [node["used"] for row in rows for node in row["nodes"] if node["used"]]
                 if sum(nodes) > len(nodes) + NAMED_MAX:
-                    return used  # some users are pods, and too many to ask for
+                    return used  # too many to list, and they cannot all be the nodes' own addresses
                 found = (await daemon.listing(network=network, pool=pool)).allocations
                 if others := [user_of(each) for each in found if not is_of_node(each.key, each.node or "")]:
                     return f"still in use: {listed(others)}"
-                # The nodes must not get the addresses again.
+                # Disable the pool, so that the nodes cannot allocate the addresses again.
                 if not pools.tables.get(pool, {}).get("disabled"):
                     await pools.patch(pool, {"disabled": True})
                 for allocation in found:
-                    with suppress(IncompleteError):  # then the deletion is refused, with its reason
+                    with suppress(IncompleteError):  # the deletion below then fails and reports why
                         await daemon.release(allocation)
             await pools.delete(pool)
         except RefusedError as error:
@@ -100,19 +107,23 @@ class PoolDeletions:
 
 
 def is_unwanted(item: Object) -> bool:
-    """Whether the pool of an object is deleted when it is unused."""
+    """Returns whether a WeavePool is marked for deletion once its pool is unused."""
     return bool((item["metadata"].get("annotations") or {}).get(WHEN_UNUSED) == "true")
 
 
 def with_appliers(item: Object) -> Object:
-    """An object whose `managedFields` only say whether a server-side apply has written it."""
+    """Returns the object with `managedFields` reduced to whether a server-side apply has written to it."""
     entries = item["metadata"].get("managedFields") or ()
     applies = [{"operation": "Apply"} for entry in entries if entry["operation"] == "Apply"]
     return {**item, "metadata": {**item["metadata"], "managedFields": applies}}
 
 
 def is_reapplied(item: Object) -> bool:
-    """Whether somebody has cancelled the deletion of a recreated object. `item` is from `with_appliers`."""
+    """
+    Returns whether a user has cancelled the deletion of a recreated WeavePool.
+
+    `item` must come from `with_appliers`.
+    """
     about = item["metadata"]
     return RECREATED in (about.get("annotations") or {}) and (
         bool(about["managedFields"]) or not is_unwanted(item)
@@ -120,10 +131,11 @@ def is_reapplied(item: Object) -> bool:
 
 
 def recreated(item: Object) -> Object:
-    """A new object in place of a deleted one whose pool is in use."""
+    """Returns the replacement for a deleted WeavePool whose pool is still in use."""
     about = item["metadata"]
     annotations = {**(about.get("annotations") or {}), WHEN_UNUSED: "true", RECREATED: "true"}
-    # A client-side apply removes the fields that this annotation has, and its manifest lacks.
+    # A client-side apply removes the fields that are in the last-applied annotation but not in the manifest.
+    # Listing the two annotations there lets `kubectl apply` cancel the deletion.
     marks = {"annotations": {WHEN_UNUSED: "true", RECREATED: "true"}}
     annotations[_LAST_APPLIED] = json.dumps({"metadata": marks, "spec": item["spec"]})
     return {
@@ -135,7 +147,7 @@ def recreated(item: Object) -> Object:
 
 
 def advice(item: Object, obstacle: str) -> str:
-    """The message for an object whose pool cannot be deleted yet."""
+    """Returns the status message for a WeavePool whose pool cannot be deleted yet."""
     name, is_disabled = item["metadata"]["name"], item["spec"].get("disabled")
     disable = "" if is_disabled else " To stop allocating until then, patch spec.disabled."
     return (

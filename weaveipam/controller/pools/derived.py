@@ -1,7 +1,8 @@
 """
-Edits the ranges of derived pools, whose source of truth is the NetworkAttachmentDefinitions (NADs). No I/O.
+Edits the ranges of derived pools, whose source of truth is the NetworkAttachmentDefinitions (NADs).
 
-The controller in `secondary_networks` decides which addresses such a pool gains and loses.
+The controller in `secondary_networks` decides which addresses such a pool gains and loses, and uses these
+functions to compute the pool's new table. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -23,31 +24,37 @@ from weaveipam.controller.pools.spec import (
 from weaveipam.core.protocol.values import NAD_NAMESPACE_LABEL
 
 KEEP_LABEL = "weaveipam.io/keep"
-"""With the value `true`, the controller removes no address from a derived pool."""
+"""A pool label. If it is `true`, the controller never removes addresses from the derived pool."""
 
 _DISPOSABLE = frozenset(
     ("name", "network", "ranges", "manual", "gateway", "labels", "cooldown", "order", "preallocate")
 )
-"""Settings that keep no client out. Any other setting would be bypassed if a NAD got the addresses again."""
+"""
+Settings that do not restrict who can use a pool.
+
+A pool with any other setting must not shrink, because that setting would be bypassed if a NAD got the
+addresses again.
+"""
 _FOR_PODS = ("gateway", "dns", "routes", "vlan")
 _ADDRESS_LISTS = ("exclude", "reserve")
 
 
 def is_derived(table: Table) -> bool:
-    """As `Pool.is_derived`, for the definition of a pool."""
+    """Returns whether a pool table describes a derived pool, like `Pool.is_derived`."""
     return bool(table.get("manual") and (table.get("labels") or {}).get(NAD_NAMESPACE_LABEL))
 
 
 def may_shrink(table: Table) -> bool:
-    """Whether a pool loses the addresses that no NAD needs, according to its definition in the daemon."""
+    """Returns whether the controller may remove addresses that no NAD needs. `table` must be the daemon's."""
     return is_derived(table) and table.keys() <= _DISPOSABLE and table["labels"].get(KEEP_LABEL) != "true"
 
 
 def kept_out(table: Table, shared: AddressSet) -> AddressSet:
     """
-    Returns the addresses that an operator has excluded, reserved or pre-allocated, and the pool's gateways.
+    Returns the addresses that an operator has excluded, reserved or preallocated, and the pool's gateways.
 
-    `shared` are the addresses of WeaveReservations. They do not count, because those objects outlive pools.
+    `shared` contains the addresses of WeaveReservations. They do not count as reserved here, because
+    WeaveReservations outlive pools.
     """
     entries = range_tables(table["ranges"])
     excluded, reserved = (
@@ -60,21 +67,21 @@ def kept_out(table: Table, shared: AddressSet) -> AddressSet:
 
 
 def assignable_in(table: Table) -> AddressSet:
-    """Returns the addresses of a pool that some request can get."""
+    """Returns the addresses of a pool that can be allocated, including the reserved ones."""
     parts = parse_pool(table).ranges
     return joined(*({part.family: subtract([part.range], part.excluded)} for part in parts))
 
 
 def has_link_settings(table: Table) -> bool:
-    """Whether an operator has given a pool settings that pods get with their addresses."""
+    """Returns whether an operator has given a pool settings that pods receive, such as a gateway."""
     return any(entry.get(key) for entry in range_tables(table["ranges"]) for key in _FOR_PODS)
 
 
 def widened(table: Table, added: AddressSet, shared: AddressSet) -> list[Table]:
     """
-    Returns the `ranges` of a pool with more addresses, among which those in `shared` are reserved.
+    Returns a pool's `ranges` extended by `added`. New addresses that are in `shared` are reserved.
 
-    New ranges get the settings of an existing range on the same link.
+    New ranges inherit the settings of an existing range on the same link.
     """
     entries = [*_explicit_entries(table)] if table["ranges"] else []
     gateways = address_set(entry["gateway"] for entry in entries if entry.get("gateway"))
@@ -84,13 +91,13 @@ def widened(table: Table, added: AddressSet, shared: AddressSet) -> list[Table]:
             new: AddressSet = {family: (part,)}
             settings = next((found for link, found in links if not without(new, link)), {})
             lists = {"exclude": texts_of(common(new, gateways)), "reserve": texts_of(common(new, shared))}
-            # A part of a subnet can look like a CIDR, but its first and last addresses are ordinary ones.
+            # Part of a subnet can look like a CIDR, but its first and last addresses are usable.
             entries.append({**settings, "range": format_range(family, part), "set_aside": False, **lists})
     return _coalesced(entries)
 
 
 def _coalesced(entries: Iterable[Table]) -> list[Table]:
-    """Joins touching ranges with equal settings, so that the list does not grow with every edit of a NAD."""
+    """Merges adjacent ranges with equal settings, so that the list does not grow with every edit of a NAD."""
     groups: dict[str, list[Table]] = {}
     for entry in entries:
         groups.setdefault(repr((_link_of(entry), entry["set_aside"], _settings_of(entry))), []).append(entry)
@@ -107,13 +114,13 @@ def _settings_of(entry: Table) -> Table:
 
 
 def _link_of(entry: Table) -> AddressSet:
-    """Returns the subnet of a range; without a prefix length, all addresses of its family."""
+    """Returns the subnet of a range, or its whole address family if the range has no prefix length."""
     family, addresses = parse_range(entry["range"])
     return {family: (link_of(family, addresses.start, entry.get("prefix_length", 0)),)}
 
 
 def clipped(table: Table, addresses: AddressSet) -> list[Table]:
-    """Returns the parts of a pool's `ranges` that are among some addresses, with the same settings."""
+    """Returns a pool's `ranges` restricted to the given addresses, with their settings unchanged."""
     return [
         {**entry, "range": format_range(family, part)} | _lists_within(entry, {family: (part,)})
         for entry in _explicit_entries(table)
@@ -123,7 +130,7 @@ def clipped(table: Table, addresses: AddressSet) -> list[Table]:
 
 
 def _explicit_entries(table: Table) -> Iterator[Table]:
-    """Yields the `ranges` of a definition, with those defaults spelled out that depend on a range's form."""
+    """Yields a table's `ranges`, spelling out the defaults that depend on how a range is written."""
     for entry, part in zip(range_tables(table["ranges"]), parse_pool(table).ranges, strict=True):
         explicit = {**entry, "set_aside": bool(written_of(part).set_aside)}
         if explicit["set_aside"]:

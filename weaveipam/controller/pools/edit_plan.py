@@ -1,8 +1,9 @@
 """
-Plans the edit of a WeavePool with `config_plan`, so that a removed range drains in the same way. No I/O.
+Plans the edit of a WeavePool with `config_plan`, so that a removed range drains in the same way.
 
-Until a range is unused, the pool has it and the spec does not. `status.draining` lists such ranges, to tell
-them from ranges that a command has added.
+A draining range stays in the pool until it is unused, although the spec no longer contains it.
+`status.draining` lists these ranges, to distinguish them from ranges that were added through the CLI. This
+module performs no I/O.
 """
 
 from __future__ import annotations
@@ -17,7 +18,11 @@ from weaveipam.controller.pools.spec import Table, address_set, common, ranges_o
 
 
 def plan_edit(current: Table, wanted: Table) -> Plan | None:
-    """Returns the two steps that replace a pool's settings. None if one suffices, or `wanted` is invalid."""
+    """
+    Returns the two-step plan for an edit that removes addresses from a pool.
+
+    Returns None if a single step is enough, or if `wanted` is invalid.
+    """
     try:
         step = plan(current, current, _normalised(current, wanted), Drain())
     except ValueError:
@@ -26,7 +31,7 @@ def plan_edit(current: Table, wanted: Table) -> Plan | None:
 
 
 def after_drain(current: Table, spec: Table, draining: Sequence[str]) -> Table:
-    """Returns the pool as it will be after its drain, with the changes that commands have made meanwhile."""
+    """Returns the pool as it will be after its drain, including changes made through the CLI meanwhile."""
     if not draining:
         return current
     try:
@@ -37,7 +42,8 @@ def after_drain(current: Table, spec: Table, draining: Sequence[str]) -> Table:
 
 
 def _normalised(current: Table, wanted: Table) -> Table:
-    # WeaveReservations may still have addresses in a removed range.
+    """Returns `wanted` as a replacement for `current`, in the canonical format of `pool_table`."""
+    # WeaveReservations may still cover addresses in a removed range, so drop those from `reserve`.
     reserve = address_set(wanted.get("reserve", ()))
     inside = common(reserve, address_set(ranges_of(wanted)))
     return pool_table(replaced(parse_pool(current), {**wanted, "reserve": texts_of(inside) or None}))

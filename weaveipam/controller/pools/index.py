@@ -1,4 +1,8 @@
-"""Finds the WeavePools that describe a pool. There should be one for each pool."""
+"""
+Indexes WeavePools by the pool that they describe.
+
+Each pool should have one WeavePool, but several objects can refer to the same pool through `spec.name`.
+"""
 
 from __future__ import annotations
 
@@ -8,18 +12,18 @@ from weaveipam.kube.informer import Key
 
 
 class PoolIndex:
-    """All objects, by the pools that they describe."""
+    """A mapping from pool names to the keys of their WeavePools."""
 
     def __init__(self) -> None:
         self._ranks: dict[str, dict[Key, tuple[bool, str, str]]] = {}
-        """The objects of each pool, with their precedence."""
+        """For each pool, the keys of its WeavePools and their sort keys. The lowest takes precedence."""
         self._pools: dict[Key, str] = {}
 
     def note(self, key: Key, item: Object | None) -> str:
         """
-        Notes an object, or that it is gone.
+        Adds or updates a WeavePool, or removes it if `item` is None.
 
-        Returns the pool that it no longer describes; empty if there is none.
+        Returns the name of the pool that the object no longer describes, or an empty string.
         """
         before = self._pools.pop(key, "")
         pool = "" if item is None else pool_name(item)
@@ -32,6 +36,10 @@ class PoolIndex:
         return before if before != pool else ""
 
     def of(self, pool: str) -> list[Key]:
-        """The objects of a pool: first the one that counts, which has the pool's name or is the oldest."""
+        """
+        Returns the keys of a pool's WeavePools, starting with the one that takes precedence.
+
+        That is the object with the same name as the pool, or otherwise the oldest.
+        """
         ranks = self._ranks.get(pool, {})
         return sorted(ranks, key=ranks.__getitem__)

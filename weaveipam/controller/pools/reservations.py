@@ -1,4 +1,9 @@
-"""Adds the addresses of WeaveReservations to `reserve` of the pools that contain them."""
+"""
+Reconciles WeaveReservations, whose addresses are added to `reserve` in the pools that contain them.
+
+This module computes each pool's *share* of the reserved addresses, and writes the status of the reservations.
+`sync` writes the shares to the pools, and reports back through `Reservations.note_applied`.
+"""
 
 from __future__ import annotations
 
@@ -20,32 +25,33 @@ from weaveipam.kube.workqueue import DONE, Result, Topic
 RESERVATIONS = Kind("weavereservations", "weaveipam.io", name="WeaveReservation")
 
 USED_S = 60.0
-"""Seconds between two checks whether reserved addresses are still in use."""
+"""Seconds between two checks of whether reserved addresses are still in use."""
 
 
 class NetworkRanges(NamedTuple):
-    """The addresses of a pool or a reservation."""
+    """The network and addresses of a pool or a reservation."""
 
     network: str
     addresses: AddressSet
 
 
 class Reservations:
-    """Reconciles WeaveReservations. `changed` gets the names of pools that must reserve other addresses."""
+    """Reconciles WeaveReservations. `changed` is called with the names of pools whose share has changed."""
 
     def __init__(self, controller: Controller, changed: Callable[[Collection[str]], None]) -> None:
         self.shares: dict[str, tuple[str, ...]] = {}
-        """The addresses that each pool must reserve, by its name."""
+        """The ranges that each pool must reserve for WeaveReservations, by pool name."""
         self._applied: dict[str, tuple[str, ...]] = {}
-        """The addresses that each pool does reserve."""
+        """The share that was last applied to each pool, by pool name."""
         self._manager = controller.manager
         self._changed = changed
         self._deleted: dict[Key, Object] = {}
         self._wanted: dict[Key, NetworkRanges] = {}
+        """The addresses of each valid reservation."""
         self._generations: dict[Key, tuple[str, int] | None] = {}
-        """UID and generation of the objects in `_wanted`, and of invalid ones."""
+        """The UID and generation of each reservation when it was last parsed, including invalid ones."""
         self._parts: dict[Key, list[tuple[str, str]]] = {}
-        """The pools that have addresses of each object, and these addresses, sorted."""
+        """For each reservation, its overlaps with pools, as sorted pairs of pool name and range."""
         self._pools: dict[str, NetworkRanges] = {}
         self._objects = controller.informer(Source(RESERVATIONS))
         controller.report_unserved(self._objects)
@@ -53,13 +59,13 @@ class Reservations:
         controller.watch(self._objects, self._queue.add, self._note_deleted)
 
     def note_cluster(self) -> None:
-        """Reads and reconciles all objects. Call it when the pools of a cluster are known."""
+        """Parses and enqueues all reservations. Call this once the pools of a cluster are known."""
         self._read()
         self._assign(self._pools)
         self._queue.add_all(self._objects.objects)
 
     def note_pools(self, names: Collection[str]) -> None:
-        """Notes pools that are new, changed or deleted."""
+        """Updates the shares of pools that were created, changed or deleted."""
         before, tables = {name: self._pools.get(name) for name in names}, self._manager.pools.tables
         for name in names:
             if table := tables.get(name):
@@ -71,16 +77,16 @@ class Reservations:
             self._assign(changed)
 
     def note_applied(self, pool: str, reserved: tuple[str, ...]) -> None:
-        """Notes the addresses that a pool reserves now."""
+        """Records the share that a pool now reserves, and wakes the reservations that were waiting for it."""
         self._applied[pool] = reserved
         self._queue.wake(Topic("reserved", pool))
 
     def _assign(self, pools: Collection[str]) -> None:
         """
-        Finds the reserved addresses in some pools again, after these or any objects have changed.
+        Recomputes the shares of the given pools, after those pools or any reservations have changed.
 
-        This takes n log n steps for n ranges of these pools and of all objects. Objects that change together
-        need only one call.
+        This takes O(n log n) time for the n ranges of these pools and of all reservations. One call is enough
+        for reservations that change together.
         """
         shares: dict[str, set[str]] = {}
         parts = {key: [part for part in found if part[0] not in pools] for key, found in self._parts.items()}
@@ -101,7 +107,7 @@ class Reservations:
         item = self._objects.objects.get(key)
         last = self._deleted.get(key)
         if last and item is None and await is_uninstall(self._manager.client, RESERVATIONS, last):
-            return DONE  # the pools stay as they are
+            return DONE  # an uninstall leaves the pools unchanged
         self._deleted.pop(key, None)
         if self._generations.get(key) != _generation(item):
             self._read()
@@ -115,12 +121,12 @@ class Reservations:
             "addresses": short_ranges(item["spec"]["addresses"]),
         }
         if pools := dict.fromkeys(pool for pool, _ in self._parts.get(key, ())):
-            status["pools"] = ",".join(pools)  # some API servers refuse an empty text
+            status["pools"] = ",".join(pools)  # some API servers reject an empty string
         await self._objects.write_status(item, status)
         return result
 
     def _read(self) -> None:
-        """Reads all objects that have changed, because often many change together."""
+        """Parses all reservations that have changed, because many of them often change together."""
         present = {key: _generation(item) for key, item in self._objects.objects.items()}
         changed = [key for key, generation in present.items() if self._generations.get(key) != generation]
         gone = self._generations.keys() - present.keys()
@@ -132,11 +138,11 @@ class Reservations:
             try:
                 addresses = address_set(spec["addresses"])
             except ValueError:
-                continue  # the condition of the object says it
+                continue  # the reservation's condition reports the error
             self._wanted[key] = NetworkRanges(spec.get("network") or DEFAULT_NETWORK, addresses)
 
     async def _condition(self, key: Key, item: Object) -> tuple[Condition, Result]:
-        """The condition of an object, and when it may be another one."""
+        """Returns a reservation's Ready condition, and when to check it again."""
         wanted = self._wanted.get(key)
         if wanted is None:
             return _invalid(item["spec"]["addresses"]), DONE
@@ -157,12 +163,12 @@ class Reservations:
 
 
 def _generation(item: Object | None) -> tuple[str, int] | None:
-    """A value that changes if somebody edits an object, or deletes it and creates it again."""
+    """Returns a value that changes when an object is edited, or is deleted and recreated."""
     return None if item is None else (item["metadata"]["uid"], item["metadata"]["generation"])
 
 
 def _invalid(texts: Collection[str]) -> Condition:
-    """The condition for addresses that cannot be read."""
+    """Returns the condition for a reservation whose addresses cannot be parsed."""
     message = ""
     for text in texts:
         try:
@@ -175,7 +181,7 @@ def _invalid(texts: Collection[str]) -> Condition:
 def overlaps(
     pools: Mapping[str, NetworkRanges], reservations: Mapping[Key, NetworkRanges]
 ) -> list[tuple[str, Key, str]]:
-    """All addresses that a pool and an object share: the pool, the object, and a range as text."""
+    """Returns every overlap of a pool with a reservation, as (pool name, reservation key, range)."""
     spans = [
         (wanted.network, family, addresses, owner)
         for owners in (pools, reservations)
@@ -183,6 +189,7 @@ def overlaps(
         for family, ranges in wanted.addresses.items()
         for addresses in ranges
     ]
+    # Sweep over the ranges in address order. A pool's owner is its name, and a reservation's is a tuple.
     spans.sort(key=lambda span: (span[0], span[1], span[2].start))
     found: list[tuple[str, Key, str]] = []
     open_spans: list[tuple[str, Family, Range, str | Key]] = []

@@ -1,4 +1,9 @@
-"""Prepares the removal of reserved addresses from their pool."""
+"""
+Prepares draining addresses for removal from their pool.
+
+Reserving a range stops new allocations from it, and pods release their addresses as they end. The addresses
+that nodes allocate for their own use would stay indefinitely, so they are released here.
+"""
 
 from __future__ import annotations
 
@@ -12,9 +17,12 @@ from weaveipam.core.protocol.wording import listed
 
 async def vacate(daemon: InternalClient, pool: Table, addresses: AddressSet) -> str:
     """
-    Releases the nodes' own addresses among some, if no others are in use. Otherwise returns the obstacle.
+    Releases the nodes' own allocations among `addresses`, provided that nothing else uses any of them.
 
-    `weaveipam routes` allocates another address when the pool has changed.
+    `weaveipam routes` allocates a new address for its node after the pool has changed.
+
+    Returns:
+        A description of what prevents the removal, or an empty string if nothing does.
     """
     own: list[Allocation] = []
     for text in texts_of(addresses):

@@ -1,8 +1,9 @@
 """
-Converts the `spec` of a WeavePool to the table of a pool, and back.
+Converts between the `spec` of a WeavePool and a pool table, and provides set operations on addresses.
 
-Both have the same keys, in camelCase and in snake_case, except for ranges with settings of their own:
-an object has them in `subnets`, because a list of the Kubernetes API cannot have texts and objects.
+A spec has the same keys as a table, but in camelCase instead of snake_case. The exception is ranges with
+their own settings: a spec lists them under `subnets`, because a list in the Kubernetes API cannot mix strings
+and objects.
 """
 
 from __future__ import annotations
@@ -20,38 +21,38 @@ from weaveipam.config.ranges import LINK_KEYS
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, is_identical
 
 Table: TypeAlias = dict[str, Any]
-"""The table of a pool, as `weaveipam.config.pools` reads it."""
+"""A pool's settings, in the format that `weaveipam.config.pools` parses."""
 
 AddressSet: TypeAlias = dict[Family, tuple[Range, ...]]
-"""Addresses of both families."""
+"""A set of IPv4 and IPv6 addresses, as sorted and disjoint ranges for each family."""
 
 INTEGER_MAX = 2**63 - 1
-"""The largest integer in the Kubernetes API. Larger ones are texts."""
+"""The largest integer in the Kubernetes API. Larger values are written as strings."""
 _COUNTS = ("limit", "node_limit")
-"""Keys whose value can be larger than that."""
+"""The keys whose values can exceed INTEGER_MAX."""
 _ABBREVIATIONS = {"cidr": "CIDR"}
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*")
-"""Names of objects of the whole cluster."""
+"""The pattern for valid names of cluster-scoped objects."""
 
 
 def camel(key: str) -> str:
-    """A key of a pool as the Kubernetes API writes it: `node_selector` is `nodeSelector`."""
+    """Converts a pool setting's key to camelCase: `node_selector` becomes `nodeSelector`."""
     first, *others = key.split("_")
     return first + "".join(_ABBREVIATIONS.get(part, part.capitalize()) for part in others)
 
 
 def snake(key: str) -> str:
-    """The reverse of `camel`."""
+    """Converts a spec's key to snake_case: `nodeSelector` becomes `node_selector`."""
     return re.sub(r"(?<=[a-z0-9])([A-Z]+)", r"_\1", key).lower()
 
 
 def object_name(pool: str, *, is_taken: bool = False) -> str:
     """
-    The name of the object for a pool: the same one, or a similar one if Kubernetes does not allow it.
+    Returns the name for a pool's WeavePool: the pool's own name, or a similar one if that cannot be used.
 
     Args:
         pool: The name of the pool.
-        is_taken: Whether the object with the same name describes another pool.
+        is_taken: Whether a WeavePool with the pool's name already exists, and describes a different pool.
     """
     if _NAME.fullmatch(pool) and not is_taken:
         return pool
@@ -60,18 +61,18 @@ def object_name(pool: str, *, is_taken: bool = False) -> str:
 
 
 def pool_name(item: Mapping[str, Any]) -> str:
-    """The name of the pool that an object describes."""
+    """Returns the name of the pool that a WeavePool describes."""
     name: str = (item.get("spec") or {}).get("name") or item["metadata"]["name"]
     return name
 
 
 def table_of(item: Mapping[str, Any], reserved: Iterable[str] = ()) -> Table:
     """
-    The table of the pool that an object describes. It has all settings, so that it replaces all.
+    Converts a WeavePool to a pool table. The table is complete, so that writing it replaces every setting.
 
     Args:
-        item: A WeavePool.
-        reserved: More addresses for `reserve`.
+        item: The WeavePool.
+        reserved: Additional ranges for `reserve`.
     """
     spec = dict(item.get("spec") or {})
     ranges = [
@@ -98,10 +99,10 @@ def _gateways(text: str) -> str | list[str]:
 
 def is_same(table: Table, current: Pool, *, exactly: bool = False) -> bool:
     """
-    Whether a pool already has the settings of a table. An invalid table is different.
+    Returns whether a pool already has the settings in a table. An invalid table counts as different.
 
-    Settings without an effect, such as an exclusion of the gateway, count only with `exactly`.
-    COMPAT(0.1.0, stored): its early pools lack them.
+    Settings that have no effect, such as an exclusion of the gateway, are only compared if `exactly` is true.
+    COMPAT(0.1.0, stored): early pools of that release lack such settings.
     """
     try:
         wanted = replaced(current, table)
@@ -112,15 +113,15 @@ def is_same(table: Table, current: Pool, *, exactly: bool = False) -> bool:
 
 def spec_of(definition: Mapping[str, Any], shared: AddressSet | None = None) -> Table:
     """
-    The `spec` for a pool, as short as possible.
+    Returns the shortest `spec` that describes a pool.
 
     Args:
-        definition: The table of the pool, from the HTTP API.
-        shared: Reserved addresses that are not the pool's own, and are left out.
+        definition: The pool's table, as returned by the HTTP API.
+        shared: Addresses that are reserved by WeaveReservations and not by the pool itself. They are omitted.
     """
     ranges = [{"range": entry} if isinstance(entry, str) else dict(entry) for entry in definition["ranges"]]
     table = {key: value for key, value in definition.items() if key not in {"ranges", "name"}}
-    for key in ("exclude", "reserve"):  # the same for the whole pool as for one range
+    for key in ("exclude", "reserve"):  # these mean the same on the pool as on a range
         listed = [text for entry in ranges for text in entry.pop(key, ())]
         if key == "reserve" and shared:
             listed = texts_of(without(address_set(listed), shared))
@@ -130,14 +131,14 @@ def spec_of(definition: Mapping[str, Any], shared: AddressSet | None = None) -> 
     for keys in (LINK_KEYS, [key for key in LINK_KEYS if key != "gateway"]):
         short = _spec(*_shortened(table, ranges, keys))
         if "subnets" in short and "gateway" in keys:
-            continue  # gateways are easier to read beside the other settings of their subnets
+            continue  # gateways are easier to read next to the other settings of their subnets
         if _pool_of(short) == _pool_of(spec):
             return short
     return spec
 
 
 def _pool_of(spec: Table) -> Pool | None:
-    """The pool of a spec; None if it is invalid."""
+    """Parses a spec, and returns None if it is invalid."""
     try:
         return parse_pool(table_of({"metadata": {"name": "pool"}, "spec": spec}))
     except ValueError:
@@ -145,7 +146,7 @@ def _pool_of(spec: Table) -> Pool | None:
 
 
 def _shortened(table: Table, ranges: Sequence[Table], keys: Sequence[str]) -> tuple[Table, list[Table]]:
-    """Moves settings that all ranges share to the pool. For some pools this changes their meaning."""
+    """Moves the settings that all ranges share up to the pool. For some pools, this changes the meaning."""
     shared: Table = {}
     for key in keys:
         values = [entry.get(key) for entry in ranges]
@@ -173,51 +174,51 @@ def _value(key: str, value: Any) -> Any:
 
 
 def ranges_of(table: Table) -> list[str]:
-    """The ranges of a pool, without their settings."""
+    """Returns the ranges of a pool as strings, without their settings."""
     return [entry if isinstance(entry, str) else entry["range"] for entry in table["ranges"]]
 
 
 def reserved_in(definition: Mapping[str, Any]) -> AddressSet:
-    """The addresses that a pool reserves. Its definition from the HTTP API has them at the ranges."""
+    """Returns a pool's reserved addresses. `definition` is from the HTTP API, which lists them per range."""
     ranges = [entry for entry in definition["ranges"] if isinstance(entry, dict)]
     return address_set(text for entry in ranges for text in entry.get("reserve", ()))
 
 
 def usable_in(table: Table) -> AddressSet:
-    """The addresses of a pool that it does not exclude."""
+    """Returns the addresses of a pool, minus those that it excludes."""
     ranges = [{"range": entry} if isinstance(entry, str) else entry for entry in table["ranges"]]
     excluded = [text for entry in (table, *ranges) for text in entry.get("exclude", ())]
     return without(address_set(entry["range"] for entry in ranges), address_set(excluded))
 
 
 def without(addresses: AddressSet, others: AddressSet) -> AddressSet:
-    """The addresses that are not among others."""
+    """Returns the set difference: the addresses that are not in `others`."""
     left = {family: subtract(ranges, others.get(family, ())) for family, ranges in addresses.items()}
     return {family: ranges for family, ranges in left.items() if ranges}
 
 
 def common(addresses: AddressSet, others: AddressSet) -> AddressSet:
-    """The addresses that are also among others."""
+    """Returns the intersection of two address sets."""
     return without(addresses, without(addresses, others))
 
 
 def joined(*sets: AddressSet) -> AddressSet:
-    """The addresses that are in any of the sets."""
+    """Returns the union of the address sets."""
     found = {family: union(part for each in sets for part in each.get(family, ())) for family in Family}
     return {family: ranges for family, ranges in found.items() if ranges}
 
 
 def addresses_in(tables: Iterable[Table]) -> AddressSet:
-    """The addresses of some pools, including those that they exclude."""
+    """Returns all addresses of the given pools, including excluded addresses."""
     return address_set(text for table in tables for text in ranges_of(table))
 
 
 def address_set(texts: Iterable[str]) -> AddressSet:
     """
-    The addresses of some ranges.
+    Parses ranges into an address set.
 
     Raises:
-        ValueError: a text is no range.
+        ValueError: one of the strings is not a valid range.
     """
     found: dict[Family, list[Range]] = {}
     for family, addresses in map(parse_range, texts):
@@ -226,5 +227,5 @@ def address_set(texts: Iterable[str]) -> AddressSet:
 
 
 def texts_of(addresses: AddressSet) -> list[str]:
-    """The reverse of `address_set`, sorted."""
+    """Formats an address set as a sorted list of ranges. This is the inverse of `address_set`."""
     return [format_range(family, part) for family in sorted(addresses) for part in addresses[family]]

@@ -1,4 +1,4 @@
-"""The counts in the `status` of a WeavePool: exact ones for programs, and short ones for `kubectl get`."""
+"""Formats the usage counts in a WeavePool's `status`: exact for programs, abbreviated for `kubectl get`."""
 
 from __future__ import annotations
 
@@ -14,10 +14,11 @@ RANGES_SHOWN = 2
 
 def counts_of(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     """
-    The counts of a pool.
+    Returns the status fields with a pool's usage counts.
 
     Args:
-        rows: Its *cluster pools* of the HTTP API, one for each family. Without any, the result is empty.
+        rows: The pool's cluster-wide usage from the HTTP API, with one row for each address family. If there
+            are no rows, the result is empty.
     """
     rows = sorted(rows, key=lambda row: int(row["family"]))
     status: dict[str, Any] = {
@@ -26,27 +27,27 @@ def counts_of(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     if rows:
         status["used"] = ",".join(map(_used, rows))
     for row in rows:
-        # IPv6 counts can be too large for the numbers of the Kubernetes API.
-        write = str if row["family"] == 6 else int  # noqa: PLR2004 - the family
+        # IPv6 counts can exceed the integers of the Kubernetes API, so they are written as strings.
+        write = str if row["family"] == 6 else int  # noqa: PLR2004 - the IP version
         status[f"ipv{row['family']}"] = {name: write(row[name]) for name in COUNTS}
     return status
 
 
 def _used(row: Mapping[str, Any]) -> str:
-    """The count for people. With `is_partial`, daemons that do not answer may use more addresses."""
+    """Formats the number of used addresses, and marks it if unreachable daemons may be using more."""
     if not row.get("is_partial"):
         return short_count(row["used"])
     return f"{short_count(row['used'])}+" if row["used"] else "?"
 
 
 def short_ranges(ranges: Sequence[str]) -> str:
-    """The first ranges, and how many others there are."""
+    """Formats the first few ranges, followed by the number of ranges that are omitted."""
     more = len(ranges) - RANGES_SHOWN
     return ",".join(ranges[:RANGES_SHOWN]) + (f",+{more}" if more > 0 else "")
 
 
 def in_use(rows: Sequence[Mapping[str, Any]]) -> str:
-    """How many addresses of a pool are in use, and on which nodes; empty if none are."""
+    """Describes how many addresses of a pool are in use on which nodes. Returns "" if none are in use."""
     used: dict[str, int] = {}
     for row in rows:
         for node in row["nodes"]:

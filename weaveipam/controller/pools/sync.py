@@ -1,8 +1,23 @@
 """
-Makes one WeavePool and its pool equal.
+Syncs a WeavePool object with the pool that it describes, in both directions.
 
-The last change wins.  An object whose `metadata.generation` is new replaces the settings of the pool.
-Otherwise, if the pool was changed by a command or a configuration file, its object follows.
+A pool can be changed by editing its WeavePool, or by other means such as the CLI or a configuration file. The
+most recent change wins:
+
+- If the WeavePool has a new `metadata.generation`, a user has edited it, and its spec replaces the pool's
+  settings.
+- Otherwise, if the pool differs from the spec, the pool was changed by other means, and the spec is updated
+  to match.
+
+In two cases the pool is meant to differ from the spec. The WeavePool's status records both, so that no leader
+mistakes them for a change to the pool and copies them into the spec:
+
+- `status.reserved` lists the addresses that the pool reserves on behalf of WeaveReservations.
+- `status.draining` lists the ranges that an edit has removed, but that are still in use. They stay in the
+  pool, reserved, until they are free.
+
+In this module, `item` is the WeavePool, `pool` is the pool's name, and a *table* holds a pool's settings in
+the daemons' format. Methods that write the WeavePool return its new version.
 """
 
 from __future__ import annotations
@@ -49,19 +64,21 @@ from weaveipam.kube.workqueue import RetryError
 _DELETING = "Deleting"
 DRAINING, NOT_APPLIED = "Draining", "NotApplied"
 _IN_FORCE = ("Ready", "Disabled", _DELETING, DRAINING, NOT_APPLIED)
-"""Reasons of the condition with which the cluster has the settings of the object."""
+"""The reasons of the Ready condition that mean that the WeavePool's spec has been applied to the pool."""
 
 
 class _Synced(NamedTuple):
-    """The state in which an object and its pool were last equal."""
+    """The inputs of the last completed sync. While they are unchanged, there is nothing to do."""
 
     generation: int
+    """The generation of the WeavePool."""
     table: Table
     reserved: tuple[str, ...]
+    """The ranges that WeaveReservations reserve in the pool."""
 
 
 class PoolSync:
-    """Compares WeavePools with pools, and changes one of the two."""
+    """Compares each WeavePool with its pool, and updates whichever is out of date."""
 
     def __init__(
         self, manager: Manager, objects: Informer, counts: PoolCounts, reservations: Reservations
@@ -74,32 +91,44 @@ class PoolSync:
         self._reservations = reservations
         self._synced: dict[Key, _Synced] = {}
         self.refused: dict[Key, Table | None] = {}
-        """The pool as it was before a refused change. If it changes after that, the object follows."""
+        """
+        For each WeavePool whose spec the daemons rejected, the pool's table before the attempt.
+
+        None means that the pool did not exist. If the pool changes afterwards, that change is more recent
+        than the rejected edit, so it overwrites the spec.
+        """
         self.drains: dict[Key, Condition] = {}
-        """The conditions of objects whose removed ranges are still in use. Call `sync` again for these."""
+        """The condition of each WeavePool that is still draining. The caller must retry `sync` for these."""
 
     def table(self, pool: str) -> Table:
-        """The definition of a pool. Raises `RetryError` if it was deleted just now."""
+        """Returns the table of a pool. Raises `RetryError` if the pool has just been deleted."""
         if pool not in self._pools.tables:
             raise RetryError
         return self._pools.tables[pool]
 
     def is_edited(self, item: Object) -> bool:
-        """Whether the object was changed since this controller last wrote it."""
+        """Returns whether a WeavePool has a spec that has not been processed yet for the current cluster."""
         status = item.get("status") or {}
         seen = (status.get("observedGeneration"), status.get("cluster"))
         return seen != (item["metadata"]["generation"], self._pools.cluster)
 
     async def sync(self, key: Key, item: Object, pool: str) -> Object:
-        """Makes an object and its pool equal, and returns the object."""
+        """
+        Brings a WeavePool and its pool into agreement, and returns the updated WeavePool.
+
+        Raises:
+            RetryError: the daemons rejected the change, or the pool has just been deleted.
+        """
         reserved = self._reservations.shares.get(pool, ())
         table = self._pools.tables.get(pool)
         if table is not None and self._synced.get(key) == (item["metadata"]["generation"], table, reserved):
             return item
-        # If the pool has changed since a refusal, that change is the last one.
+        # Pool to spec. The pool has the most recent change if the spec has already been applied, or if the
+        # pool has changed since the spec was rejected.
         is_latest = was_in_force(item) or self.refused.get(key, table) is not table
         if table is not None and is_latest and not self.is_edited(item):
             item = await self._follow(item, pool, after_drain(table, table_of(item), _draining_ranges(item)))
+        # Spec to pool. Keep the derived ranges and imported reservations that an old manifest would drop.
         wanted = table_of(item, reserved)
         omitted = _omitted_derived_ranges(table, wanted, _draining_ranges(item)) if table else []
         wanted["ranges"] += omitted
@@ -107,7 +136,7 @@ class PoolSync:
         wanted |= imported
         step = plan_edit(table, wanted) if table else None
         if step:
-            # First, so that the next leader continues the drain if this one stops in between.
+            # Record the drain first, so that the next leader continues it if this leader stops halfway.
             item = await self._note_draining(item, {*_draining_ranges(item), *step.drain.ranges})
         next_table = step.now if step else wanted
         if table is None or not is_same(next_table, parse_pool(table), exactly=self.is_edited(item)):
@@ -115,6 +144,7 @@ class PoolSync:
             table = self.table(pool)
         self.refused.pop(key, None)
         if omitted or imported:
+            # The pool has kept settings that the spec left out, so add them to the spec.
             item = await self._follow(item, pool, table)
         if step and (obstacle := await self._finish_drain(table, step)):
             self.drains[key] = draining(step, obstacle)
@@ -130,7 +160,7 @@ class PoolSync:
         return await self.note_reserved(item, reserved)
 
     async def _finish_drain(self, table: Table, step: Plan) -> str:
-        """Removes the ranges that drain. Returns what is in the way; empty if they are gone."""
+        """Tries to remove the draining ranges. Returns what prevents that, or an empty string on success."""
         try:
             if obstacle := await vacate(self._daemon, step.now, step.leaving):
                 return obstacle
@@ -143,6 +173,7 @@ class PoolSync:
         return ""
 
     async def _note_draining(self, item: Object, ranges: Collection[str]) -> Object:
+        """Sets the WeavePool's `status.draining` to the given ranges."""
         if set(_draining_ranges(item)) == set(ranges):
             return item
         return await self._objects.write_status(
@@ -150,8 +181,10 @@ class PoolSync:
         )
 
     async def _follow(self, item: Object, pool: str, table: Table) -> Object:
-        """Changes the object if the pool was changed in another way."""
-        # A derived pool gains addresses together with their reservations, before the status lists these.
+        """Rewrites the WeavePool's spec to match `table`, if the pool was changed by other means."""
+        # Addresses that are reserved for WeaveReservations must stay out of the spec, unless it already lists
+        # them. The status alone does not identify them all, because a derived pool gains addresses together
+        # with their reservations, before the status is updated.
         noted = (*(item.get("status") or {}).get("reserved", ()), *self._reservations.shares.get(pool, ()))
         there = common(address_set(noted), reserved_in(table))
         if is_same(table_of(item, texts_of(there)), parse_pool(table)):
@@ -171,10 +204,17 @@ class PoolSync:
         return item
 
     async def _apply(self, key: Key, item: Object, pool: str, table: Table | None, wanted: Table) -> Object:
-        """Changes the pool. If the members refuse, the object shows why, and RetryError is raised."""
+        """
+        Writes the `wanted` settings to the pool, whose current settings are `table`.
+
+        Raises:
+            RetryError: the daemons rejected the change. The WeavePool's status and an event explain why.
+        """
         reserved = self._reservations.shares.get(pool, ())
+        # Record both the old and the new reservations before changing the pool, so that neither is mistaken
+        # for the pool's own `reserve`.
         item = await self.note_reserved(item, (*(item.get("status") or {}).get("reserved", ()), *reserved))
-        # If nobody has edited the object, only reservations of others have changed.
+        # If the WeavePool has not been edited, only the WeaveReservations have changed.
         is_edit = self.is_edited(item) or not was_in_force(item)
         try:
             if is_edit or pool not in self._pools.tables:
@@ -182,7 +222,8 @@ class PoolSync:
             else:
                 await self._pools.patch(pool, {"reserve": wanted.get("reserve")})
         except RefusedError as error:
-            self.refused[key] = table  # not the present one: a command may have changed it meanwhile
+            # Remember the table from before the attempt, because the pool may have changed in the meantime.
+            self.refused[key] = table
             refusal = await self._explain(pool, wanted, refusal_of(error))
             condition = Condition("Ready", is_true=False, reason=refusal.reason, message=refusal.message)
             if refusal.reason == WAITS and pool in self._pools.tables:
@@ -193,7 +234,7 @@ class PoolSync:
             raise RetryError from None
         if not is_edit:
             return item
-        generation = item["metadata"]["generation"]  # so that each change has an event of its own
+        generation = item["metadata"]["generation"]  # gives each change a distinct event
         message = f"the members have agreed to generation {generation} of pool {pool}"
         await self._recorder.record(POOLS, item, Event("Changed", message, is_warning=False))
         if warning := node_in_pool(self.table(pool), await self._daemon.members()):
@@ -202,7 +243,7 @@ class PoolSync:
         return item
 
     async def _explain(self, pool: str, wanted: Table, refusal: Event) -> Event:
-        """The refusal of a change. If the change removes addresses in use, it names their pods."""
+        """Adds details to a rejection, such as the pods that still use the removed addresses."""
         if refusal.reason == "Conflict" and (derived := self._derived_pools_in(wanted)):
             advice = (
                 f"Pool {listed(derived)} follows NetworkAttachmentDefinitions, and gives up each address "
@@ -223,7 +264,11 @@ class PoolSync:
         return refusal._replace(message=message)
 
     def _derived_pools_in(self, wanted: Table) -> list[str]:
-        """Returns the other pools with addresses of a valid table that lose what no NAD needs."""
+        """
+        Returns the names of other derived pools that overlap `wanted` and may shrink.
+
+        `wanted` must be valid.
+        """
         addresses = addresses_in([wanted])
         return [
             name
@@ -235,9 +280,10 @@ class PoolSync:
 
     async def note_reserved(self, item: Object, reserved: Collection[str]) -> Object:
         """
-        Stores which addresses of the pool other objects reserve.
+        Sets `status.reserved`, which lists the addresses that the pool reserves for WeaveReservations.
 
-        Before a change of the pool these are too many, so that they never become the pool's own.
+        The list may be a superset, but must never miss an address. Otherwise that address would be copied
+        into the spec as one of the pool's own reservations.
         """
         status = item.get("status") or {}
         if set(status.get("reserved", ())) == set(reserved):
@@ -246,7 +292,7 @@ class PoolSync:
         return await self._objects.write_status(item, status)
 
     async def write(self, item: Object, pool: str, condition: Condition) -> Object:
-        """Writes the status if it has changed."""
+        """Updates the WeavePool's condition and usage counts, and marks its generation as observed."""
         status = {
             **(item.get("status") or {}),
             "observedGeneration": item["metadata"]["generation"],
@@ -261,10 +307,11 @@ class PoolSync:
 
 def _omitted_derived_ranges(table: Table, wanted: Table, draining: Collection[str]) -> list[Table]:
     """
-    Returns the ranges of a derived pool that an edit leaves out, as when an old manifest is applied again.
+    Returns the ranges of a derived pool that an edit omits, for example because it reapplies an old manifest.
 
-    They stay, because a drain would withhold them from the NADs, which are their source of truth. A drain
-    that has already begun continues, because its reservations would otherwise become permanent.
+    A derived pool gets its ranges from NetworkAttachmentDefinitions (NADs). The omitted ranges must stay in
+    the pool, because draining them would withhold them from the NADs. However, a drain that has already begun
+    continues, because its reservations would otherwise become permanent.
     """
     if (
         not draining
@@ -279,9 +326,11 @@ def _omitted_derived_ranges(table: Table, wanted: Table, draining: Collection[st
 
 def _omitted_import(table: Table, wanted: Table) -> Table:
     """
-    Returns the settings that keep an import's reservations, if an edit drops them together with its label.
+    Returns the settings that restore an import's label and reservations, if an edit drops both.
 
-    Such a manifest predates the import, and pods on nodes that have not run the import use these addresses.
+    An import from another IPAM reserves the addresses of existing pods, and labels the pool. A manifest
+    without that label predates the import, and pods on nodes that have not run the import still use those
+    addresses.
     """
     digest, labels = table.get("labels", {}).get(DIGEST_LABEL), wanted.get("labels") or {}
     if digest and DIGEST_LABEL not in labels:
@@ -297,7 +346,11 @@ def _draining_ranges(item: Object) -> list[str]:
 
 
 def draining(step: Plan, obstacle: str) -> Condition:
-    """The condition of an object whose pool loses some addresses when the obstacle is gone."""
+    """
+    Returns the condition for a WeavePool with draining ranges.
+
+    `obstacle` says what they are waiting for.
+    """
     message = (
         f"the configuration no longer has {listed(texts_of(step.leaving))}. These addresses are not given "
         f"out, and go when all are free. To keep them, put them back. The removal waits: {obstacle}"
@@ -306,12 +359,12 @@ def draining(step: Plan, obstacle: str) -> Condition:
 
 
 def was_in_force(item: Object) -> bool:
-    """Whether the cluster had the settings of the object when its status was written."""
+    """Returns whether the WeavePool's spec had been applied to the pool when its status was last written."""
     return condition_of(item, "Ready").get("reason") in _IN_FORCE
 
 
 def in_force(table: Table) -> Condition:
-    """The condition of an object whose settings the cluster has."""
+    """Returns the condition for a WeavePool whose spec has been applied to the pool."""
     if table.get("disabled"):
         return Condition(
             "Ready", is_true=True, reason="Disabled", message="the pool allocates no new addresses"
@@ -320,5 +373,5 @@ def in_force(table: Table) -> Condition:
 
 
 def deleting(item: Object, obstacle: str) -> Condition:
-    """The condition of an object whose pool is deleted when the obstacle is gone."""
+    """Returns the condition for a WeavePool that is marked for deletion. `obstacle` says what blocks that."""
     return Condition("Ready", is_true=True, reason=_DELETING, message=advice(item, obstacle))

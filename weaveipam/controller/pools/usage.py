@@ -1,4 +1,4 @@
-"""The addresses in use in the whole cluster, by the answers of all members that can be reached."""
+"""Queries the cluster-wide usage of pools, as reported by all reachable members."""
 
 from __future__ import annotations
 
@@ -11,20 +11,30 @@ from weaveipam.controller.pools.spec import AddressSet, texts_of
 
 
 class PoolCounts:
-    """The counts of addresses in each pool. `changed` gets the names of pools whose counts have changed."""
+    """
+    Caches the usage counts of each pool.
+
+    `changed` is called with the names of pools whose counts changed.
+    """
 
     def __init__(self, daemon: InternalClient, changed: Callable[[Collection[str]], None]) -> None:
         self.rows: dict[str, list[Document]] = {}
-        """The *cluster pools* of the HTTP API for each pool, one for each family, with `is_partial`."""
+        """
+        The usage rows from the HTTP API by pool name, with one row for each address family.
+
+        Each row has the additional field `is_partial`, which is true if members that did not respond may be
+        using more addresses.
+        """
         self._daemon = daemon
         self._changed = changed
 
     async def refresh(self) -> None:
-        """Counts the addresses now."""
+        """Fetches the current counts."""
         rows: dict[str, list[Document]] = {}
         document = await self._daemon.usage_document()
         for row in document["pools"]:
-            # Addresses are also unreachable for a moment while they are transferred.
+            # Unreachable addresses alone prove nothing, because addresses are also briefly unreachable during
+            # a transfer.
             is_partial = bool(document["unanswered"] and row["unreachable"])
             rows.setdefault(row["name"], []).append({**row, "is_partial": is_partial})
         before, self.rows = self.rows, rows
@@ -32,7 +42,7 @@ class PoolCounts:
 
 
 async def users_of(daemon: InternalClient, network: str, addresses: AddressSet) -> list[str]:
-    """The addresses in use among some, each with its user and node."""
+    """Describes each allocation within the given addresses, including what uses it and on which node."""
     users: list[str] = []
     for text in texts_of(addresses):
         users += map(user_of, (await daemon.listing(network=network, within=text)).allocations)

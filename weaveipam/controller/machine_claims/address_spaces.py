@@ -1,7 +1,8 @@
 """
-Decides in which address space a pool object is. Only pools of one space share their addresses.
+Determines the address space of a pool object.
 
-Each space is a network of the daemons.
+Pools in the same address space never assign the same address twice, even if they overlap. Pools in different
+spaces are independent. Each address space is a separate network in the daemons.
 """
 
 from __future__ import annotations
@@ -16,25 +17,29 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.kube.client import Object
 
 ANNOTATION = "weaveipam.io/address-space"
-"""Of a pool object or a namespace: the name of a space. `default` is that of pods and Services."""
+"""
+The annotation that selects the address space of a pool object, or of the pools in a namespace.
+
+The value `default` selects the address space of pods and Services.
+"""
 
 Separation: TypeAlias = Literal["shared", "namespace", "pool"]
-"""For pools without an annotation: one space for all, one for each namespace, or one for each pool."""
+"""How pools without the annotation are separated: one space for all, one per namespace, or one per pool."""
 
 _PREFIX = "machines-"
-"""Keeps users from naming a network that has another purpose."""
+"""The prefix of the network names, which stops users from selecting a network that has another purpose."""
 _PLAIN = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
 
 
 def network_of(pool: PoolKey, item: Object | None, namespace: Object | None, separation: Separation) -> str:
     """
-    The network of the daemons for the addresses of a pool.
+    Returns the name of the daemons' network in which a pool's addresses are allocated.
 
     Args:
-        pool: A pool of the whole cluster has no namespace.
-        item: Its object, if that exists.
-        namespace: The object of its namespace, if that is known.
-        separation: The option of the controller.
+        pool: The key of the pool. Its namespace is empty if the pool is cluster-scoped.
+        item: The pool object, if it exists.
+        namespace: The pool's Namespace object, if it is known.
+        separation: The controller's setting for pools without the annotation.
     """
     if name := annotated(item) or annotated(namespace):
         if name == DEFAULT_NETWORK:
@@ -48,12 +53,16 @@ def network_of(pool: PoolKey, item: Object | None, namespace: Object | None, sep
 
 
 def annotated(item: Object | None) -> str:
-    """The space that an object names; empty if there is none."""
+    """Returns the address space in an object's annotation, or an empty string if there is none."""
     annotations: Mapping[str, str] = (item["metadata"].get("annotations") if item else None) or {}
     return annotations.get(ANNOTATION, "")
 
 
 def _hashed(hint: str, *parts: str) -> str:
-    """A valid name that people can recognise. It differs for other parts, and from all plain names."""
+    """
+    Returns a valid network name that people can recognize by `hint`.
+
+    The name is unique for `parts`, and never equals a name that is not hashed.
+    """
     digest = hashlib.sha256("\0".join(parts).encode()).hexdigest()[:12]
     return f"{_PREFIX}{'-'.join(re.findall('[a-z0-9]+', hint.lower()))[:28]}_{digest}"

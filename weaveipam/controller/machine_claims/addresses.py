@@ -1,4 +1,10 @@
-"""Reconciles the objects that say which address a claim has: IPAddresses."""
+"""
+Reconciles IPAddress objects, each of which records the address that a claim has been assigned.
+
+These *address objects* are the source of truth. The reconciler marks their addresses as used in `ClaimPools`,
+and ensures that the daemons have a matching allocation for each. It also creates and deletes the objects on
+behalf of the claim reconciler.
+"""
 
 from __future__ import annotations
 
@@ -19,21 +25,27 @@ from weaveipam.kube.informer import Key, Source, key_of
 from weaveipam.kube.workqueue import DONE, Result, RetryError
 
 AT_ONCE = 8
-"""How many addresses a new leader allocates at the same time, if the store of its daemon was lost."""
+"""The number of addresses that a new leader allocates concurrently, if its daemon has lost its store."""
 TAKEN_S = 60.0
-"""Seconds until the controller tries again to allocate an address that somebody else has."""
+"""Seconds before the controller retries the allocation of an address that is in use elsewhere."""
 CREATED_FOR = "weaveipam.io/created-for"
-"""An annotation of the objects that a controller has created: the UID of their claim at that time."""
+"""
+The annotation on address objects that a controller has created.
+
+Its value is the claim's UID at that time.
+"""
 
 
 class _Noted(NamedTuple):
+    """The pool, claim and address that an address object refers to."""
+
     pool: ClaimPool
     claim: Key
     use: UsedAddress
 
 
 class AddressReconciler:
-    """Reconciles the address objects of one contract, and finds the one of a claim."""
+    """Reconciles the address objects of one contract, and indexes them by claim."""
 
     def __init__(
         self, controller: Controller, form: ClaimFormat, pools: ClaimPools, allocations: DaemonAllocations
@@ -46,19 +58,19 @@ class AddressReconciler:
         self._allocations = allocations
         self._noted: dict[Key, _Noted] = {}
         self._of_claims: dict[Key, dict[Key, None]] = {}
-        """The objects of each claim. There should be one."""
+        """The keys of each claim's address objects, as an ordered set. There should only be one."""
         self._gone: set[str] = set()
-        """UIDs of objects that this controller has deleted, until this is seen."""
+        """The UIDs of objects that this controller has deleted, until the watch reports the deletion."""
         controller.watch(
             self.informer, self._changed, lambda item: self._gone.discard(item["metadata"]["uid"])
         )
 
     def of(self, claim: Key) -> Object | None:
         """
-        The object with the address of a claim.
+        Returns the address object of a claim, or None if it has none.
 
-        If a paused controller has created another one later, this is the one whose address is allocated,
-        or else the oldest.
+        A claim can have several if a leader that was paused has created another one. In that case, this
+        returns the object whose address is allocated, or otherwise the oldest.
         """
         keys = tuple(self._of_claims.get(claim, ()))
         if len(keys) > 1:
@@ -68,7 +80,7 @@ class AddressReconciler:
         return min(items, key=lambda item: item["metadata"]["creationTimestamp"], default=None)
 
     def has_object(self, claim: Key) -> bool:
-        """Whether a claim has an object."""
+        """Returns whether a claim has an address object."""
         return claim in self._of_claims
 
     def _changed(self, key: Key) -> None:
@@ -77,9 +89,10 @@ class AddressReconciler:
 
     def _note(self, key: Key, writer: Key | None = None) -> None:
         """
-        Notes the state of an object at once, so that no other claim gets its address.
+        Updates the indexes and the pool for an address object, so that no other claim gets its address.
 
-        Enqueues the claims that have another address than before, except the one that has written the object.
+        Also enqueues the claims whose address has changed, except `writer`, the claim whose reconciliation
+        has just written the object.
         """
         item = self.informer.objects.get(key)
         before, now = self._noted.pop(key, None), self._read(item) if item else None
@@ -102,15 +115,18 @@ class AddressReconciler:
                 self._pools.enqueue(Claimant(self.form.name, noted.claim))
 
     def check(self, item: Object) -> None:
-        """Enqueues an object unless its address is the one allocation of its claim."""
+        """Enqueues an address object, unless its address is already its claim's only allocation."""
         if (noted := self._noted.get(key_of(item))) and not self._is_allocated(noted):
             self.queue.add(key_of(item))
 
     async def restore(self) -> None:
         """
-        Allocates the addresses of all objects that no daemon has allocated.
+        Allocates the addresses of all address objects that lack an allocation in the daemons.
 
-        Raises UnreachableError if the daemon on this host does not answer. Refusals are left to the queue.
+        Rejected allocations are left for the work queue to retry.
+
+        Raises:
+            UnreachableError: the local daemon does not respond.
         """
         missing = self.unallocated()
         for first in range(0, len(missing), AT_ONCE):
@@ -121,7 +137,7 @@ class AddressReconciler:
                     raise outcome
 
     def unallocated(self) -> list[Key]:
-        """The objects whose address is not the one allocation of their claim."""
+        """Returns the keys of the address objects whose address is not their claim's only allocation."""
         return [key for key, noted in self._noted.items() if not self._is_allocated(noted)]
 
     def _is_allocated(self, noted: _Noted) -> bool:
@@ -129,7 +145,7 @@ class AddressReconciler:
         return self._allocations.has_only(key, noted.use.ip, noted.pool.network)
 
     def _read(self, item: Object) -> _Noted | None:
-        """The pool, claim and address of an object. None: it is gone, or another program serves its pool."""
+        """Parses an address object. Returns None if it is deleted or invalid, or belongs to another IPAM."""
         pool = self._pools.find(self.form.pool_of(item))
         if pool is None or item["metadata"]["uid"] in self._gone:
             return None
@@ -141,49 +157,51 @@ class AddressReconciler:
         if item is None or noted is None:
             return DONE
         if "deletionTimestamp" in item["metadata"]:
-            self._pools.enqueue(Claimant(self.form.name, noted.claim))  # it can go if there is no claim
+            # The claim reconciler lets the object go if its claim no longer exists.
+            self._pools.enqueue(Claimant(self.form.name, noted.claim))
             return DONE
         if self.of(noted.claim) is not item:
-            return DONE  # the claim has another one, and this one ends with it
+            return DONE  # the claim uses another object, and this one is deleted together with the claim
         try:
             await self._allocate(noted)
         except TakenError as error:
             event = Event("AddressInUse", f"somebody else has {noted.use.ip}, too: {error}")
             await self._recorder.record(self.form.addresses, item, event)
-            # If a claim of another pool has the address, this one takes over at once after its deletion.
+            # If a claim in another pool has the address, retry as soon as that claim is deleted.
             return Result(TAKEN_S, [noted.pool.topic_of(noted.use.ip)])
         return DONE
 
     async def _allocate(self, noted: _Noted) -> None:
         """
-        Allocates the address of an object that was moved here, restored, or created by somebody else.
+        Allocates the address of an object that was moved here, restored, or created by someone else.
 
-        Raises TakenError if somebody else has the address.
+        Raises:
+            TakenError: the address is in use elsewhere.
         """
         key = key_for(self.form.name, noted.claim)
         await self._allocations.keep(key, noted.use.ip, noted.pool.network)
 
     async def confirm(self, item: Object, claim: Object) -> None:
         """
-        Makes sure that the status of a claim may name its object.
+        Ensures that a claim's status may refer to an address object, by allocating its address.
 
-        A duplicate from before a switch or a move may be named, because a machine uses it already.
+        A duplicate IP that predates a migration or a move is accepted, because a machine is already using it.
 
         Raises:
-            TakenError: somebody else has the address, and the duplicate would be a new one.
-            RetryError: the object is gone.
+            TakenError: the address is in use elsewhere, and publishing it would create a new duplicate.
+            RetryError: the address object no longer exists.
         """
         noted = self._require(item)
         try:
             await self._allocate(noted)
         except TakenError:
             is_new = (item["metadata"].get("annotations") or {}).get(CREATED_FOR) == claim["metadata"]["uid"]
-            # No other program gives an address twice from one pool.
+            # No other IPAM assigns an address twice from one pool, so such a duplicate cannot be an old one.
             if is_new or noted.pool.ips().count(noted.use.ip) > 1:
                 raise
 
     def ip_of(self, item: Object) -> AddressRange:
-        """The address in an object. Raises RetryError if the object is gone."""
+        """Returns the address in an address object. Raises RetryError if the object no longer exists."""
         return self._require(item).use.ip
 
     def _require(self, item: Object) -> _Noted:
@@ -193,13 +211,16 @@ class AddressReconciler:
 
     async def create(self, claim: Object, pool: ClaimPool, ip: AddressRange) -> Object | None:
         """
-        Creates the object for an address of a claim, and returns it. If the claim has one, returns that.
+        Creates and returns the address object for a claim. If it already exists, returns the existing object.
 
-        Returns None if another claim has an object of this name. Raises RetryError if it is gone already.
+        Returns None if an object with the same name belongs to another claim.
+
+        Raises:
+            RetryError: the pool has just changed, or the object has already been deleted again.
         """
         span = pool.free_list.span_of(ip)
         if span is None or pool.item is None:
-            raise RetryError  # the pool was changed just now
+            raise RetryError  # the pool has just changed
         about = claim["metadata"]
         new: Object = {
             "apiVersion": self.form.addresses.api_version,
@@ -219,21 +240,22 @@ class AddressReconciler:
             if self.form.claim_of(item) != key_of(claim):
                 return None
             if item["metadata"]["uid"] in self._gone:
-                raise RetryError from None  # it is being deleted
+                raise RetryError from None  # the object is being deleted
             self.informer.wrote(item)
         return self._wrote(item)
 
     async def complete(self, item: Object, claim: Object, pool: ClaimPool) -> Object:
         """
-        Adds the finalizer, owners and labels to an object that somebody else has created or moved.
+        Adds our finalizer, owners and labels to an address object that someone else has created or moved.
 
-        Raises RetryError if the object is gone.
+        Raises:
+            RetryError: the object no longer exists.
         """
         wanted = self._metadata(claim, pool, item["metadata"])
         return self._wrote(await self.informer.write_metadata(item, wanted))
 
     def _metadata(self, claim: Object, pool: ClaimPool, about: Object) -> dict[str, Any]:
-        """The finalizers, owners and labels of an object, with ours added."""
+        """Returns the finalizers, owners and labels of an address object, with ours added."""
         assert pool.item is not None, "the caller has checked it"
         finalizer = pool.form.address_finalizers[self.form.name]
         finalizers = about.get("finalizers") or []
@@ -242,34 +264,36 @@ class AddressReconciler:
         others = [
             owner
             for owner in about.get("ownerReferences") or ()
-            if (owner["kind"], owner["name"]) not in names  # they can have the UIDs of another API server
+            # Compare names, because a moved object can have the UIDs of another API server.
+            if (owner["kind"], owner["name"]) not in names
         ]
         labels = {**(about.get("labels") or {}), **pool.form.labels(claim)}
         return {
             "finalizers": finalizers if finalizer in finalizers else [*finalizers, finalizer],
             "ownerReferences": [*owners, *others],
-            **({"labels": labels} if labels else {}),  # the API server stores no empty ones
+            **({"labels": labels} if labels else {}),  # the API server drops an empty map
         }
 
     def _wrote(self, item: Object) -> Object:
-        """Notes an object that was written for its claim. Raises RetryError if it is gone."""
+        """Indexes an object that was just written for its claim. Raises RetryError if it no longer exists."""
         self._note(key_of(item), self.form.claim_of(item))
         if key_of(item) not in self.informer.objects:
-            raise RetryError  # the watch was faster than the answer
+            raise RetryError  # the watch reported a deletion before the response arrived
         return item
 
     def is_own(self, item: Object, form: PoolFormat) -> bool:
         """
-        Whether this controller may delete an object that has no claim.
+        Returns whether this controller may delete an address object whose claim does not exist.
 
-        An object from a backup has the finalizer and no owners. Its claim may be restored later.
+        An object that was restored from a backup has our finalizer but no owners. It must be kept, because
+        its claim may be restored later.
         """
         about = item["metadata"]
         has_finalizer = form.address_finalizers[self.form.name] in (about.get("finalizers") or ())
         return has_finalizer and bool(about.get("ownerReferences") or "deletionTimestamp" in about)
 
     async def disown(self, claim: Key) -> None:
-        """Removes our finalizer from the object of a claim, so that it stays until somebody deletes it."""
+        """Removes our finalizer from a claim's address object, which then stays until someone deletes it."""
         item = self.of(claim)
         if item is not None:
             finalizer = self._noted[key_of(item)].pool.form.address_finalizers[self.form.name]
@@ -277,12 +301,13 @@ class AddressReconciler:
                 await self.informer.write_finalizer(item, finalizer, is_there=False)
 
     async def delete(self, item: Object, form: PoolFormat) -> bool:
-        """Deletes an object. Returns whether it is gone. Otherwise another program keeps it for now."""
+        """Deletes an address object. Returns False if another controller's finalizer still keeps it."""
         about = item["metadata"]
         left: Object | None = item
         with suppress(NotFoundError):
             if "deletionTimestamp" not in about:
-                # A controller that was paused must not delete what another one has created since.
+                # Delete only this version, so that a leader that was paused cannot delete an object that
+                # another leader has created since.
                 left = await self._client.delete(
                     self.form.addresses, about["name"], about["namespace"], seen=item
                 )
@@ -292,7 +317,7 @@ class AddressReconciler:
                 if left["metadata"].get("finalizers"):
                     return False
         known = self.informer.objects.get(key_of(item))
-        if known and known["metadata"]["uid"] == about["uid"]:  # otherwise the deletion was seen already
+        if known and known["metadata"]["uid"] == about["uid"]:  # otherwise the watch has already reported it
             self._gone.add(about["uid"])
         self._note(key_of(item), self.form.claim_of(item))
         return True

@@ -1,9 +1,8 @@
 """
-Decides whether users may change pools and claims.
+Validates changes to pool objects and claims for the admission webhook.
 
-It asks only the API server, so every controller can do it, not just the leader.
-
-It reads all addresses of a pool if the pool gets other settings or is deleted. Other changes cost nothing.
+Validation only needs the API server, so every replica can perform it, not just the leader. When a pool's
+settings change or the pool is deleted, its address objects are listed. Other changes need no API requests.
 """
 
 from __future__ import annotations
@@ -26,20 +25,20 @@ _CLAIMS: Mapping[str, tuple[ClaimFormat, ...]] = {
     ClusterApiClaims.name: tuple(ClusterApiClaims(version) for version in VERSIONS),
     Metal3Claims.name: (Metal3Claims(),),
 }
-"""By the names of formats, in all versions that the API server may have. The preferred one is the first."""
+"""The claim formats of each contract, one for each supported API version, the preferred one first."""
 
 ALLOWED = Decision()
 
 
 class AdmissionReviews:
-    """Answers the webhook."""
+    """Decides whether the webhook allows a change to a pool object or a claim."""
 
     def __init__(self, client: Client) -> None:
-        """`client` may list the addresses of all contracts."""
+        """Creates a validator. `client` needs permission to list the address objects of all contracts."""
         self._client = client
 
     async def decide(self, request: Mapping[str, Any]) -> Decision:
-        """Decides about the `request` of an AdmissionReview."""
+        """Returns the decision for the `request` field of an AdmissionReview."""
         kind = request["kind"]["group"], request["kind"]["kind"]
         item, before = request.get("object"), request.get("oldObject")
         if form := _POOLS.get(kind):
@@ -54,7 +53,7 @@ class AdmissionReviews:
 
     async def _changed(self, form: PoolFormat, item: Object, before: Object | None) -> Decision:
         if before and item["spec"] == before["spec"]:
-            return ALLOWED  # even if it is invalid: finalizers and labels must be writable
+            return ALLOWED  # even if the spec is invalid, finalizers and labels must stay writable
         offer, error = refusals.read(form, item)
         if offer.flaws:
             error = refusals.invalid(form, item, *offer.flaws)
@@ -63,7 +62,7 @@ class AdmissionReviews:
         if before:
             old, old_error = refusals.read(form, before)
             lost = refusals.outside(offer, await self._used(form, item)) if old != offer else ()
-            if lost and not old_error:  # addresses that were outside before do not matter
+            if lost and not old_error:  # ignore addresses that were already outside the pool
                 lost = tuple(set(lost).difference(refusals.outside(old, lost)))
             if lost:
                 return Decision(refusals.missing(form, item, lost))
@@ -77,7 +76,7 @@ class AdmissionReviews:
         return Decision(refusals.needed(form, item, used)) if used else ALLOWED
 
     async def _used(self, form: PoolFormat, item: Object) -> list[AddressRange]:
-        """The addresses of all objects that refer to a pool."""
+        """Returns the addresses of all address objects that refer to a pool."""
         namespace = item["metadata"].get("namespace", "")
         wanted = form.key_of((namespace, item["metadata"]["name"]))
         ips = []
@@ -86,7 +85,7 @@ class AdmissionReviews:
                 try:
                     listing = await self._client.listing(claims.addresses, namespace or None, keep=_reduced)
                 except NotFoundError:
-                    continue  # the API server has another version, or none
+                    continue  # the API server does not serve this version
                 for address in listing.items:
                     pool = claims.pool_of(address)
                     if (pool._replace(namespace="") if form.is_global else pool) == wanted:
@@ -96,7 +95,7 @@ class AdmissionReviews:
 
 
 def _claimed(form: ClaimFormat, claim: Object, before: Object | None) -> Decision:
-    """Refuses a request for something that is no address."""
+    """Rejects a claim whose new or changed annotation requests an invalid address."""
     if before and form.requested(before) == form.requested(claim):
         return ALLOWED
     try:
@@ -107,6 +106,6 @@ def _claimed(form: ClaimFormat, claim: Object, before: Object | None) -> Decisio
 
 
 def _reduced(item: Object) -> Object:
-    """An address without everything that this module does not use."""
+    """Strips an address object to the fields that this module uses."""
     about = item["metadata"]
     return {"metadata": {"namespace": about["namespace"], "name": about["name"]}, "spec": item["spec"]}

@@ -1,4 +1,9 @@
-"""The claims that need any address of one pool, in the order of their age."""
+"""
+Orders the claims that are waiting for a free address in one pool, so that the oldest is served first.
+
+This queue is separate from the controller's work queue: it only decides whose turn it is. Claims that need a
+specific address do not wait in it.
+"""
 
 from __future__ import annotations
 
@@ -11,32 +16,36 @@ from weaveipam.kube.informer import Key
 
 
 class Claimant(NamedTuple):
-    """A claim, which may be deleted already."""
+    """The identity of a claim, which may already have been deleted."""
 
     contract: str
-    """The name of the `ClaimFormat`."""
+    """The name of the claim's `ClaimFormat`."""
     key: Key
 
 
 class Age(NamedTuple):
-    """The position of a claim in a line. Older claims have smaller ones."""
+    """The sort key of a claim in a `ClaimQueue`. Older claims sort first."""
 
     created: str
-    """In whole seconds, as the API server writes it."""
+    """The creation timestamp, which only has a resolution of one second."""
     version: int
-    """Orders the claims of one second: the version in which this controller first saw the claim."""
+    """The resource version at which this controller first saw the claim. It breaks ties within one second."""
     uid: str
     claimant: Claimant
 
     @classmethod
     def of(cls, claimant: Claimant, claim: Object) -> Age:
-        """The age of a claim object."""
+        """Returns the sort key for a claim object."""
         about = claim["metadata"]
         return cls(about["creationTimestamp"], int(about["resourceVersion"]), about["uid"], claimant)
 
 
 class ClaimQueue:
-    """A claim in the line is awake while it is in the work queue, and asleep while it waits for `wake`."""
+    """
+    The claims that are waiting for an address from one pool, oldest first.
+
+    A claim is *awake* while it is in the work queue, and *asleep* while it waits for `wake` to return it.
+    """
 
     def __init__(self) -> None:
         self.ages: dict[Claimant, Age] = {}
@@ -44,7 +53,7 @@ class ClaimQueue:
         self._asleep: list[Age] = []
 
     def join(self, age: Age) -> None:
-        """Adds a claim, which is awake. A claim that is in the line keeps its position."""
+        """Adds a claim as awake. A claim that is already queued keeps its position."""
         before = self.ages.get(age.claimant)
         if before is None or before.uid != age.uid:
             self.leave(age.claimant)
@@ -52,25 +61,31 @@ class ClaimQueue:
             insort(self._all, age)
 
     def leave(self, claimant: Claimant) -> None:
-        """Removes a claim if it is in the line."""
+        """Removes a claim if it is queued."""
         if age := self.ages.pop(claimant, None):
             _discard(self._all, age)
             _discard(self._asleep, age)
 
     def sleep(self, claimant: Claimant) -> None:
-        """Lets `wake` return a claim if it is in the line."""
+        """Marks a queued claim as asleep, so that `wake` can return it."""
         if age := self.ages.get(claimant):
             _discard(self._asleep, age)
             insort(self._asleep, age)
 
     def wake(self, free: int, served: Iterable[Claimant]) -> Claimant | None:
-        """The oldest sleeping claim, if older ones leave one of `free` addresses. `served` as in `before`."""
+        """
+        Wakes and returns the oldest sleeping claim, or returns None if no address is left for it.
+
+        Args:
+            free: The number of free addresses in the pool. Older claims get them first.
+            served: The claims that have already chosen an address, and so need no free one.
+        """
         if self._asleep and self.before(self._asleep[0], served) < free:
             return self._asleep.pop(0).claimant
         return None
 
     def before(self, age: Age, served: Iterable[Claimant]) -> int:
-        """How many older claims need a free address. Those in `served` have chosen theirs."""
+        """Returns how many older claims still need a free address. Claims in `served` already have one."""
         return bisect_left(self._all, age) - sum(self.ages.get(claimant, age) < age for claimant in served)
 
 

@@ -1,7 +1,8 @@
 """
-The contract of Cluster API: IPAddressClaims and IPAddresses, and the pools of its in-cluster provider.
+The Cluster API contract: IPAddressClaims, IPAddresses, and the pools of the in-cluster IPAM provider.
 
-All of them are in the API group `ipam.cluster.x-k8s.io`.
+All of these kinds are in the API group `ipam.cluster.x-k8s.io`. See `contract` for the interfaces that this
+module implements.
 """
 
 from __future__ import annotations
@@ -38,11 +39,11 @@ GROUP = "ipam.cluster.x-k8s.io"
 CLAIMS = Kind("ipaddressclaims", GROUP, "v1beta2", "IPAddressClaim")
 ADDRESSES = Kind("ipaddresses", GROUP, "v1beta2", "IPAddress")
 VERSIONS = ("v1beta2", "v1beta1")
-"""Of claims and addresses, the preferred one first."""
+"""The supported API versions of claims and addresses, the preferred one first."""
 COUNT_MAX = 2**63 - 1
-"""The largest count in a status. Larger ones are shown as this one."""
+"""The largest count that a status can hold. Larger counts are capped at this value."""
 BLOCK_LENGTH = 64
-"""The prefix length of the blocks of a prefix pool that names none."""
+"""The default prefix length of the blocks in a prefix pool."""
 
 _REASONS = {ClaimProblem.EXHAUSTED: "PoolExhausted", ClaimProblem.POOL_MISSING: "PoolNotReady"} | {
     ClaimProblem.POOL_NOT_READY: "PoolNotReady"
@@ -50,27 +51,27 @@ _REASONS = {ClaimProblem.EXHAUSTED: "PoolExhausted", ClaimProblem.POOL_MISSING: 
 
 
 class ClusterApiClaims(ClaimFormat):
-    """Claims of Cluster API. Pools of any API group can serve them."""
+    """Cluster API's IPAddressClaims and IPAddresses. A claim can refer to a pool in any API group."""
 
     name = "cluster-api"
 
     def __init__(self, version: str = VERSIONS[0]) -> None:
-        """`version` is one of VERSIONS."""
+        """Creates the format for one of the API versions in VERSIONS."""
         self.claims = Kind(CLAIMS.plural, GROUP, version, CLAIMS.name)
         self.addresses = Kind(ADDRESSES.plural, GROUP, version, ADDRESSES.name)
 
-    def pool_of(self, item: Object) -> PoolKey:  # noqa: D102 - as in the base class
-        reference = (item.get("spec") or {}).get("poolRef") or {}  # v1beta1 allows to leave out `spec`
+    def pool_of(self, item: Object) -> PoolKey:
+        reference = (item.get("spec") or {}).get("poolRef") or {}  # `spec` is optional in v1beta1
         group, kind, name = (reference.get(key) or "" for key in ("apiGroup", "kind", "name"))
         return PoolKey(group, kind, item["metadata"]["namespace"], name)
 
-    def claim_of(self, address: Object) -> Key:  # noqa: D102 - as in the base class
+    def claim_of(self, address: Object) -> Key:
         return address["metadata"]["namespace"], address["spec"]["claimRef"]["name"]
 
-    def cluster_of(self, claim: Object) -> str:  # noqa: D102 - as in the base class
+    def cluster_of(self, claim: Object) -> str:
         return claim["spec"].get("clusterName") or super().cluster_of(claim)
 
-    def spec(self, claim: Object, pool: PoolKey, ip: AddressRange, span: Span) -> dict[str, Any]:  # noqa: D102 - as in the base class
+    def spec(self, claim: Object, pool: PoolKey, ip: AddressRange, span: Span) -> dict[str, Any]:
         return {
             "claimRef": {"name": claim["metadata"]["name"]},
             "poolRef": {"apiGroup": pool.group, "kind": pool.kind, "name": pool.name},
@@ -79,19 +80,19 @@ class ClusterApiClaims(ClaimFormat):
             **({"gateway": span.gateway} if span.gateway else {}),
         }
 
-    def served(self, claim: Object, address: Object) -> dict[str, Any]:  # noqa: D102 - as in the base class
+    def served(self, claim: Object, address: Object) -> dict[str, Any]:
         message = f"the claim has {address['spec']['address']}"
         ready = Condition("Ready", is_true=True, reason="Allocated", message=message)
         return {**self._status(claim, ready), "addressRef": {"name": address["metadata"]["name"]}}
 
-    def failed(self, claim: Object, failure: ClaimFailure) -> dict[str, Any]:  # noqa: D102 - as in the base class
+    def failed(self, claim: Object, failure: ClaimFailure) -> dict[str, Any]:
         reason = _REASONS.get(failure.problem, "AllocationFailed")
         ready = Condition("Ready", is_true=False, reason=reason, message=failure.message)
         return self._status(claim, ready)
 
     def _status(self, claim: Object, ready: Condition) -> dict[str, Any]:
         conditions = with_conditions(claim, ready)
-        if self.claims.version == "v1beta1":  # its conditions have a severity, and no generation
+        if self.claims.version == "v1beta1":  # v1beta1 conditions have a severity, but no generation
             for condition in conditions:
                 condition.pop("observedGeneration", None)
                 if condition["type"] == ready.type and not ready.is_true:
@@ -102,19 +103,19 @@ class ClusterApiClaims(ClaimFormat):
 
 
 class _ClusterApiPool(PoolFormat):
-    """The base of all pools of the in-cluster provider."""
+    """The base class for the pool kinds of the in-cluster provider."""
 
     finalizer = f"{GROUP}/ProtectPool"
     unguarded = f"{GROUP}/skip-validate-delete-webhook"
 
     def __init__(self, kind: str) -> None:
-        """`kind` is the name of the kind, such as InClusterIPPool."""
+        """Creates the format for the kind with the given name, such as InClusterIPPool."""
         self.kind = Kind(f"{kind.lower()}s", GROUP, "v1alpha2", kind)
         self.claim_finalizers = {ClusterApiClaims.name: f"{GROUP}/ReleaseAddress"}
         self.address_finalizers = {ClusterApiClaims.name: f"{GROUP}/ProtectAddress"}
         self.is_global = kind.startswith("Global")
 
-    def status(self, item: Object, counts: Counts, now: datetime) -> dict[str, Any]:  # noqa: ARG002 - as in the base
+    def status(self, item: Object, counts: Counts, now: datetime) -> dict[str, Any]:  # noqa: ARG002 - as in the base class
         numbers = {
             "total": counts.total,
             "used": counts.used,
@@ -129,9 +130,9 @@ class _ClusterApiPool(PoolFormat):
 
 
 class AddressPool(_ClusterApiPool):
-    """InClusterIPPool and GlobalInClusterIPPool: each claim gets the lowest free address."""
+    """InClusterIPPool and GlobalInClusterIPPool, which assign the lowest free address to each claim."""
 
-    def read(self, item: Object) -> Offer:  # noqa: D102 - as in the base class
+    def read(self, item: Object) -> Offer:
         spec = item["spec"]
         family, ranges = _ranges_of("addresses", spec.get("addresses") or ())
         length = int(spec.get("prefix", -1))
@@ -145,8 +146,8 @@ class AddressPool(_ClusterApiPool):
             never += _ranges_of("excludedAddresses", spec["excludedAddresses"], family)[1]
         if spec.get("gateway"):
             never += _ranges_of("gateway", [spec["gateway"]], family)[1]
-        # Networks of one or two addresses have neither a network address nor a broadcast address.
-        if not spec.get("allocateReservedIPAddresses") and network.size > 2:  # noqa: PLR2004 - as above
+        # A subnet with only one or two addresses has neither a network address nor a broadcast address.
+        if not spec.get("allocateReservedIPAddresses") and network.size > 2:  # noqa: PLR2004 - see the comment above
             never.append(Range(network.start, network.start + 1))
             if family is Family.V4:
                 never.append(Range(network.stop - 1, network.stop))
@@ -155,11 +156,11 @@ class AddressPool(_ClusterApiPool):
 
 
 class PrefixPool(_ClusterApiPool):
-    """InClusterPrefixPool and GlobalInClusterPrefixPool: each claim gets the lowest free block of IPv6."""
+    """InClusterPrefixPool and GlobalInClusterPrefixPool, which assign the lowest free IPv6 block."""
 
     gives_blocks = True
 
-    def read(self, item: Object) -> Offer:  # noqa: D102 - as in the base class
+    def read(self, item: Object) -> Offer:
         spec = item["spec"]
         length = int(spec.get("allocationPrefixLength") or BLOCK_LENGTH)
         if not 0 < length <= Family.V6.bits:
@@ -180,7 +181,7 @@ class PrefixPool(_ClusterApiPool):
         never: Sequence[Range] = ()
         if spec.get("excludedPrefixes"):
             _, excluded = _ranges_of("excludedPrefixes", spec["excludedPrefixes"], Family.V6)
-            # A block with a single excluded address is never allocated.
+            # A block is never allocated if even one of its addresses is excluded.
             size = 1 << (Family.V6.bits - length)
             never = [
                 Range(addresses.start - addresses.start % size, -(-addresses.stop // size) * size)
@@ -210,9 +211,13 @@ def _ranges_of(
     field: str, texts: Iterable[str], only: Family | None = None
 ) -> tuple[Family, tuple[Range, ...]]:
     """
-    The addresses of a field, sorted and disjoint, and their family.
+    Parses the entries of a spec field, and returns their family and their sorted, disjoint ranges.
 
-    Entries are addresses, CIDRs, which may have host bits, or `FIRST-LAST`.  Raises ValueError.
+    Each entry is an address, a CIDR (which may have host bits set), or `FIRST-LAST`.
+
+    Raises:
+        ValueError: there are no entries, an entry is invalid, the families are mixed, or the family is not
+            `only`.
     """
     found: dict[Family, list[Range]] = {}
     for text in texts:
@@ -236,7 +241,7 @@ def _ranges_of(
 
 
 def _around(address: int, family: Family, length: int) -> Range:
-    """The network of this prefix length around an address. Raises ValueError if the length is too large."""
+    """Returns the subnet that contains an address. Raises ValueError if the prefix length is too large."""
     if length > family.bits:
         raise ValueError(f"an IPv{family} address has no prefix of length {length}")
     size = 1 << (family.bits - length)

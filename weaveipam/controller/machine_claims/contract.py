@@ -1,8 +1,10 @@
 """
-The interface for reading and writing the objects of a contract.  `reconciler` does the rest, for all of them.
+The interfaces that hide the differences between claim APIs, so that one reconciler can serve them all.
 
-A contract has two parts. `ClaimFormat` is about claims and addresses, `PoolFormat` about pools. One kind of
-claims can use pools of several contracts, and one pool can serve several kinds of claims.
+A *contract* is the API of one system, such as Cluster API or Metal3. It has two parts: a `ClaimFormat` reads
+and writes claims and their address objects, and a `PoolFormat` reads and writes pool objects. The parts are
+separate because one kind of claim can use the pools of several contracts, and one pool can serve several
+kinds of claims.
 """
 
 from __future__ import annotations
@@ -21,116 +23,124 @@ from weaveipam.kube.workqueue import Topic
 
 CLUSTER_LABEL = "cluster.x-k8s.io/cluster-name"
 PAUSED = "cluster.x-k8s.io/paused"
-"""An annotation. Its value has no meaning."""
+"""The annotation that pauses the reconciliation of an object. Its value is ignored."""
 
 MOVED = "clusterctl.cluster.x-k8s.io/delete-for-move"
-"""An annotation of objects that `clusterctl move` has created elsewhere, and deletes here."""
+"""The annotation on objects that `clusterctl move` has copied elsewhere and is deleting here."""
 
 _PREFIX = "claim/"
-"""Of the daemon's keys for claims."""
+"""The prefix of the allocation keys for claims."""
 
 REQUESTED = "ipAddress"
-"""The annotation of Metal3 for claims that need a certain address."""
+"""Metal3's annotation with which a claim requests a specific address."""
 
 
 class PoolKey(NamedTuple):
-    """The reference of a claim or an address to a pool object."""
+    """A reference to a pool object, as found in a claim or an address object."""
 
     group: str
     kind: str
     namespace: str
-    """That of the claim. It is ignored if the pool belongs to the whole cluster."""
+    """The namespace of the claim. It is ignored if the pool is cluster-scoped."""
     name: str
 
 
 class ClaimProblem(Enum):
-    """The reasons for a claim to have no address."""
+    """The reasons why a claim has no address."""
 
     POOL_MISSING = auto()
     POOL_NOT_READY = auto()
-    """It is being deleted, its settings are wrong, or the cluster has not taken its addresses yet."""
+    """The pool is being deleted or is invalid, or the daemons have not accepted its addresses yet."""
     EXHAUSTED = auto()
     INVALID_REQUEST = auto()
-    """The claim asks for something that is no address."""
+    """The claim requests something that is not a valid address."""
     REQUEST_CONFLICT = auto()
-    """The claim asks for another address than the pool keeps for it."""
+    """The claim requests a different address from the one that the pool has preallocated for it."""
     IN_USE = auto()
-    """The address that the claim asks for, or that the pool keeps for it."""
+    """The requested or preallocated address is in use."""
     OUT_OF_RANGE = auto()
-    """As above: the address is not in the pool."""
+    """The requested or preallocated address is not in the pool."""
     NAME_TAKEN = auto()
-    """The name of the address object."""
+    """Another claim's address object already has the required name."""
     OBJECT_REFUSED = auto()
-    """The API server does not accept the address object, for example because of its name or of a quota."""
+    """The API server rejected the address object, for example because of its name or a quota."""
     FAILED = auto()
-    """The daemon has refused."""
+    """The daemon rejected the allocation."""
 
 
 class ClaimFailure(NamedTuple):
-    """The outcome for a claim that gets no address now."""
+    """The outcome for a claim that cannot get an address at the moment."""
 
     problem: ClaimProblem
     message: str
-    """A sentence for people."""
+    """A human-readable explanation."""
     wait_for: Sequence[Topic] = ()
-    """Changes that can help."""
+    """The topics of changes that may resolve the problem. The claim is retried when one of them is woken."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Offer:
-    """The addresses that a pool object offers, and its settings for them."""
+    """The parsed spec of a pool object: the addresses that it offers, and how it assigns them."""
 
     spans: Sequence[Span]
-    """In the order in which they are used up."""
+    """The pool's addresses, in the order in which they are used."""
     block: int = 1
-    """How many addresses each claim gets, a power of two."""
+    """The number of addresses that each claim gets, a power of two."""
     is_random: bool = False
-    """Whether claims get a random address of the first span that has one. Otherwise the lowest one."""
+    """Whether claims get a random address from the first span with a free one, instead of the lowest."""
     kept: Mapping[str, AddressRange] = field(default_factory=dict)
-    """Addresses that only the claim with this name gets."""
+    """The preallocated addresses, by the name of the only claim that can get each."""
     flaws: tuple[str, ...] = ()
-    """Sentences about wrong settings. The pool works without these settings."""
+    """Messages about invalid settings. The pool ignores those settings, and otherwise works."""
     notes: tuple[str, ...] = ()
-    """Sentences about settings that may surprise the user, but are allowed."""
+    """Warnings about settings that are allowed, but may surprise the user."""
     grace_s: float = 0.0
-    """Seconds from the deletion of a claim until another one can have its address."""
+    """Seconds after a claim's deletion before its address can be reused."""
 
 
 class Counts(NamedTuple):
-    """The holders of a pool's addresses."""
+    """The usage of a pool, for its status."""
 
     total: int
-    """For how many claims the pool has addresses."""
+    """The number of claims that the pool can serve."""
     used: int
-    """How many address objects refer to the pool."""
+    """The number of address objects that refer to the pool."""
     outside: int
-    """How many of these have an address that is not in the pool."""
+    """How many of those objects have an address outside the pool."""
     holders: Callable[[], Mapping[str, str]]
-    """All addresses in use by the name of their claim, sorted. The cost grows with their number."""
+    """
+    Returns all used addresses by claim name, sorted.
+
+    It is lazy because its cost grows with their number.
+    """
     shared: int = 0
-    """How many more addresses of the pool are in use through other pools."""
+    """The number of the pool's addresses that are in use only through other, overlapping pools."""
 
 
 class ClaimFormat(ABC):
-    """Claims and addresses of one API group."""
+    """Reads and writes the claims and address objects of one API group."""
 
     name: str
-    """A part of the daemon's keys. It never changes."""
+    """The name of the contract. It is part of the allocation keys, so it must never change."""
     claims: Kind
     addresses: Kind
     needs_cluster: bool = True
-    """Whether a claim waits while the Cluster that it names does not exist."""
+    """Whether a claim has to wait until the Cluster that it refers to exists."""
 
     @abstractmethod
     def pool_of(self, item: Object) -> PoolKey:
-        """The pool that a claim or an address refers to. It may not exist."""
+        """Returns the pool that a claim or an address object refers to. The pool may not exist."""
 
     @abstractmethod
     def claim_of(self, address: Object) -> Key:
-        """Namespace and name of the claim that an address belongs to. The claim may not exist."""
+        """Returns the namespace and name of the claim that an address object belongs to. It may not exist."""
 
     def ip_of(self, address: Object, pool: PoolFormat) -> AddressRange | None:
-        """The address in an object, or its block if the pool gives blocks. None: it is invalid."""
+        """
+        Returns the address in an address object, or None if it is invalid.
+
+        If the pool assigns blocks, the result is the whole block.
+        """
         spec = address["spec"]
         try:
             return AddressRange.of(spec["address"], (spec.get("prefix") or 0) if pool.gives_blocks else None)
@@ -138,127 +148,139 @@ class ClaimFormat(ABC):
             return None
 
     def requested(self, claim: Object) -> str:
-        """The address that a claim asks for with an annotation; empty for any."""
+        """Returns the address that a claim's annotation requests, or an empty string if any will do."""
         return str((claim["metadata"].get("annotations") or {}).get(REQUESTED, ""))
 
     def cluster_of(self, claim: Object) -> str:
-        """The name of the Cluster that a claim belongs to; empty if there is none."""
+        """Returns the name of the Cluster that a claim belongs to, or an empty string if there is none."""
         return label_of(claim, CLUSTER_LABEL)
 
     @abstractmethod
     def spec(self, claim: Object, pool: PoolKey, ip: AddressRange, span: Span) -> dict[str, Any]:
-        """The `spec` of the address object for a claim."""
+        """Returns the `spec` for a claim's address object."""
 
     @abstractmethod
     def served(self, claim: Object, address: Object) -> dict[str, Any]:
-        """The `status` of a claim that has an address."""
+        """Returns the `status` for a claim that has an address."""
 
     @abstractmethod
     def failed(self, claim: Object, failure: ClaimFailure) -> dict[str, Any]:
-        """The `status` of a claim that waits for an address."""
+        """Returns the `status` for a claim that could not get an address."""
 
 
 class PoolFormat(ABC):
-    """One kind of pool objects."""
+    """Reads and writes one kind of pool object."""
 
     kind: Kind
     is_global: bool = False
-    """Whether its objects belong to the whole cluster, and have no namespace."""
+    """Whether the pool objects are cluster-scoped."""
     finalizer: str
-    """Of pools: keeps them until no address refers to them."""
+    """The finalizer that keeps a pool object until no address object refers to it."""
     claim_finalizers: Mapping[str, str]
     """
-    By the names of claim formats: keeps a claim until its address is free.
+    The finalizer that keeps a claim until its address is released, by the name of the claim format.
 
-    The pool serves only claims of these formats.
+    The pool only serves claims of the formats listed here.
     """
     address_finalizers: Mapping[str, str]
-    """In the same way: keeps an address object until its claim is deleted."""
+    """The finalizer that keeps an address object until its claim is deleted, by claim format name."""
     gives_blocks: bool = False
-    """Whether claims get blocks of addresses. Their size is the prefix length of the address."""
+    """
+    Whether claims get blocks instead of single addresses.
+
+    The address object's prefix is the block size.
+    """
     unguarded: str = ""
-    """An annotation. Pools without it cannot be deleted while they have addresses. Empty: all can."""
+    """
+    The annotation that allows a pool in use to be deleted.
+
+    If this is empty, deletion is always allowed.
+    """
     lists_holders: bool = False
-    """Whether the status has the names of all claims with an address. Large ones are written less often."""
+    """Whether the status lists every claim that has an address. If so, a large pool is updated less often."""
     waits_for_others: bool = False
-    """Whether a deleted claim keeps its address while it has finalizers of other programs."""
+    """Whether a deleted claim keeps its address until other controllers have removed their finalizers."""
 
     @abstractmethod
     def read(self, item: Object) -> Offer:
         """
-        Reads a pool object.
+        Parses a pool object.
 
         Raises:
-            ValueError: the settings are wrong. The message says which, and what to do.
+            ValueError: the settings are invalid. The message says which ones, and how to fix them.
         """
 
     @abstractmethod
     def status(self, item: Object, counts: Counts, now: datetime) -> dict[str, Any]:
-        """The `status` of a pool object."""
+        """Returns the `status` for a pool object."""
 
-    def cluster_of(self, item: Object) -> str:  # noqa: ARG002 - for other contracts
-        """The name of the Cluster whose pause also stops this pool; empty if there is none."""
+    def cluster_of(self, item: Object) -> str:  # noqa: ARG002 - used by subclasses
+        """Returns the name of the Cluster that can pause this pool, or an empty string if there is none."""
         return ""
 
-    def metadata(self, item: Object, cluster: Mapping[str, Any] | None) -> dict[str, Any]:  # noqa: ARG002 - as above
+    def metadata(self, item: Object, cluster: Mapping[str, Any] | None) -> dict[str, Any]:  # noqa: ARG002 - used by subclasses
         """
-        Labels and owners that a pool object must have.
+        Returns the labels and owner references that a pool object must have.
 
         Args:
-            item: The pool.
-            cluster: An owner reference to its Cluster; None if that does not exist.
+            item: The pool object.
+            cluster: An owner reference to the pool's Cluster, or None if the Cluster does not exist.
         """
         return {}
 
-    def address_name(self, item: Object, claim: Object, ip: AddressRange) -> str:  # noqa: ARG002 - for other contracts
-        """The name of the object for an address of a pool."""
+    def address_name(self, item: Object, claim: Object, ip: AddressRange) -> str:  # noqa: ARG002 - used by subclasses
+        """Returns the name for the address object that assigns `ip` from the pool `item` to a claim."""
         return str(claim["metadata"]["name"])
 
     def labels(self, claim: Object) -> dict[str, str]:
-        """The labels of the object for a claim's address."""
+        """Returns the labels for a claim's address object."""
         name = label_of(claim, CLUSTER_LABEL)
         return {CLUSTER_LABEL: name} if name else {}
 
     def owners(self, claims: Kind, claim: Object, pool: Object) -> list[dict[str, Any]]:
-        """The `ownerReferences` of an address object."""
+        """Returns the `ownerReferences` for an address object."""
         return [
             {**owner(claims, claim), "controller": True, "blockOwnerDeletion": True},
             {**owner(self.kind, pool), "controller": False, "blockOwnerDeletion": True},
         ]
 
     def key_of(self, key: Key) -> PoolKey:
-        """How claims refer to a pool object, which is given by its namespace and name."""
+        """Returns the reference to the pool object with the given namespace and name."""
         return PoolKey(self.kind.group, self.kind.name, *key)
 
 
 def key_for(contract: str, claim: Key) -> str:
-    """The key for a claim, given by its namespace and name."""
+    """Returns the allocation key for the claim with the given namespace and name."""
     return f"{_PREFIX}{contract}/{claim[0]}/{claim[1]}"
 
 
 def claim_for(key: str) -> tuple[str, Key]:
-    """The reverse of `key_for`."""
+    """
+    Returns the contract and the claim that an allocation key belongs to.
+
+    This is the inverse of `key_for`.
+    """
     contract, _, claim = key.removeprefix(_PREFIX).partition("/")
     namespace, _, name = claim.partition("/")
     return contract, (namespace, name)
 
 
 def label_of(item: Object, name: str) -> str:
-    """The value of a label; empty if the object does not have it."""
+    """Returns the value of a label, or an empty string if the object does not have the label."""
     return str((item["metadata"].get("labels") or {}).get(name, ""))
 
 
 def is_paused(item: Object) -> bool:
-    """Whether the annotation of an object says that controllers must leave it alone."""
+    """Returns whether an object has the annotation that tells controllers to leave it alone."""
     return PAUSED in (item["metadata"].get("annotations") or {})
 
 
 def is_moved(item: Object) -> bool:
-    """Whether an object is deleted only because it is in another management cluster now."""
+    """Returns whether an object is only being deleted because it has moved to another management cluster."""
     return MOVED in (item["metadata"].get("annotations") or {})
 
 
 def owner(kind: Kind, item: Object) -> dict[str, Any]:
-    """An entry of `ownerReferences`, without the optional fields."""
+    """Returns an owner reference to an object, without the optional fields."""
     about = item["metadata"]
     return {"apiVersion": kind.api_version, "kind": kind.name, "name": about["name"], "uid": about["uid"]}

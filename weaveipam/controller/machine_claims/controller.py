@@ -1,7 +1,8 @@
 """
-The controller of claims. It runs while their definitions are installed, and it may read them.
+Discovers which claim APIs are installed, and wires up the reconcilers for claims, addresses and pools.
 
-`deploy/claims` has both the definitions of pools and the rights.
+The controller only runs while the CRDs are installed and it has permission to read them. `deploy/claims`
+contains both the pool CRDs and the RBAC permissions.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from weaveipam.kube.objects import installed_kinds, only_identity
 from weaveipam.kube.workqueue import Topic
 
 UNBLOCK_S = 5.0
-"""Seconds until an address is tried again that somebody else than a claim had."""
+"""Seconds between retries of addresses that were in use by something other than a claim, such as a pod."""
 
 CLUSTERS = Kind("clusters", "cluster.x-k8s.io", "v1beta2", "Cluster")
 CLUSTER_VERSIONS = ("v1beta2", "v1beta1")
@@ -34,7 +35,7 @@ POOLS = (*cluster_api.POOLS, metal3.Metal3Pool())
 
 
 def register(manager: Manager, separation: address_spaces.Separation = "shared") -> None:
-    """Adds the controller. `separation` chooses the address spaces of pools without an annotation."""
+    """Registers the machine claim controller. `separation` applies to pools that specify no address space."""
 
     async def setup(controller: Controller, kinds: Mapping[Kind, Kind]) -> None:
         await MachineClaims(controller, kinds, separation).start()
@@ -43,7 +44,11 @@ def register(manager: Manager, separation: address_spaces.Separation = "shared")
 
 
 async def _installed(client: Client) -> dict[Kind, Kind]:
-    """The kinds of claims, pools and Clusters, as `installed_kinds`. Empty if claims or pools are missing."""
+    """
+    Returns the installed claim, pool and Cluster kinds, each mapped to the version to use.
+
+    The result is empty unless at least one claim kind and one pool kind are installed.
+    """
     wanted = {cluster_api.CLAIMS: cluster_api.VERSIONS, metal3.CLAIMS: (metal3.VERSION,)}
     claims = await installed_kinds(client, wanted)
     pools = claims and await installed_kinds(client, {form.kind: (form.kind.version,) for form in POOLS})
@@ -51,7 +56,7 @@ async def _installed(client: Client) -> dict[Kind, Kind]:
 
 
 class MachineClaims:
-    """Connects the reconcilers of the installed claims, addresses and pools."""
+    """Creates and connects the reconcilers for the installed kinds of claims, addresses and pools."""
 
     def __init__(
         self, controller: Controller, kinds: Mapping[Kind, Kind], separation: address_spaces.Separation
@@ -63,7 +68,7 @@ class MachineClaims:
             claim_forms.append(metal3.Metal3Claims())
         pool_forms = [form for form in POOLS if form.kind in kinds]
         clusters = controller.informer(Source(kinds[CLUSTERS], _cluster)) if CLUSTERS in kinds else None
-        # COMPAT(0.1.0, stored): its role, which an operator may have kept, cannot list namespaces.
+        # COMPAT(0.1.0, stored): an operator may have kept that release's role, which cannot list namespaces.
         self._namespaces = controller.informer(ALL_NAMESPACES, optional=True)
         self._controller = controller
         self._separation = separation
@@ -89,17 +94,21 @@ class MachineClaims:
         controller.every(RESYNC_S, self._resync)
 
     async def start(self) -> None:
-        """Reads all objects, and has the daemons allocate their addresses. The queues start after this."""
+        """
+        Reads all objects and allocates their addresses in the daemons.
+
+        The queues only start afterwards.
+        """
         await self._controller.synced()
         for reconciler in self._pool_objects.values():
             reconciler.read_all()
         for pool in tuple(self._pools.all.values()):
-            if pool.item is None:  # a backup can restore addresses before their pool
+            if pool.item is None:  # a backup can restore address objects before their pool
                 self._locate(pool, None)
         await self._controller.insist(self._allocations.refresh_pools)  # the daemon may be starting
         try:
             await self._allocations.sync_pools()
-        except DaemonError as error:  # the claims of other pools must not wait for one that is refused
+        except DaemonError as error:  # one rejected pool must not block the claims of the others
             self._controller.manager.log.daemon_failed(error)
         await self._controller.insist(self._restore)
 
@@ -112,10 +121,10 @@ class MachineClaims:
     async def _resync(self) -> None:
         await self._allocations.refresh()
         self._enqueue_differences()
-        await self._allocations.sync_pools()  # the pool can lose addresses that were in use before
+        await self._allocations.sync_pools()  # the pools can now drop addresses that used to be in use
 
     def _enqueue_differences(self) -> None:
-        """Has allocations without an object reconciled, and objects without an allocation."""
+        """Enqueues allocations that have no address object, and address objects that have no allocation."""
         for contract, claim in map(claim_for, self._allocations.by_key):
             if contract in self._addresses and self._addresses[contract].of(claim) is None:
                 self._enqueue(Claimant(contract, claim))
@@ -137,12 +146,12 @@ class MachineClaims:
         self._pool_objects[pool.key.kind].count_later(pool)
 
     def _namespace_changed(self, namespace: Key) -> None:
-        """It may name another address space."""
+        """Enqueues the pools in a namespace, because its annotation may select a different address space."""
         for reconciler in self._pool_objects.values():
             reconciler.queue.add_all(key for key in reconciler.informer.objects if key[0] == namespace[1])
 
     def _locate(self, pool: ClaimPool, item: Object | None) -> None:
-        """Puts a pool into its address space. The daemons then allocate its addresses there."""
+        """Moves a pool to its address space, and enqueues its address objects to be allocated there."""
         namespace = self._namespaces.objects.get(("", pool.key.namespace))
         network = address_spaces.network_of(pool.key, item, namespace, self._separation)
         if network != pool.network:
@@ -152,6 +161,6 @@ class MachineClaims:
 
 
 def _cluster(item: Object) -> Object:
-    """A Cluster with only its identity, and the fields that pause it."""
+    """Strips a Cluster to its identity and the fields that can pause it."""
     about = {**only_identity(item)["metadata"], "annotations": item["metadata"].get("annotations")}
     return {"metadata": about, "spec": {"paused": (item.get("spec") or {}).get("paused")}}

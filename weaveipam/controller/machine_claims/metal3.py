@@ -1,11 +1,12 @@
 """
-The objects of Metal3's IP address manager: IPPool, IPClaim and IPAddress.
+The contract of Metal3's IP address manager: IPPool, IPClaim and IPAddress.
 
-A pool also serves claims of Cluster API.  Differences from Metal3, which its users have asked for:
+An IPPool also serves Cluster API claims. This implementation differs from Metal3's in three ways that
+Metal3's users have asked for:
 
-- A claim that got no address is tried again when one may be free.
-- A pre-allocated address belongs to its claim in every spelling, such as `fd00::05` for `fd00::5`.
-- A range that is wrong does not keep claims from the addresses of the others.
+- A claim that could not get an address is retried when one may have become free.
+- A preallocated address is recognized however it is spelled, such as `fd00::05` for `fd00::5`.
+- An invalid range does not stop claims from getting addresses from the pool's other ranges.
 """
 
 from __future__ import annotations
@@ -36,13 +37,17 @@ CLAIMS = Kind("ipclaims", GROUP, VERSION, "IPClaim")
 ADDRESSES = Kind("ipaddresses", GROUP, VERSION, "IPAddress")
 
 PROVIDER_LABEL, PROVIDER = "cluster.x-k8s.io/provider", "ipam-metal3"
-"""Of pools that belong to a Cluster."""
+"""The label, and its value, for pools that belong to a Cluster."""
 
 _OPEN_LENGTHS = {Family.V4: 24, Family.V6: 64}
-"""A range without an end ends with the network of this prefix length, or of its own if that is larger."""
+"""
+The default prefix lengths for a range that has neither an end nor a subnet.
+
+Such a range extends to the end of the subnet with this length, or of its own subnet if that is larger.
+"""
 
 _RANDOM_MAX = 2**63 - 1
-"""Addresses in one range of a pool with random addresses."""
+"""The maximum number of addresses in one range of a pool that allocates randomly."""
 
 _MESSAGES = {
     ClaimProblem.EXHAUSTED: "Exhausted IP Pools",
@@ -53,11 +58,11 @@ _MESSAGES = {
     ClaimProblem.FAILED: "Failed to create associated IPAddress object",
     ClaimProblem.OBJECT_REFUSED: "Failed to create associated IPAddress object",
 }
-"""The messages of Metal3. Programs of its users may look for it."""
+"""Metal3's own error messages, which are kept because its users' tools may search for them."""
 
 
 class Metal3Claims(ClaimFormat):
-    """IPClaims and IPAddresses."""
+    """Metal3's IPClaims and IPAddresses."""
 
     name = "metal3"
     claims = CLAIMS
@@ -65,15 +70,19 @@ class Metal3Claims(ClaimFormat):
     needs_cluster = False
 
     def pool_of(self, item: Object) -> PoolKey:
-        """The pool in the object's own namespace. Metal3 also ignores another namespace in the reference."""
+        """
+        Returns the pool in the object's own namespace.
+
+        Like Metal3, it ignores the reference's namespace.
+        """
         return PoolKey(GROUP, POOLS.name, item["metadata"]["namespace"], _name(item, "pool"))
 
     def claim_of(self, address: Object) -> Key:
-        """Namespace and name of the claim."""
+        """Returns the namespace and name of the claim that an IPAddress belongs to."""
         return address["metadata"]["namespace"], _name(address, "claim")
 
     def spec(self, claim: Object, pool: PoolKey, ip: AddressRange, span: Span) -> dict[str, Any]:
-        """The address with the settings of its range."""
+        """Returns the `spec` for an IPAddress, which includes the settings of the address's range."""
         space = claim["metadata"]["namespace"]
         settings = {"prefix": span.prefix_length, "gateway": span.gateway, "dnsServers": list(span.dns)}
         return {
@@ -83,22 +92,22 @@ class Metal3Claims(ClaimFormat):
             **{key: value for key, value in settings.items() if value},
         }
 
-    def served(self, claim: Object, address: Object) -> dict[str, Any]:  # noqa: ARG002 - as in the base
-        """A reference to the address object. Metal3's machines would take an empty error for a failure."""
+    def served(self, claim: Object, address: Object) -> dict[str, Any]:  # noqa: ARG002 - as in the base class
+        """Returns a status with only the address. Metal3 machines treat even an empty error as a failure."""
         about = address["metadata"]
         return {"address": {"name": about["name"], "namespace": about["namespace"]}}
 
     def failed(self, claim: Object, failure: ClaimFailure) -> dict[str, Any]:
-        """The reason. Metal3's machines show it, and look again later."""
+        """Returns a status with an error message. Metal3 machines display it, and check again later."""
         problem = failure.problem
         if problem is ClaimProblem.OUT_OF_RANGE and self.requested(claim):
-            problem = ClaimProblem.IN_USE  # the other message is about pre-allocated addresses
+            problem = ClaimProblem.IN_USE  # the OUT_OF_RANGE message is about preallocated addresses
         known = _MESSAGES.get(problem)
         return {"errorMessage": f"{known}: {failure.message}" if known else failure.message}
 
 
 class Metal3Pool(PoolFormat):
-    """IPPools."""
+    """Metal3's IPPool kind."""
 
     kind = POOLS
     finalizer = "ippool.ipam.metal3.io"
@@ -114,7 +123,11 @@ class Metal3Pool(PoolFormat):
     waits_for_others = True
 
     def read(self, item: Object) -> Offer:
-        """All ranges that have addresses. Raises ValueError if there are only wrong ones."""
+        """
+        Parses an IPPool, skipping invalid ranges.
+
+        Raises ValueError if it has errors and no usable range.
+        """
         spec = item["spec"]
         spans, problems, notes = _spans(spec)
         kept = dict(_kept(spec, problems))
@@ -126,7 +139,7 @@ class Metal3Pool(PoolFormat):
         return Offer(spans=spans, is_random=is_random, kept=kept, flaws=tuple(problems), notes=tuple(notes))
 
     def status(self, item: Object, counts: Counts, now: datetime) -> dict[str, Any]:
-        """The addresses in use."""
+        """Returns a status that lists the addresses in use, by claim name."""
         before = item.get("status") or {}
         indexes = dict(counts.holders())
         updated = before.get("lastUpdated") or item["metadata"]["creationTimestamp"]
@@ -135,11 +148,11 @@ class Metal3Pool(PoolFormat):
         return {"indexes": indexes, "lastUpdated": updated}
 
     def cluster_of(self, item: Object) -> str:
-        """The Cluster in the same namespace."""
+        """Returns the name of the pool's Cluster, which is in the same namespace."""
         return str((item.get("spec") or {}).get("clusterName") or "")
 
     def metadata(self, item: Object, cluster: Mapping[str, Any] | None) -> dict[str, Any]:
-        """The Cluster as an owner, so that `clusterctl move` moves the pool too."""
+        """Returns the Cluster's labels and owner reference, so that `clusterctl move` also moves the pool."""
         name = self.cluster_of(item)
         if not name:
             return {}
@@ -154,28 +167,28 @@ class Metal3Pool(PoolFormat):
         ]
         return {"labels": labels, "ownerReferences": [*owners, cluster]}
 
-    def address_name(self, item: Object, claim: Object, ip: AddressRange) -> str:  # noqa: ARG002 - as in the base
-        """The prefix and the address, such as `prefix-192-168-0-10`."""
+    def address_name(self, item: Object, claim: Object, ip: AddressRange) -> str:  # noqa: ARG002 - as in the base class
+        """Returns the pool's name prefix followed by the address, such as `prefix-192-168-0-10`."""
         address = ip.address.replace(".", "-").replace(":", "-")
         return f"{item['spec']['namePrefix']}-{address}".rstrip("-")
 
     def labels(self, claim: Object) -> dict[str, str]:
-        """All labels of the claim."""
+        """Returns all labels of the claim, which its IPAddress inherits."""
         return dict(claim["metadata"].get("labels") or {})
 
     def owners(self, claims: Kind, claim: Object, pool: Object) -> list[dict[str, Any]]:
-        """Both, without a controller."""
+        """Returns references to the pool and the claim. Neither is marked as the controller."""
         return [owner(self.kind, pool), owner(claims, claim)]
 
 
 class _EmptyRangeError(ValueError):
-    """A range has no addresses. Metal3 accepts it."""
+    """A range contains no addresses, which Metal3 accepts."""
 
 
 def _misplaced(
     spec: Mapping[str, Any], spans: Sequence[Span], kept: Mapping[str, AddressRange]
 ) -> Iterator[tuple[str, bool]]:
-    """A sentence for each wrong pre-allocated address, and whether Metal3 accepts it."""
+    """Yields a message for each duplicate or out-of-range preallocation, and whether Metal3 accepts it."""
     claims: dict[AddressRange, str] = {}
     for claim, ip in kept.items():
         text = f"preAllocations.{claim}: {ip.address}"
@@ -189,7 +202,7 @@ def _misplaced(
 
 
 def _accepts(entry: Mapping[str, Any], ip: AddressRange) -> bool:
-    """Whether Metal3 accepts a pre-allocated address because of this range, even if no claim can get it."""
+    """Returns whether Metal3 considers a preallocated address to be in a range, even if it is unusable."""
     if not any(entry.get(key) for key in ("start", "end", "subnet")):
         return False
     family, address = ip.family, ip.addresses.start
@@ -205,12 +218,12 @@ def _accepts(entry: Mapping[str, Any], ip: AddressRange) -> bool:
 
 
 def _name(item: Object, key: str) -> str:
-    """The name in a reference. Older objects may have none."""
+    """Returns the name in the reference `spec[key]`. It can be empty in older objects."""
     return str(((item.get("spec") or {}).get(key) or {}).get("name") or "")
 
 
 def _kept(spec: Mapping[str, Any], problems: list[str]) -> Iterator[tuple[str, AddressRange]]:
-    """The pre-allocated addresses. Adds those that cannot be read to the problems."""
+    """Yields each preallocation as (claim name, address), and adds the invalid ones to `problems`."""
     for claim, text in sorted((spec.get("preAllocations") or {}).items()):
         try:
             yield claim, AddressRange.of(text)
@@ -219,7 +232,7 @@ def _kept(spec: Mapping[str, Any], problems: list[str]) -> Iterator[tuple[str, A
 
 
 def _spans(spec: Mapping[str, Any]) -> tuple[list[Span], list[str], list[str]]:
-    """The ranges of a pool that have addresses, what is wrong with the others, and which ones have none."""
+    """Returns a pool's usable ranges, errors for its invalid ranges, and warnings for its empty ones."""
     spans: list[Span] = []
     problems: list[str] = []
     notes: list[str] = []
@@ -243,7 +256,7 @@ def _spans(spec: Mapping[str, Any]) -> tuple[list[Span], list[str], list[str]]:
 
 
 def _check_random(entry: Mapping[str, Any], addresses: Range) -> None:
-    """Raises ValueError for ranges that Metal3 does not accept in pools with random addresses."""
+    """Raises ValueError if Metal3 would not accept a range in a pool that allocates randomly."""
     if not entry.get("end") and not entry.get("subnet"):
         raise ValueError("end and subnet are missing. With allocationStrategy random, add one of them")
     if addresses.size > _RANDOM_MAX:
@@ -252,14 +265,14 @@ def _check_random(entry: Mapping[str, Any], addresses: Range) -> None:
 
 def _range(entry: Mapping[str, Any], length: int) -> tuple[Family, Range]:
     """
-    The addresses of one range. All of them can be given out, also the last one of a subnet and the gateway.
+    Returns the addresses of one range. All are assignable, even the gateway and the subnet's last address.
 
     Args:
-        entry: An element of `pools`.
-        length: The prefix length of its network; 0 if it is not known.
+        entry: An element of `spec.pools`.
+        length: The prefix length of the range's subnet, or 0 if it is unknown.
 
     Raises:
-        ValueError: there are none.
+        ValueError: the range is invalid or empty.
     """
     texts = {key: entry[key] for key in ("start", "end") if entry.get(key)}
     values = {key: parse_address(text) for key, text in texts.items()}
@@ -284,7 +297,11 @@ def _range(entry: Mapping[str, Any], length: int) -> tuple[Family, Range]:
 
 
 def _subnet(text: str) -> tuple[Family, int, Range]:
-    """The family, the written address and the whole network of a CIDR, which may have host bits."""
+    """
+    Parses a CIDR that may have host bits set.
+
+    Returns its family, the address as written, and the subnet.
+    """
     head, _, length = text.partition("/")
     family, address = parse_address(head)
     if not length.isdecimal() or int(length) > family.bits:

@@ -1,4 +1,9 @@
-"""Reconciles pool objects: gives their addresses to the daemons, counts these, and protects pools in use."""
+"""
+Reconciles pool objects, such as InClusterIPPools and Metal3's IPPools.
+
+The reconciler adds a pool's addresses to the daemons' pools, writes its usage to its status, and keeps it
+with a finalizer while it is in use.
+"""
 
 from __future__ import annotations
 
@@ -22,17 +27,17 @@ from weaveipam.kube.objects import (
 from weaveipam.kube.workqueue import DONE, Result, RetryError
 
 COUNT_S = 0.5
-"""Seconds from a change of the counts until the status has them. So many claims need few writes."""
+"""Seconds by which a status update is delayed, so that a burst of claims causes only a few writes."""
 HOLDERS_PER_S = 500
 """
-How many claims with an address delay a status that lists them by one more second.
+If a status lists its claims, its update is delayed by one more second for every this many claims.
 
-With 10,000 of them, an API server needs about one second for each change.
+With 10,000 claims, the API server needs about one second for each update.
 """
 
 
 class PoolReconciler:
-    """Reconciles the pool objects of one kind. `locate` puts a pool into its address space."""
+    """Reconciles the pool objects of one kind. `locate` moves a pool to its address space."""
 
     def __init__(
         self,
@@ -53,24 +58,24 @@ class PoolReconciler:
         self._clusters = clusters
         self._locate = locate
         self._moved: set[Key] = set()
-        """Objects in another address space, until the daemons have their addresses there."""
+        """Pools that have moved to another address space, until the daemons have their addresses there."""
         controller.watch(self.informer, self.queue.add)
         if clusters:
             controller.watch(clusters, self._cluster_changed)
 
     def count_later(self, pool: ClaimPool) -> None:
-        """Has the status of a pool written soon."""
+        """Schedules an update of a pool's status."""
         delay_s = COUNT_S + (len(pool.addresses) / HOLDERS_PER_S if self.form.lists_holders else 0)
         self.queue.add_after((pool.key.namespace, pool.key.name), delay_s)
 
     def read_all(self) -> None:
-        """Notes all objects at the start of the controller. The daemons may not have their addresses yet."""
+        """Loads all pool objects when the controller starts. The daemons may not have their addresses yet."""
         for key, item in self.informer.objects.items():
             self._locate(self._pool(key), item)
             self._pools.note(self._pool(key), item, *refusals.read(self.form, item))
 
     def _cluster_changed(self, cluster: Key) -> None:
-        """Enqueues the pools of a Cluster that do not have it as their owner yet."""
+        """Enqueues the pools of a Cluster that do not yet have its labels and owner reference."""
         for key, item in self.informer.objects.items():
             if (key[0], self.form.cluster_of(item)) == cluster:
                 about = item["metadata"]
@@ -78,7 +83,7 @@ class PoolReconciler:
                     self.queue.add(key)
 
     def _metadata(self, item: Object) -> dict[str, Any]:
-        """Labels and owners that an object must have."""
+        """Returns the labels and owner references that a pool object must have."""
         key = item["metadata"].get("namespace", ""), self.form.cluster_of(item)
         if self._clusters and (cluster := self._clusters.objects.get(key)):
             return self.form.metadata(item, owner(self._clusters.source.kind, cluster))
@@ -111,6 +116,7 @@ class PoolReconciler:
         offer, error = refusals.read(self.form, item)
         refusal, waits = "", None
         if offer != pool.offer or key in self._moved:
+            # The daemons must have the new addresses before claims can get them.
             pool.coming = offer
             try:
                 await self._allocations.sync_pools()
@@ -124,31 +130,36 @@ class PoolReconciler:
         is_new = offer != pool.offer
         self._pools.note(pool, item, offer, error or ("" if offer.spans else refusal))
         if is_new:
-            await self._allocations.sync_pools()  # now without the addresses that it had before
+            await self._allocations.sync_pools()  # drops the addresses that the pool no longer offers
         await self._write(pool, item, error or refusal, waits)
         if refusal:
             raise RetryError
         return DONE
 
     async def _write(self, pool: ClaimPool, item: Object, error: str, waits: Condition | None = None) -> None:
-        """Writes the counts, and whether the settings are in force, or that their change `waits`."""
+        """
+        Writes a pool's counts and Ready condition.
+
+        `waits` overrides the condition while a change is pending.
+        """
         conditions = with_conditions(item, waits or _readiness(pool, item, error))
         status = {**self.form.status(item, pool.counts(), self._clock.wall()), "conditions": conditions}
         await self.informer.write_status(item, status)
 
     async def _end(self, pool: ClaimPool, item: Object) -> Result:
-        """Removes the finalizer of a deleted pool when no address refers to it."""
+        """Removes the finalizer from a deleted pool once none of its addresses are in use."""
         self._pools.note(pool, item, error=pool.error)
         if ips := pool.ips():
             await self._write(pool, item, refusals.needed(self.form, item, ips))
-            # Nobody says when a daemon has released the last address.
+            # Deleting an address object requeues the pool, but a release in the daemon does not, so poll for
+            # that.
             return DONE if pool.addresses else Result(COUNT_S)
         await self.informer.write_finalizer(item, self.form.finalizer, is_there=False)
         return DONE
 
 
 def _readiness(pool: ClaimPool, item: Object, error: str) -> Condition:
-    """Whether claims get addresses of a pool."""
+    """Returns a pool's Ready condition, which says whether claims can get addresses from it."""
     if error:
         return Condition("Ready", is_true=False, reason="NotReady", message=error)
     if pool.offer.flaws:

@@ -1,7 +1,10 @@
 """
-All pool objects, with the addresses that are in use, and the claims that wait for one.
+The in-memory state of all pool objects: their used and free addresses, and the claims that wait for one.
 
-It is rebuilt from the objects when a controller begins to lead, and does no I/O.
+Pools in the same address space may overlap. Such pools are called *neighbours*, and an address that is used
+in one of them is also held in the free lists of the others.
+
+A new leader rebuilds this state from the Kubernetes objects. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -22,11 +25,11 @@ from weaveipam.kube.informer import Key
 from weaveipam.kube.workqueue import Topic
 
 Holder: TypeAlias = tuple[str, Key]
-"""An address object: the name of the `ClaimFormat`, and the object's namespace and name."""
+"""The identity of an address object: the name of its `ClaimFormat`, and its namespace and name."""
 
 
 class UsedAddress(NamedTuple):
-    """An address that an object has."""
+    """The address in an address object, and the claim that it belongs to."""
 
     ip: AddressRange
     claim: str
@@ -34,47 +37,53 @@ class UsedAddress(NamedTuple):
 
 
 class ClaimPool:
-    """One pool object. It can also be missing, while claims or addresses refer to it."""
+    """The state of one pool object. It also exists for a missing pool that claims or addresses refer to."""
 
     def __init__(self, form: PoolFormat, key: PoolKey) -> None:
-        """The pool object is missing, and no address refers to it."""
+        """Creates the state for a pool whose object has not been seen yet, and that has no used addresses."""
         self.form = form
         self.key = key
         self.item: Object | None = None
+        """The pool object, or None if it does not exist."""
         self.network = DEFAULT_NETWORK
-        """Its address space."""
+        """The daemons' network for the pool's address space."""
         self.offer = Offer(spans=())
         self.coming: Offer | None = None
-        """The next settings, while the daemons are told their addresses."""
+        """The pool's new settings, while their addresses are being added to the daemons."""
         self.error = ""
-        """Why the pool gives out no addresses; empty if it does."""
+        """Why the pool cannot assign addresses. Empty if it can."""
         self.free_list = FreeList()
         self.addresses: dict[Holder, UsedAddress] = {}
         self.outside = 0
-        """How many of them are not in the pool."""
+        """How many of the entries in `addresses` are outside the pool's ranges."""
         self.taking: dict[Claimant, AddressRange] = {}
-        """Addresses that claims are about to get."""
+        """The addresses that are held for claims while an allocation or a release is in progress."""
         self.blocked: dict[AddressRange, None] = {}
-        """Addresses that nobody can get from this pool now, although no object of the pool has them."""
+        """Addresses that are in use elsewhere, although no address object of this pool has them."""
         self.neighbours: dict[ClaimPool, None] = {}
-        """The other pools of its address space that have some of its addresses."""
+        """The other pools in the same address space that overlap this pool."""
         self.shared: Counter[ClaimPool] = Counter()
-        """How many addresses of this pool each of them uses. The free list holds these, too."""
+        """
+        How many of this pool's addresses each neighbour uses.
+
+        These addresses are held in the free list too.
+        """
         self.line = ClaimQueue()
+        """The claims that are waiting for a free address."""
         self.topic = Topic("pool", key)
-        """The pool has other settings, or another state."""
+        """The topic that is woken when the pool's settings or state change."""
 
     def topic_of(self, ip: AddressRange) -> Topic:
-        """The topic for one of its addresses, which is woken when the address may be free."""
+        """Returns the topic that is woken when one of the pool's addresses may have become free."""
         return Topic("address", (self.key, ip))
 
     @property
     def is_open(self) -> bool:
-        """Whether the pool gives out addresses."""
+        """Whether the pool can assign addresses."""
         return self.item is not None and "deletionTimestamp" not in self.item["metadata"] and not self.error
 
     def counts(self) -> Counts:
-        """How many addresses are in use."""
+        """Returns the pool's usage, for its status."""
 
         def holders() -> dict[str, str]:
             uses = sorted(self.addresses.values(), key=lambda use: use.claim)
@@ -87,11 +96,11 @@ class ClaimPool:
         return Counts(self.free_list.total, len(self.addresses), self.outside, holders, shared)
 
     def ips(self) -> list[AddressRange]:
-        """The addresses that its objects have, and those that its claims are about to get."""
+        """Returns the addresses of the pool's address objects, plus those in `taking`."""
         return [*(use.ip for use in self.addresses.values()), *self.taking.values()]
 
     def offers(self, ip: AddressRange) -> bool:
-        """Whether any claim of this pool could get an address now."""
+        """Returns whether an address is in the pool, free, and not preallocated."""
         return (
             bool(self.free_list.span_of(ip))
             and not self.free_list.is_held(ip)
@@ -100,7 +109,7 @@ class ClaimPool:
 
 
 class ClaimPools:
-    """All pools of all contracts."""
+    """Tracks the pools of all contracts, and wakes waiting claims when addresses become free."""
 
     def __init__(
         self,
@@ -111,31 +120,31 @@ class ClaimPools:
         chance: random.Random | None = None,
     ) -> None:
         """
-        There are no pools yet.
+        Creates an empty set of pools.
 
         Args:
-            forms: The kinds of pools.
-            enqueue: Has a claim reconciled soon.
-            wake: Gets the topics of each change.
-            counted: Gets each pool whose counts have changed.
-            chance: Chooses addresses of pools that want random ones.
+            forms: The installed pool kinds.
+            enqueue: Adds a claim to the work queue.
+            wake: Called with the topic of each change.
+            counted: Called with each pool whose usage has changed.
+            chance: The random number generator for pools that allocate randomly.
         """
         self.all: dict[PoolKey, ClaimPool] = {}
-        """They stay when their objects are deleted, because claims can refer to them."""
+        """All pools by key. A pool stays here after its object is deleted, because claims can refer to it."""
         self._forms = {(form.kind.group, form.kind.name): form for form in forms}
         self.enqueue = enqueue
         self._wake = wake
         self._counted = counted
         self._chance = chance or random.Random()
         self._used: Counter[tuple[str, AddressRange]] = Counter()
-        """The addresses of all objects, each with its network."""
+        """The number of address objects that have each address, by network and address."""
         self._lines: dict[Claimant, ClaimPool] = {}
-        """The pool in whose line each claim is."""
+        """For each waiting claim, the pool in whose queue it is."""
         self._preferred: dict[Claimant, tuple[str, AddressRange]] = {}
-        """The network and address that claims in a line request, or had before a restore."""
+        """The network and address that each waiting claim requests, or had before it was restored."""
 
     def find(self, reference: PoolKey) -> ClaimPool | None:
-        """The pool that a claim or an address refers to. None: another program serves pools of this kind."""
+        """Returns the pool that a reference points to, or None if another IPAM serves pools of that kind."""
         form = self._forms.get((reference.group, reference.kind))
         if form is None:
             return None
@@ -146,13 +155,13 @@ class ClaimPools:
 
     def note(self, pool: ClaimPool, item: Object | None, offer: Offer | None = None, error: str = "") -> None:
         """
-        Notes the present state of a pool object, and enqueues claims that may get an address now.
+        Records the current state of a pool object, and enqueues the claims that may now get an address.
 
         Args:
-            pool: The pool.
-            item: Its object; None if it is gone.
-            offer: Its settings, if they have changed.
-            error: Why the pool gives out no addresses; empty if it does.
+            pool: The pool to update.
+            item: The pool object, or None if it has been deleted.
+            offer: The pool's settings, or None to keep the current ones.
+            error: Why the pool cannot assign addresses. Empty if it can.
         """
         before = _state(pool)
         pool.item, pool.error = item, error
@@ -168,7 +177,7 @@ class ClaimPools:
         self._advance_line(pool)
 
     def move(self, pool: ClaimPool, network: str) -> None:
-        """Puts a pool with all its addresses into another address space."""
+        """Moves a pool and all of its addresses to another address space."""
         for use in pool.addresses.values():
             self._unuse(pool.network, use.ip)
             self._used[network, use.ip] += 1
@@ -178,7 +187,7 @@ class ClaimPools:
         self._advance_line(pool)
 
     def _rebuild(self, pool: ClaimPool, offer: Offer) -> None:
-        """Makes a new free list for the settings of a pool."""
+        """Applies new settings to a pool, and recomputes its free list and its neighbours."""
         ips, before = pool.ips(), pool.neighbours
         for other in before:
             del other.neighbours[pool]
@@ -202,10 +211,10 @@ class ClaimPools:
         for other in before:
             self._advance_line(other)
         for claimant in [claimant for claimant in pool.line.ages if claimant.key[1] in offer.kept]:
-            self.enqueue(claimant)  # it needs no free address
+            self.enqueue(claimant)  # it has a preallocated address now, so it need not wait
 
     def ranges(self) -> dict[str, AddressSet]:
-        """By network: all addresses of pools, and those of objects that are in no pool."""
+        """Returns all pool ranges, plus used addresses outside them, by network. The daemons need both."""
         found: dict[str, dict[Family, list[Range]]] = {}
         for pool in self.all.values():
             spans = (*pool.offer.spans, *(pool.coming.spans if pool.coming else ()))
@@ -219,7 +228,7 @@ class ClaimPools:
         }
 
     def use(self, pool: ClaimPool, holder: Holder, use: UsedAddress) -> None:
-        """Notes that an object has an address of a pool."""
+        """Records that an address object has an address from a pool."""
         self.free(pool, holder)
         pool.addresses[holder] = use
         pool.outside += pool.free_list.span_of(use.ip) is None
@@ -228,7 +237,7 @@ class ClaimPools:
         self._counted(pool)
 
     def free(self, pool: ClaimPool, holder: Holder) -> None:
-        """Notes that an address object is gone, and enqueues claims that can get the address."""
+        """Records that an address object is gone, and enqueues the claims that can get its address."""
         use = pool.addresses.pop(holder, None)
         if use is None:
             return
@@ -243,30 +252,38 @@ class ClaimPools:
             del self._used[network, ip]
 
     def next(self, pool: ClaimPool, avoid: AddressSet | None = None) -> AddressRange | None:
-        """The next free address of a pool, which no object of another pool has, and not one of `avoid`."""
+        """
+        Returns a pool's next free address, or None if there is none.
+
+        Addresses in `avoid`, and addresses that are in use through another pool, are skipped.
+        """
         while (ip := pool.free_list.next(avoid)) is not None and (pool.network, ip) in self._used:
-            self.block(pool, ip)  # the other pool no longer contains it
+            self.block(pool, ip)  # it is used through another pool, which no longer contains it
         return ip
 
     def take(self, pool: ClaimPool, claimant: Claimant, ip: AddressRange) -> None:
-        """Keeps an address for a claim until `end_take`."""
+        """Holds an address for a claim, so that no other claim gets it until `end_take` is called."""
         pool.taking[claimant] = ip
         self._hold(pool, ip)
 
     def end_take(self, pool: ClaimPool, claimant: Claimant) -> None:
-        """Ends `take`. If no object has the address by now, others can get it."""
+        """
+        Ends the hold that `take` began.
+
+        The address becomes free, unless an address object has it by now.
+        """
         ip = pool.taking.pop(claimant, None)
         if ip is not None:
             self._release(pool, ip)
 
     def block(self, pool: ClaimPool, ip: AddressRange) -> None:
-        """Marks an address as in use elsewhere. `next` skips it until `unblock`."""
+        """Marks an address as in use elsewhere, so that `next` skips it until `unblock` is called."""
         if ip not in pool.blocked:
             pool.free_list.hold(ip)
             pool.blocked[ip] = None
 
     def unblock(self) -> None:
-        """Tries the addresses again that somebody else than a claim had."""
+        """Makes blocked addresses available for another try, unless an address object has them."""
         for pool in tuple(self.all.values()):
             for ip in [ip for ip in pool.blocked if (pool.network, ip) not in self._used]:
                 del pool.blocked[ip]
@@ -275,13 +292,13 @@ class ClaimPools:
                 self._advance_line(pool)
 
     def _hold(self, pool: ClaimPool, ip: AddressRange) -> None:
-        """Holds an address in the free list of a pool, and in those of its neighbours."""
+        """Holds an address in the free lists of a pool and its neighbours."""
         pool.free_list.hold(ip)
         for other in pool.neighbours:
             self._share(other, pool, ip)
 
     def _release(self, pool: ClaimPool, ip: AddressRange) -> None:
-        """Ends `_hold`, and enqueues claims that can get the address."""
+        """Undoes `_hold`, and enqueues the claims that can get the address."""
         pool.free_list.release(ip)
         for other in pool.neighbours:
             self._unshare(other, pool, ip)
@@ -290,7 +307,7 @@ class ClaimPools:
             self._advance_line(changed)
 
     def _share(self, pool: ClaimPool, user: ClaimPool, ip: AddressRange) -> None:
-        """Notes in a pool that a neighbour uses an address."""
+        """Records in `pool` that its neighbour `user` is using an address."""
         if pool.free_list.meets(*ip):
             pool.free_list.hold(ip)
             pool.shared[user] += 1
@@ -306,8 +323,8 @@ class ClaimPools:
             self._wake(pool.topic_of(ip))
 
     def join(self, pool: ClaimPool, age: Age, preferred: AddressRange | None = None) -> None:
-        """Puts a claim into the line of a pool. The caller tries the claim soon."""
-        if self._lines.get(age.claimant, pool) is not pool:  # it was created anew for another pool
+        """Adds a claim to a pool's queue. The caller must reconcile the claim soon."""
+        if self._lines.get(age.claimant, pool) is not pool:  # the claim was recreated for another pool
             self.leave(age.claimant)
         self._lines[age.claimant] = pool
         self._preferred.pop(age.claimant, None)
@@ -316,19 +333,23 @@ class ClaimPools:
         pool.line.join(age)
 
     def leave(self, claimant: Claimant) -> None:
-        """Takes a claim out of its line, if it is in one, so that the next one has its turn."""
+        """Removes a claim from its pool's queue, if it is queued, so that the next claim gets its turn."""
         self._preferred.pop(claimant, None)
         if pool := self._lines.pop(claimant, None):
             pool.line.leave(claimant)
             self._advance_line(pool)
 
     def has_turn(self, pool: ClaimPool, claimant: Claimant, ip: AddressRange) -> bool:
-        """Whether older claims leave a free address to this one. Those of neighbours can need it, too."""
+        """
+        Returns whether a claim may take a free address, because enough remain for all older claims.
+
+        Older claims in neighbouring pools count too, if those pools also offer the address.
+        """
         age = pool.line.ages.get(claimant)
         if age is None:
-            return False  # it was deleted just now
+            return False  # the claim has just been deleted
         if (pool.network, ip) in self._preferred.values():
-            return False  # that claim is about to take it
+            return False  # the claim that prefers this address is about to take it
         competing = (pool, *(other for other in pool.neighbours if other.offers(ip)))
         return (
             sum(min(other.line.before(age, other.taking), other.free_list.free) for other in competing)
@@ -336,18 +357,22 @@ class ClaimPools:
         )
 
     def sleep(self, pool: ClaimPool, claimant: Claimant) -> None:
-        """Has a claim in the line enqueued as soon as older ones leave it a free address."""
+        """
+        Puts a queued claim to sleep.
+
+        It is enqueued again once older claims leave a free address for it.
+        """
         pool.line.sleep(claimant)
         self._advance_line(pool)
 
     def _advance_line(self, pool: ClaimPool) -> None:
-        """Enqueues those claims in the line for which the pool has free addresses."""
+        """Enqueues the sleeping claims for which the pool has free addresses."""
         while pool.is_open and (claimant := pool.line.wake(pool.free_list.free, pool.taking)):
             self.enqueue(claimant)
 
 
 def _state(pool: ClaimPool) -> tuple[object, ...]:
-    """The fields whose change wakes the topic of a pool. The counts in its status are none of them."""
+    """Returns the fields whose change wakes a pool's topic. They exclude the counts in the pool's status."""
     if pool.item is None:
         return ()
     about = pool.item["metadata"]

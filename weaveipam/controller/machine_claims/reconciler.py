@@ -1,8 +1,9 @@
 """
-Reconciles a claim, from its creation until its address is free again. It is the same for all contracts.
+Reconciles a claim from its creation until its address is released. The steps are the same for all contracts.
 
-Each step can be repeated, and begins with the objects as they are. So another controller can continue after
-any of them.
+To serve a claim, the reconciler adds a finalizer, allocates an address from the daemon, creates the address
+object, and finally writes the claim's status. A deletion undoes these steps. Each step is idempotent and
+starts from the current state of the objects, so another leader can take over after any of them.
 """
 
 from __future__ import annotations
@@ -36,15 +37,19 @@ from weaveipam.kube.objects import why_not_ready
 from weaveipam.kube.workqueue import DONE, Result, RetryError, Topic
 
 WORKERS = 8
-"""How many claims are served at the same time."""
+"""The number of claims that are reconciled concurrently."""
 TRIES_S = 20.0
-"""Seconds for which one claim tries addresses that daemons refuse. After that, other claims come first."""
+"""Seconds for which a claim keeps trying addresses that the daemons reject, before it is requeued."""
 SOON_S, LATER_S = 5.0, 60.0
-"""Seconds until a claim is tried again that the daemon refused, or whose obstacle nobody watches."""
+"""Retry delays in seconds: after the daemon has rejected a claim, and for an obstacle that is not watched."""
 POOL_S = 2.0
-"""Seconds until a claim says that its pool is missing or not ready. People often create both together."""
+"""
+Seconds before a claim reports that its pool is missing or not ready.
+
+The delay avoids a spurious error when a claim and its pool are created together.
+"""
 TURN_S = 1.0
-"""Seconds until a claim checks again whether older claims have taken the free addresses."""
+"""Seconds before a claim checks again whether older claims have taken the free addresses."""
 _RETRY_S = {
     ClaimProblem.FAILED: SOON_S,
     ClaimProblem.NAME_TAKEN: LATER_S,
@@ -52,15 +57,24 @@ _RETRY_S = {
 }
 _NO_POOL = (ClaimProblem.POOL_MISSING, ClaimProblem.POOL_NOT_READY)
 _IN_LINE = (ClaimProblem.EXHAUSTED, ClaimProblem.FAILED)
-"""A claim keeps its turn while it has one of these problems."""
+"""The problems with which a claim keeps its position in the pool's queue."""
 _OF_KUBERNETES = ("foregroundDeletion", "orphan")
-"""Finalizers that wait for the address object itself."""
+"""Kubernetes' own finalizers. They wait for the address object, so its deletion must not wait for them."""
 _NEW_KIND = "cannot find RESTMapping"
-"""An API server that checks owners refuses them with these words for 30 s after their kind was installed."""
+"""
+Part of a transient error message.
+
+An API server that checks owner references rejects them with this text for 30 s after the CRD of the owner is
+installed.
+"""
 
 
 class ClaimReconciler:
-    """Reconciles the claims of one contract. `clusters` are those of Cluster API, which can be paused."""
+    """
+    Reconciles the claims of one contract.
+
+    `clusters` contains the Cluster API Clusters, which can be paused.
+    """
 
     def __init__(
         self,
@@ -79,15 +93,19 @@ class ClaimReconciler:
         self._allocations = allocations
         self._clusters = clusters
         self._poolless: dict[Claimant, float] = {}
-        """Claims that found no pool, and when this was first so."""
+        """For each claim whose pool is missing or not ready, when that was first noticed."""
         self._moved: set[Key] = set()
-        """Claims that `clusterctl move` has deleted, until their address objects are marked."""
+        """Claims that `clusterctl move` has deleted, and whose address objects still have our finalizer."""
         self._restores = Restores()
         controller.watch(self._claims, self.queue.add, self._deleted)
         controller.report_unserved(self._claims, self._why_unserved)
 
     def _why_unserved(self, claim: Object) -> str:
-        """Why a claim has no usable address. Empty if it has one, is paused, or belongs to another IPAM."""
+        """
+        Returns why a claim has no usable address.
+
+        The result is empty if the claim has one, is paused, or belongs to another IPAM.
+        """
         failure = str((claim.get("status") or {}).get("errorMessage") or why_not_ready(claim))
         if not failure and self._addresses.has_object(key_of(claim)):
             return ""
@@ -103,9 +121,10 @@ class ClaimReconciler:
 
     def _line_up(self, key: Key) -> bool:
         """
-        Puts a claim without an address into the line of its pool, and returns whether it is there.
+        Adds a claim to its pool's queue if it needs an address, and returns whether it is queued.
 
-        This happens as the claim is enqueued. So the order of the workers does not decide who is served.
+        This is called as soon as the claim enters the work queue, so that the scheduling of the workers does
+        not determine which claim is served first.
         """
         claim = self._claims.objects.get(key)
         if claim is None or "deletionTimestamp" in claim["metadata"] or self._addresses.has_object(key):
@@ -133,7 +152,7 @@ class ClaimReconciler:
                 self._moved.discard(key)
             return await self._clear(key)
         if pool is None or self._form.name not in pool.form.claim_finalizers:
-            return DONE  # another program serves it
+            return DONE  # another IPAM serves this claim
         try:
             if paused := DONE if is_moved(claim) else await self._paused(claim, pool):
                 self._pools.leave(claimant)
@@ -141,12 +160,12 @@ class ClaimReconciler:
             if "deletionTimestamp" in claim["metadata"]:
                 return await self._end(claim, pool)
             return await self._serve(claimant, claim, pool)
-        except (InvalidError, ForbiddenError):  # other errors pass, so the claim keeps its turn
+        except (InvalidError, ForbiddenError):  # other errors are transient, so the claim keeps its turn
             self._pools.leave(claimant)
             raise
 
     async def _paused(self, claim: Object, pool: ClaimPool) -> Result | None:
-        """The result for a claim that must be left alone for now. None: it is not paused."""
+        """Returns the result for a claim that must be left alone for now, or None if it is not paused."""
         if is_paused(claim):
             return DONE
         namespace = claim["metadata"]["namespace"]
@@ -154,9 +173,9 @@ class ClaimReconciler:
         for name in sorted({own, of_pool} - {""}):
             cluster = self._clusters.get((namespace, name))
             is_needed = name == of_pool or self._form.needs_cluster
-            # Clusters can be gone before their claims.
+            # A Cluster can be deleted before its claims, so a deleted claim does not wait for it.
             is_missing = is_needed and cluster is None and "deletionTimestamp" not in claim["metadata"]
-            if is_missing:  # only an event: the contract forbids changes of the claim
+            if is_missing:  # only record an event, because the contract forbids changing the claim
                 event = Event("ClusterMissing", f"the claim waits until Cluster {name} exists")
                 await self._manager.recorder.record(self._form.claims, claim, event)
             if is_missing or _is_cluster_paused(cluster):
@@ -164,10 +183,10 @@ class ClaimReconciler:
         return Result(wait_for=[pool.topic]) if pool.item and is_paused(pool.item) else None
 
     async def _serve(self, claimant: Claimant, claim: Object, pool: ClaimPool) -> Result:
-        """Gives a claim its address, or writes why it has none."""
+        """Assigns an address to a claim, or reports why it cannot get one."""
         finalizer = pool.form.claim_finalizers[self._form.name]
         claim = await self._claims.write_finalizer(claim, finalizer, is_there=True)
-        if paused := await self._paused(claim, pool):  # the pool may have appeared, with its Cluster
+        if paused := await self._paused(claim, pool):  # the pool and its Cluster may have appeared meanwhile
             self._pools.leave(claimant)
             return paused
         if address := self._addresses.of(claimant.key):
@@ -190,9 +209,9 @@ class ClaimReconciler:
 
     async def _publish(self, claim: Object, address: Object, pool: ClaimPool, *wait_for: Topic) -> Result:
         """
-        Writes into a claim which address it has. From then on, programs use the address.
+        Writes the address to a claim's status. From then on, consumers use the address.
 
-        The README says why it is safe that another controller may lead by now.
+        The package's README explains why this is safe even if another controller has become the leader.
         """
         status, before = self._form.served(claim, address), claim.get("status") or {}
         ip = self._addresses.ip_of(address)
@@ -214,7 +233,7 @@ class ClaimReconciler:
         return Result(wait_for=wait_for)
 
     async def _fail(self, claimant: Claimant, claim: Object, failure: ClaimFailure) -> Result:
-        """Reports why a claim gets no address, and returns when to try again."""
+        """Reports why a claim cannot get an address, and returns when to retry it."""
         now = self._clock.now()
         left_s = self._poolless.setdefault(claimant, now) + POOL_S - now if failure.problem in _NO_POOL else 0
         if left_s <= 0:
@@ -232,9 +251,9 @@ class ClaimReconciler:
         self, claimant: Claimant, claim: Object, pool: ClaimPool
     ) -> Object | ClaimFailure | None:
         """
-        Allocates an address and creates its object.
+        Chooses and allocates an address for a claim, and returns the new address object or the failure.
 
-        Returns None while older claims are about to get the free addresses.
+        Returns None if the claim has to wait, because older claims are about to take the free addresses.
         """
         pools = self._pools
         wanted = refusals.wanted(self._form, claim, pool)
@@ -243,7 +262,7 @@ class ClaimReconciler:
         if wanted:
             pools.leave(claimant)
         else:
-            self._line_up(claimant.key)  # its address object may have been deleted just now
+            self._line_up(claimant.key)  # its address object may have just been deleted
         wanted = await self._left_over(claimant, pool, wanted) or wanted
         previous = None if wanted else preferred_by(claim)
         if (
@@ -274,7 +293,11 @@ class ClaimReconciler:
     async def _left_over(
         self, claimant: Claimant, pool: ClaimPool, wanted: AddressRange | None
     ) -> AddressRange | None:
-        """The address of an earlier try that did not create the object. It is released if it does not fit."""
+        """
+        Returns the address from an earlier attempt that did not create its object.
+
+        Releases it if unsuitable.
+        """
         key = key_for(*claimant)
         if held := self._allocations.first(key):
             is_free = pool.free_list.span_of(held.ip) and not pool.free_list.is_held(held.ip)
@@ -286,7 +309,12 @@ class ClaimReconciler:
     async def _take(
         self, claimant: Claimant, claim: Object, pool: ClaimPool, ip: AddressRange, *, is_choice: bool
     ) -> Object | ClaimFailure | None:
-        """Tries to get one address. Returns None if another one is worth trying."""
+        """
+        Tries to assign one address to a claim. Returns None if the caller should try another address.
+
+        `is_choice` says whether any other free address would do. If so, an unavailable address is skipped
+        instead of being reported as a failure.
+        """
         pools = self._pools
         pools.take(pool, claimant, ip)
         try:
@@ -313,7 +341,7 @@ class ClaimReconciler:
         return address
 
     async def _end(self, claim: Object, pool: ClaimPool) -> Result:
-        """Frees the address of a deleted claim, and removes its finalizer."""
+        """Releases the address of a deleted claim, and removes the claim's finalizer."""
         about = claim["metadata"]
         own = pool.form.claim_finalizers[self._form.name]
         others = {*(about.get("finalizers") or ())} - {own, *_OF_KUBERNETES}
@@ -331,25 +359,26 @@ class ClaimReconciler:
 
     async def _free(self, key: Key, pool: ClaimPool) -> bool:
         """
-        Deletes the address object of a claim, and then releases the address.
+        Deletes a claim's address object, and then releases the address.
 
-        Returns whether the object is gone. If another program keeps it, its deletion enqueues the claim.
+        Returns False if another controller's finalizer still keeps the object. The claim is enqueued again
+        when the object is finally deleted.
         """
         claimant, item = Claimant(self._form.name, key), self._addresses.of(key)
         if held := self._allocations.first(key_for(*claimant)):
-            self._pools.take(pool, claimant, held.ip)  # until the daemon has released it
+            self._pools.take(pool, claimant, held.ip)  # hold the address until the daemon has released it
         try:
             if item is not None and not await self._addresses.delete(item, pool.form):
                 return False
             await self._allocations.release(key_for(*claimant))
-        except RefusedError as error:  # a daemon does not answer. The next comparison releases the address
+        except RefusedError as error:  # a daemon is unreachable, so the next resync releases the address
             self._manager.log.daemon_failed(error)
         finally:
             self._pools.end_take(pool, claimant)
         return True
 
     async def _clear(self, key: Key) -> Result:
-        """Frees the address of a claim that was deleted without its finalizer."""
+        """Releases the address of a claim that has disappeared without being finalized."""
         item = self._addresses.of(key)
         if item is None and key_for(self._form.name, key) not in self._allocations.by_key:
             return DONE
@@ -357,13 +386,13 @@ class ClaimReconciler:
         if item is not None:
             pool = self._pools.find(self._form.pool_of(item))
             if pool is None or not self._addresses.is_own(item, pool.form):
-                return DONE  # somebody has created it by hand, or restores a backup
+                return DONE  # the object was created manually, or is being restored from a backup
             name = label_of(item, CLUSTER_LABEL)
             if _is_cluster_paused(self._clusters.get((key[0], name))):
                 return Result(wait_for=[cluster_topic(key[0], name)])
         with suppress(NotFoundError):
             await self._manager.client.get(self._form.claims, key[1], key[0])
-            return DONE  # it was created just now, and its own event follows
+            return DONE  # the claim has just been created, and its watch event will follow
         if pool is not None:
             await self._free(key, pool)
         else:
@@ -372,10 +401,10 @@ class ClaimReconciler:
 
 
 def cluster_topic(namespace: str, name: str) -> Topic:
-    """The topic of claims whose Cluster is paused or missing."""
+    """Returns the topic on which claims wait while their Cluster is paused or missing."""
     return Topic("cluster", (namespace, name))
 
 
 def _is_cluster_paused(cluster: Object | None) -> bool:
-    """Whether controllers must leave the objects of a Cluster alone, for example during a move."""
+    """Returns whether controllers must leave a Cluster's objects alone, for example during a move."""
     return cluster is not None and (is_paused(cluster) or bool(cluster["spec"]["paused"]))

@@ -1,7 +1,8 @@
 """
-The messages about wrong pools and claims.
+Validates pool objects and claims, and builds the messages that explain their problems.
 
-The webhook refuses a change with them. Without the webhook, the status of the object has the same sentences.
+The admission webhook rejects changes with these messages. If the webhook is not installed, the same messages
+appear in the object's status.
 """
 
 from __future__ import annotations
@@ -22,7 +23,11 @@ from weaveipam.kube.client import Object
 
 
 def read(form: PoolFormat, item: Object) -> tuple[Offer, str]:
-    """The settings of a pool object, and why it cannot be used. The second is empty if it can."""
+    """
+    Parses a pool object.
+
+    Returns its settings and an error message, which is empty if the pool is usable.
+    """
     try:
         return form.read(item), ""
     except (ValueError, KeyError, TypeError) as error:
@@ -30,12 +35,16 @@ def read(form: PoolFormat, item: Object) -> tuple[Offer, str]:
 
 
 def invalid(form: PoolFormat, item: Object, *problems: object) -> str:
-    """The sentence for wrong settings."""
+    """Returns the message for a pool with invalid settings."""
     return f"{_name_of(form, item)} is invalid. {'; '.join(map(str, problems))}"
 
 
 def requested(form: ClaimFormat, claim: Object) -> AddressRange | None:
-    """The address that a claim asks for; None for any. Raises ValueError if it is not an address."""
+    """
+    Returns the address that a claim requests, or None if any will do.
+
+    Raises ValueError if it is invalid.
+    """
     text = form.requested(claim)
     try:
         return AddressRange.of(text) if text else None
@@ -44,7 +53,7 @@ def requested(form: ClaimFormat, claim: Object) -> AddressRange | None:
 
 
 def wanted(form: ClaimFormat, claim: Object, pool: ClaimPool) -> AddressRange | ClaimFailure | None:
-    """The address that a claim must get. None: any."""
+    """Returns the specific address that a claim must get, None if any will do, or why it cannot be served."""
     name = f"{pool.key.kind} {pool.key.name}"
     if pool.item is None:
         return ClaimFailure(ClaimProblem.POOL_MISSING, f"there is no {name}. Create it")
@@ -67,7 +76,7 @@ def wanted(form: ClaimFormat, claim: Object, pool: ClaimPool) -> AddressRange | 
 
 
 def exhausted(pool: ClaimPool) -> ClaimFailure:
-    """The failure of a claim whose pool has no free address."""
+    """Returns the failure for a claim whose pool has no free address."""
     name, total = f"pool {pool.key.name}", pool.free_list.total
     reasons = [sharing(pool)] if pool.shared else []
     if pool.blocked:
@@ -82,16 +91,16 @@ def exhausted(pool: ClaimPool) -> ClaimFailure:
 
 
 def in_use(pool: ClaimPool, ip: AddressRange) -> ClaimFailure:
-    """The failure of a claim that needs one particular address, which is in use."""
+    """Returns the failure for a claim that needs a specific address that is in use."""
     users = [other for other in pool.shared if ip in other.ips()]
     through = f" through {_pools(users)}" if users else ""
     message = f"{ip} is in use{through}. The claim gets it as soon as it is free"
-    # The pool may keep another address for the claim later.
+    # Also wait for the pool's topic, because the pool may later preallocate another address for the claim.
     return ClaimFailure(ClaimProblem.IN_USE, message, [pool.topic_of(ip), pool.topic])
 
 
 def sharing(pool: ClaimPool) -> str:
-    """The sentences for a pool whose addresses other pools use. At least one does."""
+    """Returns the message for a pool whose addresses are in use through at least one other pool."""
     return (
         f"Addresses of this pool are in use through {_pools(pool.shared)}. "
         f"If that is another network, give one of the pools the annotation {ANNOTATION}=NAME"
@@ -99,26 +108,26 @@ def sharing(pool: ClaimPool) -> str:
 
 
 def _pools(pools: Iterable[ClaimPool]) -> str:
-    """The first of some pools, and how many others there are."""
+    """Formats the name of the first pool, followed by the number of other pools."""
     first, *others = sorted(pool.key for pool in pools)
     name = f"{first.kind} {'/'.join(filter(None, (first.namespace, first.name)))}"
     return f"{name} and {len(others)} more pool{'s' if len(others) > 1 else ''}" if others else name
 
 
 def outside(offer: Offer, ips: Iterable[AddressRange]) -> tuple[AddressRange, ...]:
-    """Those of some addresses that are not in a pool, sorted."""
+    """Returns those of the given addresses that are outside a pool's ranges, sorted."""
     free_list = FreeList(offer.spans, block=offer.block)
     return tuple(sorted({ip for ip in ips if free_list.span_of(ip) is None}))
 
 
 def missing(form: PoolFormat, item: Object, ips: Iterable[AddressRange]) -> str:
-    """The sentence for addresses that are in use, but not in the pool. At least one."""
+    """Returns the message for addresses that are in use but outside their pool. `ips` must not be empty."""
     name = _name_of(form, item)
     return f"{_some(ips)} in use, but not in {name}. Extend the pool, or delete the claims first"
 
 
 def needed(form: PoolFormat, item: Object, ips: Iterable[AddressRange]) -> str:
-    """The sentence for a deleted pool with addresses in use. At least one."""
+    """Returns the message for a pool whose deletion is blocked by `ips`, which must not be empty."""
     return f"{_name_of(form, item)} cannot be deleted yet. {_some(ips)} in use. Delete the claims first"
 
 
@@ -127,7 +136,7 @@ def _name_of(form: PoolFormat, item: Object) -> str:
 
 
 def _some(ips: Iterable[AddressRange]) -> str:
-    """The first address, how many others there are, and the verb."""
+    """Formats the start of a sentence, such as "10.0.0.1 is" or "10.0.0.1 and 2 more addresses are"."""
     first, *others = sorted(set(ips))
     if not others:
         return f"{first} is"

@@ -1,8 +1,9 @@
 """
-Gives a claim that is restored from a backup the address that it had.
+Helps a claim that is restored from a backup to get its previous address back.
 
-Velero restores claims before their address objects, and without a status. So each claim records its address
-in an annotation. The annotation is only a hint: users can forge it, and other programs may remove it.
+Velero restores claims before their address objects, and without their status. Each claim therefore records
+its address in an annotation. The annotation is only a hint, because users can forge it and other controllers
+may remove it.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from weaveipam.kube.client import Object
 from weaveipam.kube.informer import Key, key_of
 
 ASSIGNED = "weaveipam.io/assigned-address"
+"""The annotation in which a claim records its address."""
 RESTORED_BY = "velero.io/restore-name"
 """The label that Velero puts on each object that it restores."""
 RESTORE_S = 60.0
@@ -23,7 +25,7 @@ RESTORE_S = 60.0
 
 
 def preferred_by(claim: Object) -> AddressRange | None:
-    """The address that a claim requests, or else the address or block that it had."""
+    """Returns the address that a claim requests, or else the address or block that it had before, if any."""
     notes = claim["metadata"].get("annotations") or {}
     if text := notes.get(REQUESTED) or notes.get(ASSIGNED):
         with suppress(ValueError):
@@ -32,25 +34,29 @@ def preferred_by(claim: Object) -> AddressRange | None:
 
 
 class Restores:
-    """What one leader remembers about the claims of one contract."""
+    """Tracks which claims of one contract are waiting for a restore, and which have been annotated."""
 
     def __init__(self) -> None:
         self._waiting_since: dict[Key, float] = {}
         self._annotated: dict[Key, AddressRange] = {}
 
     def wait_s(self, claim: Object, now: float) -> float:
-        """How much longer a claim without an address object should wait for one to be restored."""
+        """Returns how many more seconds a claim should wait for its address object to be restored."""
         if not label_of(claim, RESTORED_BY) or preferred_by(claim):
             return 0.0
         return max(0.0, self._waiting_since.setdefault(key_of(claim), now) + RESTORE_S - now)
 
     def needs_annotation(self, claim: Object, ip: AddressRange) -> bool:
-        """Whether to write the annotation. It is written once, so that there is no fight over it."""
+        """
+        Returns whether to annotate a claim.
+
+        This is done only once, to avoid fighting another controller.
+        """
         notes = claim["metadata"].get("annotations") or {}
         return notes.get(ASSIGNED) != str(ip) and self._annotated.get(key_of(claim)) != ip
 
     def note_annotation(self, claim: Object, ip: AddressRange) -> None:
-        """Notes that the annotation was written."""
+        """Records that a claim has been annotated with its address."""
         self._annotated[key_of(claim)] = ip
 
     def forget(self, key: Key) -> None:

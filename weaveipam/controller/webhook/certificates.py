@@ -1,8 +1,8 @@
 """
-Certificates for TLS that sign themselves, as PEM.
+Creates and checks self-signed TLS certificates in PEM format.
 
-Such a certificate is its own authority, and clients that trust it trust nothing else. So there is no key of
-an authority that somebody could steal.
+A self-signed certificate is its own authority, and a client that trusts it does not thereby trust any other
+certificate. So there is no CA key that could be stolen.
 """
 
 from __future__ import annotations
@@ -20,20 +20,20 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 VALID = timedelta(days=90)
 RENEWED = timedelta(days=30)
-"""How long before its end a certificate is replaced."""
+"""How long before its expiry a certificate is renewed."""
 SKEW = timedelta(hours=1)
-"""How far the clocks of hosts may differ. A certificate is valid this long before it was created."""
+"""The tolerated clock skew between hosts. A new certificate is backdated by this much."""
 
 
 class Certificate(NamedTuple):
-    """A certificate and its private key, both as PEM."""
+    """A certificate and its private key, both in PEM format."""
 
     public: str
     key: str
 
 
 def create(hosts: Iterable[str], now: datetime, valid: timedelta = VALID) -> Certificate:
-    """Creates a certificate for a server with these names or addresses."""
+    """Creates a server certificate for the given host names or IP addresses."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "weaveipam-webhook")])
     certificate = (
@@ -56,7 +56,7 @@ def create(hosts: Iterable[str], now: datetime, valid: timedelta = VALID) -> Cer
 
 
 def is_good(certificate: str, hosts: Iterable[str], now: datetime) -> bool:
-    """Whether a certificate has exactly these names, and need not be replaced yet."""
+    """Returns whether a certificate is for exactly these hosts, and is not yet due for renewal."""
     try:
         found = x509.load_pem_x509_certificate(certificate.encode())
         names = found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -67,17 +67,17 @@ def is_good(certificate: str, hosts: Iterable[str], now: datetime) -> bool:
 
 def join_valid(certificates: Iterable[str], now: datetime) -> str:
     """
-    Joins certificates that have not expired, without repeated ones.
+    Concatenates certificates into one bundle, omitting expired certificates and duplicates.
 
     Args:
-        certificates: Each can contain several.
-        now: The time.
+        certificates: PEM strings, each of which can contain several certificates.
+        now: The current time.
     """
     kept: dict[str, None] = {}
     for text in certificates:
         try:
             found = x509.load_pem_x509_certificates(text.encode())
-        except ValueError:  # empty, or damaged
+        except ValueError:  # empty or corrupt
             continue
         for certificate in found:
             if now < certificate.not_valid_after_utc:

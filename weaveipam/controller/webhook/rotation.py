@@ -1,12 +1,13 @@
 """
-The certificate of the webhook. All controllers use the same one, from the Secret `weaveipam-webhook`.
+Creates and rotates the webhook's certificate, which all replicas share in the Secret `weaveipam-webhook`.
 
-Any of them creates and renews it. The API server must trust a new certificate before the first controller
-uses it, and the old one until the last controller has stopped using it:
+Any replica can create or renew the certificate. The API server must trust a new certificate before the first
+replica uses it, and must trust the old one until the last replica has stopped using it. A rotation therefore
+has three steps:
 
-1. A controller writes the new certificate into the Secret.
-2. A controller adds it to `caBundle` in the ValidatingWebhookConfiguration. Others stay until they expire.
-3. Each controller uses the new certificate when `caBundle` has it already at the controller's next `refresh`.
+1. A replica writes the new certificate to the Secret.
+2. A replica adds it to `caBundle` in the ValidatingWebhookConfiguration. Old ones stay until they expire.
+3. Each replica switches to the new certificate once a `refresh` finds that `caBundle` already contains it.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from weaveipam.kube.client import Client, ConflictError, ForbiddenError, Kind, N
 from weaveipam.system.clock import Clock
 
 NAME = "weaveipam-webhook"
-"""Of the Secret and of the ValidatingWebhookConfiguration."""
+"""The name of both the Secret and the ValidatingWebhookConfiguration."""
 SECRETS = Kind("secrets")
 CONFIGURATIONS = Kind("validatingwebhookconfigurations", "admissionregistration.k8s.io")
 
@@ -28,7 +29,7 @@ _PUBLIC, _KEY = "tls.crt", "tls.key"
 
 
 class SharedCertificate:
-    """Reads the certificate from the Secret in a namespace, and creates or renews it if necessary."""
+    """Reads the webhook's certificate from its Secret, and creates or renews it when necessary."""
 
     def __init__(self, client: Client, namespace: str, clock: Clock) -> None:
         self._client = client
@@ -38,9 +39,9 @@ class SharedCertificate:
 
     async def refresh(self) -> Certificate | None:
         """
-        Returns the certificate that this controller uses from now on. Call it every minute.
+        Returns the certificate that this replica should use from now on. Call it every minute.
 
-        None: the cluster has no webhook, or this controller has no rights for it.
+        Returns None if the webhook is not installed, or if the controller lacks the RBAC permissions for it.
         """
         while True:
             try:
@@ -48,7 +49,7 @@ class SharedCertificate:
             except (NotFoundError, ForbiddenError):
                 self._used = None
                 return None
-            except ConflictError:  # another controller was faster
+            except ConflictError:  # another replica wrote first
                 continue
 
     async def _refresh(self) -> Certificate:
@@ -60,7 +61,7 @@ class SharedCertificate:
         return self._used
 
     async def _read(self, hosts: set[str]) -> Certificate:
-        """The certificate in the Secret, which is renewed if necessary."""
+        """Returns the certificate in the Secret, after renewing it if necessary."""
         secret = await self._client.get(SECRETS, NAME, self._namespace)
         data = secret.get("data") or {}
         stored = Certificate(_decoded(data.get(_PUBLIC, "")), _decoded(data.get(_KEY, "")))
@@ -73,7 +74,11 @@ class SharedCertificate:
         return newest
 
     async def _trust(self, configuration: Object, newest: Certificate) -> bool:
-        """Makes the API server trust a certificate. Returns whether it did already."""
+        """
+        Adds a certificate to the webhooks' `caBundle`.
+
+        Returns whether the bundles were already up to date.
+        """
         settings = [webhook["clientConfig"] for webhook in configuration["webhooks"]]
         before = [_decoded(setting.get("caBundle", "")) for setting in settings]
         trusted = join_valid([newest.public, *before], self._clock.wall())
@@ -86,7 +91,7 @@ class SharedCertificate:
 
 
 def _hosts_of(configuration: Object) -> set[str]:
-    """The names by which the API server calls the webhook."""
+    """Returns the host names under which the API server calls the webhook."""
     hosts = set()
     for webhook in configuration["webhooks"]:
         settings = webhook["clientConfig"]
@@ -102,7 +107,7 @@ def _encoded(text: str) -> str:
 
 
 def _decoded(text: str) -> str:
-    """The text in a Secret. It is empty if somebody has written something else there."""
+    """Decodes a base64 field. Returns an empty string if the field does not contain valid text."""
     try:
         return base64.b64decode(text).decode()
     except (binascii.Error, UnicodeDecodeError):

@@ -1,8 +1,8 @@
 """
-Serves the admission webhook: the API server asks it before it stores certain objects.
+Serves the validating admission webhook, which the API server calls before it stores pools and claims.
 
-All controllers serve it, not only the leader. `deploy/claims-webhook` has the objects that it needs; without
-them, the port is closed.
+Every replica serves the webhook, not only the leader. `deploy/claims-webhook` contains the objects that it
+needs, and the port stays closed unless they are installed.
 """
 
 from __future__ import annotations
@@ -23,28 +23,28 @@ from weaveipam.system.memory_file import memory_file
 
 PORT = 6787
 REFRESH_S = 60.0
-"""Seconds between two readings of the certificate."""
+"""Seconds between two reloads of the certificate."""
 REVIEW_BYTES_MAX = 8 << 20
-"""A review has the object before and after the change. The API server stores objects of 1.5 MiB at most."""
+"""The size limit for a review, which contains both the old and the new object, each of at most 1.5 MiB."""
 AT_ONCE_MAX = 8
-"""Reviews at the same time. Others wait, because anybody who reaches the port can ask."""
+"""The limit on concurrent reviews, because anyone who can reach the port can send one. The rest wait."""
 
 
 class Decision(NamedTuple):
-    """The answer to one review."""
+    """The result of one admission review."""
 
     refusal: str = ""
-    """Why the change is refused; empty if it is allowed."""
+    """Why the change is rejected. Empty if it is allowed."""
     warnings: tuple[str, ...] = ()
-    """Shown to the user, who can do this nevertheless."""
+    """Warnings that are shown to the user, but do not block the change."""
 
 
 Decide: TypeAlias = Callable[[Mapping[str, Any]], Awaitable[Decision]]
-"""Gets the field `request` of an AdmissionReview."""
+"""A function that makes the decision for the `request` field of an AdmissionReview."""
 
 
 def register(manager: Manager, decide: Decide, port: int = PORT, host: str | None = None) -> None:
-    """Adds the controller. Without a host, it listens on all addresses."""
+    """Registers the webhook server with the manager. If `host` is None, it listens on all addresses."""
 
     async def setup(controller: Controller) -> None:
         webhook = Webhook(manager, decide, host, port)
@@ -55,7 +55,7 @@ def register(manager: Manager, decide: Decide, port: int = PORT, host: str | Non
 
 
 class Webhook:
-    """Serves reviews while the cluster has the objects of the webhook."""
+    """An HTTPS server that handles admission reviews while the webhook's objects are installed."""
 
     def __init__(self, manager: Manager, decide: Decide, host: str | None, port: int) -> None:
         self._certificate = SharedCertificate(manager.client, manager.namespace, manager.clock)
@@ -69,13 +69,13 @@ class Webhook:
         self._is_open = False
 
     async def refresh(self) -> None:
-        """Opens or closes the port, and loads the certificate. After a failure, the port stays as it is."""
+        """Reloads the certificate, and opens or closes the port. On failure, the port is left as it is."""
         certificate = await self._certificate.refresh()
         if certificate is None:
             await self.close()
             return
         if certificate != self._loaded:
-            _load(self._context, certificate)  # for new connections
+            _load(self._context, certificate)  # only affects new connections
             self._loaded = certificate
         if not self._is_open:
             await self._listen()
@@ -88,7 +88,7 @@ class Webhook:
     async def _listen(self) -> None:
         application = web.Application(client_max_size=REVIEW_BYTES_MAX)
         application.add_routes([web.post("/validate", self._review)])
-        # On a single node, two controllers may share the host and the port.
+        # In a single-node cluster, two controllers may listen on the same host and port.
         server = listening(application, *self._endpoint, ssl_context=self._context, reuse_port=True)
         await self._server.enter_async_context(server)
         self._is_open = True
@@ -104,16 +104,16 @@ class Webhook:
                 decision = await self._decide(request)
         except Exception as error:  # noqa: BLE001 - each failure is logged
             self._log.failed("webhook", error)
-            # The API server then does what the `failurePolicy` says.
+            # The API server then applies the webhook's `failurePolicy`.
             raise web.HTTPInternalServerError(text="the log of weaveipam-controller has the reason") from None
         return web.json_response(_answer(uid, decision))
 
 
 def _answer(uid: str, decision: Decision) -> dict[str, Any]:
-    """The AdmissionReview with a decision."""
+    """Returns the AdmissionReview that carries a decision."""
     response: dict[str, Any] = {"uid": uid, "allowed": not decision.refusal}
     if decision.refusal:
-        # With the reason Invalid, older releases of kubectl do not show the message.
+        # The reason is not Invalid, because older releases of kubectl would then hide the message.
         response["status"] = {"code": 403, "reason": "Forbidden", "message": decision.refusal}
     if decision.warnings:
         response["warnings"] = list(decision.warnings)
@@ -121,7 +121,12 @@ def _answer(uid: str, decision: Decision) -> dict[str, Any]:
 
 
 def _load(context: ssl.SSLContext, certificate: Certificate) -> None:
-    """Uses another certificate. OpenSSL reads it from a file, and a pod may have no writable directory."""
+    """
+    Loads a certificate into a TLS context.
+
+    OpenSSL only reads certificates from files, and the pod may have no writable directory, so this uses an
+    in-memory file.
+    """
     with memory_file("certificate") as file:
         file.write_text(f"{certificate.public}{certificate.key}")
         context.load_cert_chain(file)

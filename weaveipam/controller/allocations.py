@@ -1,12 +1,15 @@
 """
-The addresses that one controller has allocated at the daemons: that of Services, or that of claims.
+Allocates addresses from the daemons on behalf of the Service controller or the claim controller.
 
-Each user has a key that is the same one at every daemon. So nobody else gets its address: no pod, no virtual
-machine, and no object that another leader serves at the same time.
+Each Service address or claim has an allocation key that means the same on every daemon. Once the address is
+allocated under that key, nothing else can get it: no pod, no virtual machine, and no object that a second
+leader is serving concurrently.
 
-While the daemon that may have a key is away, the key is allocated at the daemon on this host only. So a key
-can have several allocations for a while, until `keep` or `release` is called for it. These can also be in
-different networks.
+If the daemon that may hold a key is unreachable, the key is allocated on the local daemon alone. A key can
+therefore have several allocations, even in different networks, until `keep` or `release` is called for it.
+
+The daemons only allocate addresses that are in a pool, so this module also maintains a pool in each network
+for the addresses that no other pool contains.
 """
 
 from __future__ import annotations
@@ -34,31 +37,35 @@ from weaveipam.core.protocol.refusals import Cause, Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_LABEL
 
 RESYNC_S = 300.0
-"""Seconds between two comparisons of all objects with all allocations."""
+"""Seconds between two resyncs, which compare all objects with all allocations."""
 ANSWER_S = 8.0
-"""Seconds that the members have to answer."""
+"""Seconds to wait for the members to respond."""
 AWAY_S = 5.0
-"""Seconds until a daemon that could not be reached is asked for addresses again."""
+"""Seconds before the addresses of an unreachable daemon are tried again."""
 KEY_S = 0.5
-"""Seconds to wait for the daemon that may have a key. After that, it is allocated on this host only."""
+"""Seconds to wait for the daemon that may hold a key, before the key is allocated locally instead."""
 
 
 class TakenError(Exception):
-    """The address is in use, or its pool does not give it out. Another one may be free."""
+    """The address is in use, or its pool never allocates it. Another address may be free."""
 
 
 class UnavailableError(RefusedError):
-    """The address is held, or its owner is unreachable. `DaemonAllocations.away` has all such addresses."""
+    """
+    The address is held for a restore, or its owner is unreachable.
+
+    `DaemonAllocations.away` returns all addresses that are known to be unavailable.
+    """
 
 
 class UnavailableAddresses(NamedTuple):
-    """Addresses that the daemons cannot allocate now."""
+    """Addresses that the daemons cannot allocate at the moment."""
 
     ranges: AddressSet
     why: str = ""
-    """Names the cause, and says what to do."""
+    """A message that explains the cause and what to do about it."""
     until: float = 0.0
-    """As `Clock.now`: when they are tried again."""
+    """When the addresses are tried again, in the time of `Clock.now`."""
 
 
 class KeyAllocation(NamedTuple):
@@ -66,24 +73,27 @@ class KeyAllocation(NamedTuple):
 
     ip: AddressRange
     node: str
-    """The daemon that has it; empty for the one on this host."""
+    """The name of the daemon that holds the allocation. Empty for the local daemon."""
     network: str = DEFAULT_NETWORK
 
     def is_at(self, ip: AddressRange, network: str) -> bool:
-        """Whether it has this address in this network."""
+        """Returns whether the allocation is for the given address in the given network."""
         return (self.ip, self.network) == (ip, network)
 
 
 class DaemonAllocations:
     """
-    The allocations of one controller, as they were last seen. Methods raise the errors of `InternalClient`.
+    Makes, releases and caches the allocations of one controller.
+
+    Its methods raise the same errors as `InternalClient`.
 
     Args:
-        manager: Has the daemon and its pools.
-        name: Such as `claims`. It is also the name of the pool for addresses that no other pool has.
-        wanted: Returns all addresses that the controller may give out, by network.
-        keys_name_addresses: Whether each key is only ever used for one address. Then no other daemon is
-            asked whether it has the key.
+        manager: Provides the daemon client, the pool cache and the clock.
+        name: The controller's name, such as `claims`. It labels the allocations, and is also the name of the
+            pool for addresses that no other pool contains.
+        wanted: Returns all addresses that the controller may assign, by network.
+        keys_name_addresses: Whether each key is only ever used for one address. If so, there is no need to
+            ask other daemons whether they hold the key.
     """
 
     def __init__(
@@ -95,45 +105,50 @@ class DaemonAllocations:
         keys_name_addresses: bool = False,
     ) -> None:
         self.by_key: dict[str, list[KeyAllocation]] = {}
-        """No list is empty. Those of earlier leaders appear with the first `refresh`."""
+        """
+        The known allocations of each key. The lists are never empty.
+
+        Allocations made by earlier leaders appear after the first `refresh`.
+        """
         self._daemon, self._pools, self._clock = manager.daemon, manager.pools, manager.clock
         self._name = name
         self._wanted = wanted
         self._keys_name_addresses = keys_name_addresses
         self._is_complete = False
-        """Whether `by_key` has all that earlier leaders have allocated."""
+        """Whether `by_key` includes all allocations made by earlier leaders."""
         self._changed: set[str] = set()
         """Keys that were allocated or released since the last `refresh` began."""
         self._away: dict[str, UnavailableAddresses] = {}
         self._emptied: set[str] = set()
-        """Networks that the controller no longer needs, and could not delete yet."""
+        """Networks that the controller no longer needs, but has not been able to delete yet."""
         self._sources: set[str] = set()
-        """The controller's own pools, and others with wanted addresses, at the last `sync_pools`."""
+        """The controller's own pools, and other pools with wanted addresses, as of the last `sync_pools`."""
         self._syncing = asyncio.Lock()
 
     def first(self, key: str) -> KeyAllocation | None:
-        """The allocation of a key; one of them if it has several."""
+        """Returns one of a key's allocations, or None if the key has none."""
         return next(iter(self._all(key)), None)
 
     def has_only(self, key: str, ip: AddressRange, network: str = DEFAULT_NETWORK) -> bool:
-        """Whether a key has this address, and no other one."""
+        """Returns whether a key has exactly one allocation, which is for the given address."""
         return [held.is_at(ip, network) for held in self._all(key)] == [True]
 
     def away(self, network: str = DEFAULT_NETWORK) -> UnavailableAddresses:
-        """The addresses of a network whose owners have not answered lately."""
+        """Returns the addresses of a network that were recently found to be unavailable."""
         away = self._away.get(network)
         return away if away and self._clock.now() < away.until else UnavailableAddresses({})
 
     async def refresh(self) -> bool:
-        """Reads all allocations of the controller. Returns whether all members have answered."""
+        """Reloads all of the controller's allocations. Returns whether every member responded."""
         self._changed.clear()
         listing = await self._daemon.listing(label=f"{MANAGED_BY_LABEL}={self._name}", wait=ANSWER_S)
         silent = {member.name for member in listing.unanswered}
         self._is_complete |= not silent
         found: dict[str, list[KeyAllocation]] = {}
         for allocation in listing.allocations:
-            if allocation.key not in self._changed:  # otherwise the answer may be older
+            if allocation.key not in self._changed:  # otherwise the listing may be out of date
                 found.setdefault(allocation.key, []).append(_parsed(allocation))
+        # Keep the cached allocations that are newer than the listing, or whose daemon did not respond.
         for key, before in self.by_key.items():
             if known := [held for held in before if key in self._changed or held.node in silent]:
                 found.setdefault(key, []).extend(known)
@@ -141,7 +156,7 @@ class DaemonAllocations:
         return not silent
 
     async def find(self, key: str) -> None:
-        """Asks all members for the allocations of one key."""
+        """Asks all members for the allocations of one key, and caches any that they report."""
         allocations = (await self._daemon.lookup(key, partial=True, wait=ANSWER_S)).allocations
         if found := [_parsed(allocation) for allocation in allocations if allocation.key == key]:
             self.by_key[key] = found
@@ -155,14 +170,15 @@ class DaemonAllocations:
         name: str | None = None,
     ) -> None:
         """
-        Allocates exactly this address, with some more labels. If the key has it already, nothing changes.
+        Allocates a specific address to a key. Does nothing if the key already has that address.
 
-        A preallocated address needs the `name` for which its pool keeps it.
+        The allocation gets `labels` in addition to the controller's own label. To allocate a preallocated
+        address, pass the `name` for which the pool keeps it.
 
         Raises:
-            TakenError: somebody else has it, or its pool never gives it.
-            UnavailableError: its owner cannot be reached, or it is held for a restore.
-            RefusedError: the daemon cannot allocate any address for this key now.
+            TakenError: the address is in use, or its pool never allocates it.
+            UnavailableError: the address's owner is unreachable, or the address is held for a restore.
+            RefusedError: the daemon cannot allocate any address for this key at the moment.
         """
         if any(held.is_at(ip, network) for held in self._all(key)):
             return
@@ -172,13 +188,13 @@ class DaemonAllocations:
         except RefusedError as error:
             reason = error.reason
             if reason == Reason.CONFLICT:
-                await self.find(key)  # the key has another address, which the caller did not know
+                await self.find(key)  # the key has another address, which is not cached yet
             elif error.cause == Cause.HELD:
                 await self._pools.refresh()
                 self._avoid([str(ip), *texts_of(self._pools.held(network))], network, error.detail)
                 raise UnavailableError(reason, error.detail) from None
             elif reason == Reason.NOT_OWNER or (reason == Reason.NOT_READY and self._keys_name_addresses):
-                # In the second case the owner is silent, and gossip has not noticed it yet.
+                # NOT_READY means here that the owner is down, but gossip has not detected that yet.
                 self._avoid(await self._ranges_of_owner(ip, network), network, error.detail)
                 raise UnavailableError(reason, error.detail) from None
             elif reason in {Reason.IN_USE, Reason.EXHAUSTED} or error.cause == Cause.UNUSABLE_ADDRESS:
@@ -192,7 +208,7 @@ class DaemonAllocations:
     ) -> Allocation:
         with suppress(NotFoundError, NoSuchPoolError):
             return await self._claim(key, ip, network, labels, name)
-        await self.sync_pools()  # somebody has changed the pool
+        await self.sync_pools()  # the address is in no pool, so the pools must have changed
         return await self._claim(key, ip, network, labels, name)
 
     async def _claim(
@@ -206,41 +222,47 @@ class DaemonAllocations:
             return await claim(wait=KEY_S)
         with suppress(NotReadyError):
             return await claim(cluster_key=True, wait=KEY_S)
-        # The daemon that may have the key is unreachable. The address itself is still unique.
+        # The daemon that may hold the key is unreachable, so allocate under a local key. The address is still
+        # unique, even though the key may not be.
         return await claim()
 
     async def _ranges_of_owner(self, ip: AddressRange, network: str) -> list[str]:
-        """An address, and all other addresses of the member that owns it."""
+        """Returns the given address, followed by all ranges that belong to the same owner."""
         owner = (await self._daemon.lookup(ip.address, network=network, local=True)).owner
         owned = [run["range"] for run in await self._daemon.ring(network) if run["owner"] == owner]
         return [str(ip), *owned]
 
     def _avoid(self, texts: Iterable[str], network: str, why: str) -> None:
-        """Adds ranges to `away`."""
+        """Marks ranges as unavailable, so that `away` returns them."""
         before = self.away(network)
         ranges = address_set([*texts, *texts_of(before.ranges)])
         self._away[network] = UnavailableAddresses(ranges, why, before.until or self._clock.now() + AWAY_S)
 
     async def keep(self, key: str, ip: AddressRange, network: str = DEFAULT_NETWORK) -> None:
-        """Makes this the only address of a key. Raises as `allocate` and `release`."""
+        """
+        Ensures that the given address is a key's only allocation, and releases any others.
+
+        Raises the same errors as `allocate` and `release`.
+        """
         others = [held for held in self._all(key) if not held.is_at(ip, network)]
         if len(others) < len(self._all(key)):
-            with suppress(RefusedError):  # the key has this address. `has_only` shows that more is left
+            # The key already has the address. If the release fails, `has_only` shows that work remains.
+            with suppress(RefusedError):
                 await self._release(key, others)
         else:
-            with suppress(RefusedError):  # an allocation in another network is no obstacle
+            with suppress(RefusedError):  # an allocation in another network does not block this one
                 await self._release(key, [held for held in others if held.network != network])
             await self._release(key, [held for held in others if held.network == network])
             await self.allocate(key, ip, network=network)
 
     async def release(self, key: str) -> None:
-        """Releases the address of a key, if it has one. Raises RefusedError if its daemon does not answer."""
+        """Releases all allocations of a key. Raises RefusedError if their daemon does not respond."""
         if key not in self.by_key and not self._is_complete:
             await self.find(key)
         await self._release(key, self._all(key))
 
     def forget(self, key: str) -> None:
-        """Drops a key that cannot be released now. `refresh` finds it again when its daemon responds."""
+        """Drops a key that cannot be released yet. `refresh` finds it again once its daemon responds."""
         self.by_key.pop(key, None)
 
     async def _release(self, key: str, allocations: Iterable[KeyAllocation]) -> None:
@@ -259,7 +281,7 @@ class DaemonAllocations:
     # The controller's own pools
 
     def unpooled(self) -> AddressSet:
-        """The wanted addresses of the default network that are in no pool yet."""
+        """Returns the wanted addresses in the default network that no pool contains yet."""
         left = self._wanted().get(DEFAULT_NETWORK, {})
         for table in self._pools.tables.values():
             if left and _network(table) == DEFAULT_NETWORK:
@@ -267,7 +289,7 @@ class DaemonAllocations:
         return left
 
     def depends_on(self, pool: str) -> bool:
-        """Whether `sync_pools` may have work after a pool was created, changed or deleted."""
+        """Returns whether creating, changing or deleting this pool may require a call of `sync_pools`."""
         table = self._pools.tables.get(pool)
         if table is None or pool in self._sources:
             return pool in self._sources
@@ -276,9 +298,13 @@ class DaemonAllocations:
 
     async def sync_pools(self) -> None:
         """
-        Creates, changes and deletes the controller's pools and networks, until all wanted addresses have one.
+        Updates the controller's pools and networks so that every wanted address is in a pool.
 
-        Addresses that another pool has stay there. Raises RefusedError if the members do not agree.
+        Pools and networks are created, changed or deleted as needed. Addresses that already belong to another
+        pool stay in that pool.
+
+        Raises:
+            RefusedError: the members did not agree to a change.
         """
         async with self._syncing:
             await self.refresh_pools()
@@ -293,13 +319,13 @@ class DaemonAllocations:
             for network, tables in networks.items():
                 try:
                     await self._sync_network(network, tables, wanted.get(network, {}))
-                except RefusedError as error:  # the other networks must not wait for this one
+                except RefusedError as error:  # one network must not block the others
                     refusals.append(error)
             if refusals:
                 raise refusals[0]
 
     async def _sync_network(self, network: str, tables: Mapping[str, Table], left: AddressSet) -> None:
-        """As `sync_pools`, for one network with these pools."""
+        """Does the work of `sync_pools` for one network, given its pools and its wanted addresses."""
         is_default = network == DEFAULT_NETWORK
         own = next((name for name, table in tables.items() if _managed_by(table) == self._name), None)
         own = own or self._unused_name(self._name if is_default else network)
@@ -313,33 +339,38 @@ class DaemonAllocations:
         await self._set_ranges(own, network, left)
         if is_needed or is_default or own in self._pools.tables:
             return
-        # COMPAT(0.1.0, stored): its controller created a pool for names in each of its networks.
+        # The controller no longer needs this network, so delete it if the controller created it.
+        # COMPAT(0.1.0, stored): that release's controller created a pool for names in each of its networks.
         is_ours = own in tables or others or network in self._emptied
         if is_ours and {*map(_managed_by, others.values())} <= {f"{self._name}-names"}:
             self._emptied.add(network)
-            with suppress(RefusedError):  # a key is left. The next call tries again
+            with suppress(RefusedError):  # an allocation remains, so the next call retries
                 for name in others:
                     await self._pools.delete(name)
                 await self._daemon.delete_network(network)
                 self._emptied.discard(network)
 
     def _unused_name(self, wanted: str) -> str:
-        """A name for a new pool: the wanted one, or another one if somebody else uses it."""
+        """Returns the wanted name for a new pool, with a numeric suffix if the name is already taken."""
         names = itertools.chain([wanted], (f"{wanted}-{number}" for number in itertools.count(2)))
         return next(name for name in names if name not in self._pools.tables)
 
     async def _set_ranges(self, pool: str, network: str, ranges: AddressSet) -> None:
-        """Gives a pool of the controller these addresses. It keeps others that are in use."""
+        """
+        Sets the ranges of one of the controller's pools.
+
+        It does not shrink while that would drop a used address.
+        """
         before = self._pools.tables.get(pool)
         old = _ranges(before) if before else {}
         if without(ranges, old):
             await self._put(pool, network, address_set([*texts_of(ranges), *texts_of(old)]))
         if without(old, ranges):
-            with suppress(RefusedError):  # an address is in use. The next call tries again
+            with suppress(RefusedError):  # an address is still in use, so the next call retries
                 await (self._put(pool, network, ranges) if ranges else self._pools.delete(pool))
 
     async def _put(self, pool: str, network: str, ranges: AddressSet) -> None:
-        """Only requests for exactly one address can use the pool, and no address is set aside."""
+        """Writes a pool that only serves requests for a specific address, and that excludes no address."""
         table = {
             "name": pool,
             "ranges": texts_of(ranges),
@@ -353,7 +384,7 @@ class DaemonAllocations:
         await self._pools.put(pool, table)
 
     async def refresh_pools(self) -> None:
-        """Reads the pools. Raises RefusedError if the daemon has never been ready."""
+        """Refreshes the pool cache. Raises RefusedError if the daemon has never been ready."""
         await self._pools.refresh()
         if not self._pools.cluster:
             raise RefusedError(Reason.NOT_READY, "the daemon is starting")
@@ -375,5 +406,5 @@ def _network(table: Table) -> str:
 
 
 def _managed_by(table: Table) -> str:
-    """The controller that has created a pool; empty if none has."""
+    """Returns the name of the controller that created a pool, or an empty string if none did."""
     return str((table.get("labels") or {}).get(MANAGED_BY_LABEL, ""))

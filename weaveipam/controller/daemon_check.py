@@ -1,4 +1,9 @@
-"""With `--only-claims`, lets another controller lead if the daemon of this one is not ready for long."""
+"""
+Gives up leadership if the local daemon has not been ready for a long time.
+
+This check only runs with `--only-claims`. In that mode each controller has a standalone daemon, so another
+controller may be able to serve while this one cannot.
+"""
 
 from __future__ import annotations
 
@@ -6,13 +11,13 @@ from weaveipam.client.errors import DaemonError
 from weaveipam.controller.manager import Controller, Manager
 
 CHECK_S = 10.0
-"""Seconds between two checks."""
+"""Seconds between two readiness checks."""
 RESIGN_S = 30.0
-"""Seconds for which the daemon is not ready until another process leads."""
+"""Seconds for which the daemon may be unready before the leader resigns."""
 
 
 def register(manager: Manager) -> None:
-    """Adds the controller."""
+    """Registers the readiness check with the manager."""
     manager.add("daemon", _setup)
 
 

@@ -1,4 +1,4 @@
-"""Writes the controller's events, which `kubectl describe` prints."""
+"""Records the controller's Kubernetes events, which `kubectl describe` shows."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from weaveipam.kube.events import REPEAT_S, Event, write_event
 from weaveipam.system.clock import Clock
 
 SUBJECT = "weaveipam"
-"""The DaemonSet to which events about nodes are attached."""
+"""The name of the DaemonSet to which events about nodes are attached."""
 
 
 class EventRecorder:
     """
-    Writes events for one controller. A repeated event gets a new time and count.
+    Writes Kubernetes events. Repeating an event updates its timestamp and count.
 
     Args:
-        client: Connected to the API server.
-        namespace: Of the DaemonSet.
-        reporter: The name of this controller.
-        log: Writes the log, which has all events even if the API server fails.
-        clock: Decides when an event is written again.
+        client: The API server client.
+        namespace: The namespace of the DaemonSet.
+        reporter: The identity of this controller process.
+        log: Also receives every event, so that none is lost if the API server fails.
+        clock: Determines when an event may be repeated.
     """
 
     def __init__(self, client: Client, namespace: str, reporter: str, log: Log, clock: Clock) -> None:
@@ -33,7 +33,7 @@ class EventRecorder:
         self._written = Recent(REPEAT_S)
 
     async def record_for_nodes(self, event: Event) -> None:
-        """Writes an event of the DaemonSet and a log line, unless the event was written lately."""
+        """Logs an event about nodes and attaches it to the DaemonSet, unless it was recorded recently."""
         if not self._written.add(event, self._clock.now()):
             return
         self._log.found(event)
@@ -44,7 +44,7 @@ class EventRecorder:
             self._log.api_failed(error)
 
     async def record(self, kind: Kind, subject: Object, event: Event) -> None:
-        """As `record_for_nodes`, but writes an event of the given object."""
+        """Logs an event and attaches it to the given object, unless it was recorded recently."""
         about = subject["metadata"]
         if not self._written.add((about["uid"], event), self._clock.now()):
             return

@@ -1,8 +1,9 @@
 """
-The free addresses of a pool or range, and the choice of the next one.
+Tracks the free addresses of a pool or range, and chooses the next address to assign.
 
-Free ranges are stored, not single addresses. So the cost of an allocation depends neither on the size of the
-pool nor on how many addresses are held.
+The controllers for Services and machine claims choose addresses here, and then allocate them from the
+daemons. The free list stores ranges instead of single addresses, so the cost of an allocation depends neither
+on the size of the pool nor on the number of addresses in use.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from ring.space import Space
 
 
 class AddressRange(NamedTuple):
-    """One address, or one block of addresses."""
+    """A single address, or a block of addresses."""
 
     family: Family
     addresses: Range
@@ -35,14 +36,15 @@ class AddressRange(NamedTuple):
     @classmethod
     def of(cls, text: str, prefix_length: int | None = None) -> AddressRange:
         """
-        Reads an address.
+        Parses an address.
 
         Args:
-            text: One address.
-            prefix_length: Of the block that begins there; None: only this address.
+            text: A single IP address.
+            prefix_length: The prefix length of the block that starts at this address. None means just the
+                address.
 
         Raises:
-            ValueError: the text is no address, or no block of this length begins there.
+            ValueError: the text is not an address, or no block of this length starts at it.
         """
         if prefix_length is not None:
             return cls(*parse_cidr(f"{text}/{prefix_length}")[:2])
@@ -59,24 +61,24 @@ class AddressRange(NamedTuple):
 
 
 class Span(NamedTuple):
-    """Addresses of a pool that come with the same settings."""
+    """A part of a pool whose addresses share the same network settings."""
 
     family: Family
     ranges: tuple[Range, ...]
-    """Sorted and disjoint."""
+    """The addresses, as sorted and disjoint ranges."""
     prefix_length: int
-    """Of the network; with blocks, of each block."""
+    """The prefix length of the subnet, or of each block if the pool assigns blocks."""
     gateway: str = ""
     dns: tuple[str, ...] = ()
-    """Addresses of name servers."""
+    """The addresses of the DNS servers."""
 
 
 class FreeList:
     """
     The free addresses of one pool.
 
-    Several holders can hold the same address, for example if somebody has created two objects with it.  It is
-    free when all of them have released it.
+    Addresses are reference-counted, because several holders can have the same one, for example if a user has
+    created two objects with it. An address becomes free when its last holder releases it.
 
     >>> free_list = FreeList([Span(Family.V4, (Range(5, 8),), 24)])
     >>> first = free_list.next()
@@ -94,23 +96,25 @@ class FreeList:
         chance: random.Random | None = None,
     ) -> None:
         """
-        All addresses are free.
+        Creates a list in which no address is held.
 
         Args:
-            spans: In the order in which they are used up. An address in several spans belongs to the first.
-            block: How many addresses each holder gets, a power of two.
-            kept: Addresses that `next` never returns. They can be held.
-            chance: Chooses a random address of the first span that has one. None: the lowest.
+            spans: The pool's addresses, in the order in which they are used. An address that is in several
+                spans belongs to the first.
+            block: The number of addresses that each holder gets, a power of two.
+            kept: Reserved addresses. `next` never returns them, but they can be held.
+            chance: If given, `next` picks a random address from the first span that has a free one. Otherwise
+                it picks the lowest.
         """
         self._block = block
         self._chance = chance
         self._kept = {family: union(self._blocks_of(family, kept)) for family in Family}
         self._holders: Counter[AddressRange] = Counter()
         self._odd = 0
-        """How many held addresses are not exactly one block."""
+        """The number of held ranges that are not exactly one aligned block."""
         self._spans: list[tuple[Span, Space]] = []
         self.total = 0
-        """How many holders the pool has room for, including kept addresses."""
+        """The pool's capacity in blocks, including the reserved addresses."""
         used: dict[Family, tuple[Range, ...]] = {}
         for span in spans:
             ranges = tuple(self._inner(subtract(span.ranges, used.get(span.family, ()))))
@@ -123,15 +127,15 @@ class FreeList:
 
     @property
     def free(self) -> int:
-        """How many holders can get an address from `next`."""
+        """The number of free blocks that `next` can return."""
         return sum(space.free_count for _, space in self._spans) // self._block
 
     def next(self, avoid: Mapping[Family, Sequence[Range]] | None = None) -> AddressRange | None:
         """
-        The next free address in the order of the pool; None if there is none. It stays free.
+        Returns the next free address without holding it, or None if there is no free address.
 
         Args:
-            avoid: Sorted ranges whose addresses are not returned.
+            avoid: Sorted ranges to skip, by address family.
         """
         for span, space in self._spans:
             avoided = avoid.get(span.family) if avoid else None
@@ -144,7 +148,7 @@ class FreeList:
         return None
 
     def span_of(self, ip: AddressRange) -> Span | None:
-        """The span that an address belongs to. None: `next` would never return it, even if all were free."""
+        """Returns the span that contains an address, or None if there is none or the block size differs."""
         for span, _ in self._spans:
             if span.family is ip.family and ip.addresses.size == self._block:
                 found = meeting(span.ranges, ip.addresses)
@@ -153,19 +157,19 @@ class FreeList:
         return None
 
     def meets(self, family: Family, addresses: Range) -> bool:
-        """Whether the pool has any of some addresses."""
+        """Returns whether the pool overlaps the given range."""
         return any(span.family is family and meeting(span.ranges, addresses) for span, _ in self._spans)
 
     def is_held(self, ip: AddressRange) -> bool:
-        """Whether somebody holds exactly this address."""
+        """Returns whether exactly this address or block is held."""
         return self._holders[ip] > 0
 
     def is_kept(self, ip: AddressRange) -> bool:
-        """Whether `next` never returns this address."""
+        """Returns whether an address is reserved, so that `next` never returns it."""
         return bool(meeting(self._kept[ip.family], ip.addresses))
 
     def hold(self, ip: AddressRange) -> None:
-        """Adds a holder. The address can be outside of the pool."""
+        """Adds a holder for an address, which may be outside the pool."""
         self._holders[ip] += 1
         if self._holders[ip] == 1:
             self._odd += not self._is_block(ip)
@@ -174,14 +178,15 @@ class FreeList:
                     space.remove(self._outer(ip.addresses))
 
     def release(self, ip: AddressRange) -> None:
-        """Removes a holder."""
+        """Removes one holder of an address, and frees the address if it was the last."""
         self._holders[ip] -= 1
         if self._holders[ip] > 0:
             return
         del self._holders[ip]
         self._odd -= not self._is_block(ip)
         outer = self._outer(ip.addresses)
-        others = self._holders if self._odd else ()  # otherwise no holder has a part of this block
+        # If all held ranges are aligned blocks, no other holder can overlap this block.
+        others = self._holders if self._odd else ()
         held = [self._outer(other.addresses) for other in others if other.family is ip.family]
         taken = (*meeting(self._kept[ip.family], outer), *held)
         for span, space in self._spans:
@@ -191,7 +196,7 @@ class FreeList:
                     space.add(addresses)
 
     def _any(self, ranges: Sequence[Range], space: Space) -> Range | None:
-        """The first free block after a random position in some ranges."""
+        """Returns the first free block after a random position in the ranges, or None if there is none."""
         assert self._chance is not None, "the caller has checked it"
         number = self._chance.randrange(sum(addresses.size for addresses in ranges))
         for index, addresses in enumerate(ranges):
@@ -205,13 +210,13 @@ class FreeList:
         return ip.addresses.size == self._block and ip.addresses.start % self._block == 0
 
     def _outer(self, addresses: Range) -> Range:
-        """The whole blocks that contain a range."""
+        """Returns a range rounded outwards to block boundaries."""
         return Range(
             addresses.start - addresses.start % self._block, -(-addresses.stop // self._block) * self._block
         )
 
     def _inner(self, ranges: Sequence[Range]) -> Iterator[Range]:
-        """The whole blocks in some ranges."""
+        """Yields each range rounded inwards to block boundaries, unless it contains no whole block."""
         for addresses in ranges:
             start = -(-addresses.start // self._block) * self._block
             stop = addresses.stop - addresses.stop % self._block

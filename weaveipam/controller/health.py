@@ -1,4 +1,4 @@
-"""Answers HTTP requests about the health of a controller, and which one leads."""
+"""Serves the controller's HTTP health check, which also reports the current leader."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from weaveipam.system.http_server import listening
 
 STUCK_S = 60.0
 """
-Seconds without an attempt to read the Lease after which a candidate is unhealthy.
+Seconds without an attempt to read the Lease after which the controller is unhealthy.
 
-Attempts are frequent, even if the API server does not answer.
+A healthy controller makes frequent attempts, even while the API server is unreachable.
 """
 
 
 def serving(election: LeaderElection, host: str, port: int) -> AbstractAsyncContextManager[int]:
-    """Answers `GET /healthz` in this context. Returns the port; 0 chooses a free one."""
+    """Returns a context manager that serves `GET /healthz` and yields the port. Port 0 picks a free port."""
 
     async def healthz(_request: web.Request) -> web.Response:
         silent_s = election.silent_s
@@ -27,5 +27,5 @@ def serving(election: LeaderElection, host: str, port: int) -> AbstractAsyncCont
 
     application = web.Application()
     application.add_routes([web.get("/healthz", healthz)])
-    # On a single node, two controllers may share the host and the port.
+    # In a single-node cluster, two controllers may listen on the same host and port.
     return listening(application, host, port, reuse_port=True)

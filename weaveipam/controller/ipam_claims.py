@@ -1,8 +1,9 @@
 """
 Releases the addresses of deleted IPAMClaims.
 
-The daemons keep the addresses of a claim under a sticky name.  Now and then this module compares all claims
-with all names, so it also finds claims that were deleted while no controller was running.
+The daemons keep a claim's addresses under a sticky name, so that they outlive the pods that use the claim.
+Besides watching for deletions, this controller periodically compares all claims with all sticky names, so it
+also finds claims that were deleted while no controller was running.
 """
 
 from __future__ import annotations
@@ -22,13 +23,13 @@ from weaveipam.kube.objects import definition_of, only_identity
 from weaveipam.kube.workqueue import DONE, Result
 
 RESYNC_S = 300.0
-"""Seconds between two comparisons of all claims with all names."""
+"""Seconds between two comparisons of all claims with all sticky names."""
 USED_S = 10.0
-"""Seconds until the controller looks again whether a pod still uses the addresses of a deleted claim."""
+"""Seconds between two checks of whether a pod still uses the addresses of a deleted claim."""
 
 
 def register(manager: Manager) -> None:
-    """Adds the controller, which runs while the definition of the claims is installed."""
+    """Registers the IPAMClaim controller, which runs while the IPAMClaim CRD is installed."""
     manager.add_while("claims", partial(_definition_uid, manager.client), _setup, RESYNC_S)
 
 
@@ -46,7 +47,7 @@ async def _setup(controller: Controller, definition_uid: str) -> None:
         try:
             await manager.client.get(IPAM_CLAIMS, key[1], key[0])
         except NotFoundError:
-            # If the definition was deleted, nobody wanted to delete each claim.
+            # Deleting the CRD deletes every claim, but is not a request to release their addresses.
             if await _definition_uid(manager.client) == definition_uid:
                 return await _release(manager, *key)
         return DONE
@@ -62,7 +63,7 @@ async def _setup(controller: Controller, definition_uid: str) -> None:
 
 
 async def _release(manager: Manager, namespace: str, name: str) -> Result:
-    """Releases the addresses of a deleted claim. A pod that still runs keeps them."""
+    """Releases the addresses of a deleted claim, or requeues the claim while a pod still uses them."""
     sticky = claim_name(namespace, name)
     listing = await list_named_everywhere(manager.daemon, sticky)
     for allocation in listing.allocations:
@@ -70,7 +71,7 @@ async def _release(manager: Manager, namespace: str, name: str) -> Result:
             continue
         if allocation.key != kept_key(sticky):
             return Result(USED_S)
-        with suppress(IncompleteError):  # the next resync finds it again
+        with suppress(IncompleteError):  # the next resync retries
             await manager.daemon.release(allocation)
         addresses = ranges_of(allocation)
         message = f"the claim was deleted, and other pods can get {addresses}"

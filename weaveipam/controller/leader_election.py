@@ -1,11 +1,13 @@
 """
-Elects one of several controllers as the leader, with a Lease and the rules of client-go's leader election.
+Elects a leader among the controller replicas, using a Kubernetes Lease and the rules of client-go.
 
-Each candidate only uses its own clock: a Lease has expired if it did not change for as long as its holder
-promised.  So clocks may differ, as long as they run at about the same speed.
+Each candidate relies only on its own clock: it treats the Lease as expired when it has seen no change for the
+duration that the holder specified. Clocks may therefore be skewed, as long as they run at about the same
+rate.
 
-Unlike in client-go, an empty Lease is not free at once. It may have been deleted or replaced under a leader
-that does not know yet. Only a leader that has stopped makes the Lease free, by writing an empty holder.
+Unlike in client-go, an empty Lease is not immediately free, because it may have been deleted or replaced
+without the leader having noticed yet. The Lease is only free immediately if a leader has stopped and has
+explicitly set the holder to an empty string.
 """
 
 from __future__ import annotations
@@ -32,44 +34,48 @@ from weaveipam.kube.client import (
 from weaveipam.system.clock import Clock
 
 LEASE_S = 15
-"""Seconds after the last renewal until another candidate may take over."""
+"""Seconds after the last renewal before another candidate may take over."""
 RENEW_S = 10.0
 """
-Seconds without a renewal after which a leader stops.
+Seconds without a successful renewal after which the leader steps down.
 
-This is shorter, so that there are never two leaders.
+This is shorter than LEASE_S, so that a leader stops before another can take over.
 """
 RETRY_S = 2.0
-"""Seconds between two renewals, or two attempts to take over."""
+"""Seconds between two attempts to renew or acquire the Lease."""
 ATTEMPT_S = RENEW_S / 2
-"""Most seconds for one of them. If a request hangs, there is time for another before the term ends."""
+"""The timeout of one attempt, in seconds. If a request hangs, there is time to retry before the term ends."""
 RELEASE_S = 3.0
-"""Most seconds for releasing the Lease at the end, so that others can take over at once."""
+"""
+The timeout for releasing the Lease, in seconds.
+
+Releasing it lets another candidate take over immediately.
+"""
 
 
 class LeaseRules:
-    """The rules for one candidate, without I/O."""
+    """Decides whether one candidate may acquire or renew the Lease. This class performs no I/O."""
 
     def __init__(self, identity: str) -> None:
         self.identity = identity
         self.holder = ""
-        """The leader, as far as this candidate knows; empty if there is none."""
+        """The identity of the leader, as far as this candidate knows. Empty if there is none."""
         self._seen: Any = None
         self._seen_at = 0.0
 
     def spec(self, lease: Object, now: float, wall: datetime) -> Object | None:
         """
-        The new `spec` of the Lease if this candidate leads from now on, or still does.
+        Returns the `spec` with which this candidate acquires or renews the Lease.
 
-        None if another candidate leads, or may lead.
+        Returns None if another candidate is the leader, or may still be.
 
         Args:
-            lease: The present object.
-            now: Monotonic, in seconds.
-            wall: For people who read the Lease.
+            lease: The current Lease object.
+            now: The monotonic time, in seconds.
+            wall: The wall-clock time. It is only written for people who inspect the Lease.
         """
         spec = lease.get("spec") or {}
-        # Only the version shows that an empty Lease had a holder since the last attempt.
+        # Only the resource version reveals that an empty Lease has had a holder since the last attempt.
         seen = lease.get("metadata", {}).get("resourceVersion"), spec
         if seen != self._seen:
             self._seen, self._seen_at = seen, now
@@ -90,7 +96,7 @@ class LeaseRules:
 
 
 def term_of(lease: Object | None) -> tuple[Any, ...]:
-    """The fields of a Lease that change when a candidate takes it, and not when it is renewed."""
+    """Returns the fields that identify a term: they change when the Lease is acquired, but not on renewal."""
     spec = (lease or {}).get("spec") or {}
     return spec.get("holderIdentity"), spec.get("acquireTime"), spec.get("leaseTransitions")
 
@@ -101,15 +107,15 @@ class _ExpiredError(Exception):
 
 class LeaderElection:
     """
-    One candidate, and the Lease in the API server.
+    Takes part in the leader election as one candidate.
 
     Args:
-        client: Connected to the API server.
-        namespace: Of the Lease.
-        name: Of the Lease.
-        identity: Unique among the candidates.
-        log: Gets each change of the leader, and failures.
-        clock: For all waits.
+        client: The API server client.
+        namespace: The namespace of the Lease.
+        name: The name of the Lease.
+        identity: This candidate's name, which must be unique among the candidates.
+        log: Receives leader changes and failures.
+        clock: The clock that times attempts and terms.
     """
 
     def __init__(
@@ -119,9 +125,9 @@ class LeaderElection:
         self.leads = False
         self._tried_at = clock.now()
         self._expires_at = 0.0
-        """When this candidate must stop leading."""
+        """When this candidate must stop leading, unless it renews the Lease first."""
         self._term: tuple[Any, ...] = ()
-        """The term for which this candidate leads, or has led last."""
+        """This candidate's current or most recent term, as returned by `term_of`."""
         self._client = client
         self._namespace = namespace
         self._name = name
@@ -135,15 +141,15 @@ class LeaderElection:
 
     async def run(self, lead: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """
-        Takes part until cancelled.
+        Runs the election until it is cancelled.
 
         Args:
-            lead: Runs while this candidate leads, and is cancelled when that ends.  If it returns, another
-                candidate gets its turn.
+            lead: Runs while this candidate is the leader, and is cancelled when the term ends. If it returns,
+                this candidate resigns, so that another one can take over.
         """
         followed: str | None = None
         while True:
-            # The time before the attempt counts, because the answer may come late.
+            # Count the term from before the attempt, because the response may be delayed.
             self._expires_at = self._clock.now() + RENEW_S
             if not await self._try():
                 if self.rules.holder != followed:
@@ -173,15 +179,15 @@ class LeaderElection:
 
     async def still_leads(self) -> bool:
         """
-        Asks the API server whether no other candidate has led since this one began to lead.
+        Asks the API server whether this candidate is still the most recent leader.
 
-        If so, everything that this candidate wrote before the call is seen by all later leaders. This does
-        not depend on clocks, or on how long this program was paused.
+        If it is, every later leader will see everything that this candidate wrote before the call. This
+        guarantee depends neither on clocks nor on how long the process was paused.
         """
         return term_of(await self._read()) == self._term
 
     async def _renew(self) -> None:
-        """Renews the Lease at an interval. Raises if it is no longer that of this term."""
+        """Renews the Lease periodically. Raises _ExpiredError if the Lease no longer belongs to this term."""
         tried_at = self._clock.now()
         while True:
             if (left_s := tried_at + RETRY_S - self._clock.now()) > 0:
@@ -191,13 +197,13 @@ class LeaderElection:
                 self._expires_at = tried_at + RENEW_S
 
     async def _expire(self) -> None:
-        """Raises when the term has expired."""
+        """Waits until the term has expired, and then raises _ExpiredError."""
         while (left_s := self._expires_at - self._clock.now()) > 0:
             await self._clock.sleep(left_s)
         raise _ExpiredError
 
     async def _try(self) -> bool:
-        """Takes or renews the Lease. Returns whether this candidate has it."""
+        """Tries to acquire or renew the Lease, and returns whether it succeeded."""
         try:
             await self._client.access.log_in()
             async with asyncio.timeout(ATTEMPT_S):
@@ -232,6 +238,6 @@ class LeaderElection:
     async def _release(self) -> None:
         while (lease := await self._read()) and term_of(lease)[0] == self.rules.identity:
             spec = {**lease["spec"], "holderIdentity": "", "leaseDurationSeconds": 1}
-            with suppress(ConflictError):  # the server may carry out a renewal after it was cancelled
+            with suppress(ConflictError):  # the API server may still apply a cancelled renewal
                 await self._client.update(LEASES, {**lease, "spec": spec})
                 return

@@ -1,4 +1,4 @@
-"""The controller's log: events and failures. A lasting failure is repeated only now and then."""
+"""Writes the controller's log of events and failures, and suppresses repeated failure messages."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from weaveipam.kube.client import ApiError
 from weaveipam.kube.events import Event
 
 REPEAT_S = 600.0
-"""Seconds after which a lasting failure is repeated."""
+"""Seconds before the same failure or event is logged again."""
 
 
 class Log:
@@ -28,11 +28,11 @@ class Log:
 
     def found(self, event: Event, subject: str = "") -> None:
         """
-        Writes a message for operators.
+        Logs an event for operators.
 
         Args:
-            event: The message.
-            subject: Kind and name of the object that it is about; empty for nodes.
+            event: The event.
+            subject: The kind and name of the object that the event is about. Empty for an event about nodes.
         """
         level = Level.WARNING if event.is_warning else Level.INFO
         fields = (("reason", event.reason), ("detail", event.message))
@@ -42,26 +42,26 @@ class Log:
             self._report(Report(level, "nodes", fields))
 
     def leads(self, *, leads: bool, holder: str) -> None:
-        """Writes whether this controller is the leader, and which one is."""
+        """Logs whether this controller is the leader, and who holds the Lease."""
         self._report(Report.info("leading" if leads else "not-leading", leader=holder))
 
     def api_failed(self, error: Exception) -> None:
-        """Writes that the API server refused or did not answer."""
+        """Logs that the API server rejected a request or did not respond."""
         if self._is_new(str(error)):
             self._report(Report.warning("api-server-failed", detail=str(error)))
 
     def daemon_failed(self, error: Exception) -> None:
-        """Writes that the daemon on this host refused or did not answer."""
+        """Logs that the local daemon rejected a request or did not respond."""
         if self._is_new(str(error)):
             self._report(Report.warning("daemon-failed", detail=str(error)))
 
     def manager_failed(self, group: str, error: Exception) -> None:
-        """Writes that the address manager of a service group refused or did not answer."""
+        """Logs that the external address manager of a service group rejected a request or did not respond."""
         if self._is_new(f"{group} {error}"):
             self._report(Report.warning("manager-failed", group=group, detail=str(error)))
 
     def failed(self, name: str, error: Exception) -> None:
-        """Writes that a controller has failed: because of the API server, the daemon, or a mistake in it."""
+        """Logs a controller's failure as an API server error, a daemon error, or otherwise a bug."""
         while isinstance(error, ExceptionGroup):
             error = error.exceptions[0]
         if isinstance(error, ApiError | ConfigError):
@@ -81,15 +81,15 @@ class Log:
 
 
 class Recent:
-    """Messages that were written lately, so that they are not repeated."""
+    """The set of recently written messages, used to suppress repetitions."""
 
     def __init__(self, lasts_s: float) -> None:
-        """`lasts_s` is how many seconds a message counts as recent."""
+        """Creates an empty set in which each message stays for `lasts_s` seconds."""
         self._lasts_s = lasts_s
         self._added_at: OrderedDict[Hashable, float] = OrderedDict()
 
     def add(self, message: Hashable, now: float) -> bool:
-        """Adds a message, and returns whether it is new. The time never goes back."""
+        """Adds a message and returns whether it is new. `now` must never decrease."""
         while self._added_at and now >= next(iter(self._added_at.values())) + self._lasts_s:
             self._added_at.popitem(last=False)
         if message in self._added_at:

@@ -1,34 +1,34 @@
 """
-Runs the controller. Several can run, and one of them works.
+The entry point of the controller process. Several replicas can run, but only the leader reconciles.
 
-Its rights at the API server:
+The process needs these RBAC permissions:
 
-| object | verbs | reason |
+| Resource | Verbs | Purpose |
 | --- | --- | --- |
-| Lease `weaveipam-controller` | get, update, create, patch | elects one of several controllers |
-| Nodes | list, watch | the daemons of deleted ones are removed |
-| Pods | list | shows which pods have addresses of a lost disk, and which nodes have a daemon |
-| Pods of its namespace | watch | shows on which nodes the routes are ready |
-| status of Nodes | patch | clears the condition `NetworkUnavailable` there |
-| ConfigMap `weaveipam-nodes` | get, update, create, patch | stores on which Node each daemon runs |
-| ConfigMap `weaveipam-cluster` | get, update | allows another cluster once all nodes were deleted |
-| ConfigMap `weaveipam` | list, watch | changes of its pools are applied |
-| ConfigMap `weaveipam-pools` | get, update, create, patch | stores the pools that were last applied |
-| DaemonSet `weaveipam` | get | its UID for the events, and how many nodes should have a daemon |
-| Events | create, patch | messages for operators; a repeated one counts up |
-| NetworkPolicies | list, watch | each gets a warning that it has no effect |
-| WeavePools | list, watch, create, patch, delete; patch of their status | kept equal to the cluster's pools |
-| WeaveReservations | list, watch; patch of their status | their addresses are reserved in pools |
-| IPAMClaims | get, list, watch | the addresses of deleted ones are released |
-| CustomResourceDefinitions of these three | get | shows whether objects are deleted by an uninstallation |
+| Lease `weaveipam-controller` | get, update, create, patch | elect the leader |
+| Nodes | list, watch | remove the daemons of deleted Nodes |
+| Pods | list | find pods with addresses from a lost disk, and nodes that have a daemon |
+| Pods in its own namespace | watch | see on which nodes the routes are ready |
+| Node status | patch | clear the `NetworkUnavailable` condition on those nodes |
+| ConfigMap `weaveipam-nodes` | get, update, create, patch | record on which Node each daemon runs |
+| ConfigMap `weaveipam-cluster` | get, update | allow a new cluster to form once all nodes were deleted |
+| ConfigMap `weaveipam` | list, watch | apply changes to the configured pools |
+| ConfigMap `weaveipam-pools` | get, update, create, patch | record the last applied pools |
+| DaemonSet `weaveipam` | get | read its UID for events, and how many nodes should have a daemon |
+| Events | create, patch | report to operators, and count repeated events |
+| NetworkPolicies | list, watch | warn that a policy has no effect |
+| WeavePools | list, watch, create, patch, delete; patch status | sync them with the cluster's pools |
+| WeaveReservations | list, watch; patch status | reserve their addresses in the pools |
+| IPAMClaims | get, list, watch | release the addresses of deleted claims |
+| the CRDs of the last three kinds | get | detect that objects are being deleted by an uninstall |
 
-It also has the rights in `deploy/claims` if the cluster has claims of machines, and those in
-`deploy/claims-webhook` if the cluster has the admission webhook. Those in `deploy/services` let it serve
-Services of type LoadBalancer, and those in `deploy/nephio` network instances. `deploy/secondary-networks` has
-those for NetworkAttachmentDefinitions, and `deploy/addon` removes those that only the pod network needs.
+Optional features bring their own permissions: `deploy/claims` for machine claims, `deploy/claims-webhook` for
+the admission webhook, `deploy/services` for Services of type LoadBalancer, `deploy/nephio` for network
+instances, and `deploy/secondary-networks` for NetworkAttachmentDefinitions. `deploy/addon` removes the
+permissions that only the pod network needs.
 
-The manifest contains the Lease and the ConfigMap without data, so that an uninstallation deletes them. The
-controller creates them if they are missing: Argo CD, for one, applies no Leases.
+The manifest contains the Lease and the ConfigMap as empty objects, so that an uninstall deletes them. The
+controller creates them if they are missing, because some tools, such as Argo CD, do not apply Leases.
 """
 
 from __future__ import annotations
@@ -68,32 +68,32 @@ LEASE = "weaveipam-controller"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """Settings of a controller."""
+    """The settings of the controller process."""
 
     access: Access
     socket: str
-    """Of the daemon on this host."""
+    """The path of the local daemon's socket."""
     namespace: str
     """The namespace of the Lease, the ConfigMaps and the DaemonSet."""
     grace_s: float = GRACE_S
     outside: Sequence[str] = ()
-    """Patterns for the names of daemons on hosts outside this Kubernetes cluster."""
+    """Name patterns for the daemons that run on hosts outside this Kubernetes cluster."""
     only_claims: bool = False
-    """Whether it only serves machines and network instances, with a daemon that nobody else uses."""
+    """Whether to serve only machine claims and network instances, with a daemon that has no other clients."""
     pod_network: bool = True
-    """False if another plugin is the pod network. Node conditions and NetworkPolicies are then its job."""
+    """False if another plugin provides the pod network and handles Node conditions and NetworkPolicies."""
     secondary_networks: bool = False
-    """Whether it creates pools for NetworkAttachmentDefinitions."""
+    """Whether to create pools for NetworkAttachmentDefinitions."""
     address_spaces: Separation = "shared"
-    """For the pools of machines that have no annotation."""
+    """How machine pools without an annotation are divided into address spaces."""
     http: tuple[str, int] | None = None
-    """Host and port for health checks; None for no port."""
+    """The host and port for health checks. None disables them."""
     webhook_port: int = webhook.PORT
-    """For the admission webhook, which is served if the cluster has its objects."""
+    """The port of the admission webhook, which is only served if its objects are installed."""
 
 
 async def run(settings: Settings, report: Callable[[Report], None], clock: Clock) -> None:
-    """Takes part in the election, and works while leading, until cancelled."""
+    """Takes part in the leader election and runs the controllers while leading, until it is cancelled."""
     log = Log(report, clock.now)
     identity = f"{socket.gethostname()}_{secrets.token_hex(4)}"
     async with AsyncExitStack() as stack:
@@ -111,6 +111,7 @@ async def run(settings: Settings, report: Callable[[Report], None], clock: Clock
         )
         if settings.http is not None:
             await stack.enter_async_context(serving(election, *settings.http))
+        # Every replica serves the webhook, so it has a manager that is independent of the election.
         always = new_manager()
         webhook.register(always, AdmissionReviews(client).decide, settings.webhook_port)
         await stack.enter_async_context(in_background(always.run()))
@@ -123,7 +124,11 @@ async def _lead(manager: Manager, settings: Settings) -> None:
 
 
 def register(manager: Manager, settings: Settings) -> None:
-    """Adds the controllers of a leader. They resign if their daemon does not serve for long."""
+    """
+    Registers the leader's controllers.
+
+    With `only_claims`, the leader resigns if its daemon stays unready.
+    """
     machine_claims.register(manager, settings.address_spaces)
     network_instances.register(manager, is_private=settings.only_claims)
     unserved.register(manager)

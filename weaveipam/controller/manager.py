@@ -1,8 +1,9 @@
 """
-Runs the controllers of one process, and has what they share: clients, informers, pools and the clock.
+Runs the controllers of one process, and provides their shared clients, informers, pool cache and clock.
 
-A controller is a function `setup(controller)`. It declares informers, queues and periodic work, and returns.
-The queues start when it has returned and its informers are synced. `README.md` has an example.
+A controller is defined by a function `setup(controller)`, which declares informers, queues and periodic
+tasks, and then returns. The queues start once `setup` has returned and the informers have synced. See
+`README.md` for an example.
 """
 
 from __future__ import annotations
@@ -36,18 +37,19 @@ from weaveipam.kube.workqueue import LONGEST_RETRY_S, K, Result, WorkQueue, pace
 from weaveipam.system.clock import Backoff, Clock
 
 RESTART_S = (1.0, 60.0)
-"""Seconds until a controller that has failed starts again: the first time, and at most."""
+"""The initial and the maximum delay before a failed controller is restarted, in seconds."""
 STABLE_S = 10.0
 """Seconds for which a restarted controller must run before it no longer counts as failing."""
 FIRST_LOOK_S = 2.0
+"""The initial interval at which `Manager.add_while` checks what is installed, in seconds."""
 LOOK_S = 60.0
 """
-Seconds between two looks at what is installed: at first, and at most.
+The maximum interval at which `Manager.add_while` checks what is installed, in seconds.
 
-The first looks come sooner, because people install the controller and the definitions together.
+The first checks are more frequent, because the controller and the CRDs are often installed together.
 """
 RETRY_S = (0.5, 5.0)
-"""Seconds between the attempts of `Controller.insist`: the first time, and at most."""
+"""The initial and the maximum delay between the attempts of `Controller.insist`, in seconds."""
 
 T = TypeVar("T")
 
@@ -67,22 +69,22 @@ async def _always() -> bool:
 
 @dataclass(kw_only=True)
 class Manager:
-    """Runs controllers beside each other. If one fails, it starts again, and the others go on."""
+    """Runs controllers concurrently, and restarts any that fail without disturbing the others."""
 
     client: Client
     daemon: InternalClient
     namespace: str
-    """Of the DaemonSet, the Lease and the ConfigMaps."""
+    """The namespace of the DaemonSet, the Lease and the ConfigMaps."""
     recorder: EventRecorder
     log: Log
     clock: Clock
     still_leads: Callable[[], Awaitable[bool]] = _always
-    """Asks the API server whether no other process has led since this manager started."""
+    """Asks the API server whether this process has been the only leader since the manager started."""
     pools: PoolCache = field(init=False)
     controllers: dict[str, Controller] = field(init=False, default_factory=dict)
-    """Those that run now, by name."""
+    """The running controllers, by name."""
     failing_until: dict[str, float] = field(init=False, default_factory=dict)
-    """For each controller that has failed, when it counts as recovered unless it fails again."""
+    """For each failed controller, the time at which it counts as recovered unless it fails again."""
 
     def __post_init__(self) -> None:
         self.pools = PoolCache(self.daemon, self.clock, self.log)
@@ -92,7 +94,7 @@ class Manager:
         self._users: Counter[Hashable] = Counter()
 
     def add(self, name: str, setup: Callable[[Controller], Awaitable[None]]) -> None:
-        """Adds a controller, with its name for the log. Call it before `run`."""
+        """Adds a controller, whose `name` appears in the log. Call this before `run`."""
         self._added.append(partial(self._keep_running, name, setup))
 
     def add_while(
@@ -103,13 +105,15 @@ class Manager:
         look_s: float = LOOK_S,
     ) -> None:
         """
-        Adds a controller that runs only while something is installed, such as the definition of its kind.
+        Adds a controller that only runs while a prerequisite, such as a CRD, is installed.
 
         Args:
-            name: For the log.
-            find: Returns what is installed, or something false. If it raises, its last result stays.
-            setup: Also gets that result. The controller starts anew when the result changes.
-            look_s: Most seconds between two calls of `find`.
+            name: The controller's name in the log.
+            find: Returns what is installed, or a false value if nothing is. If it raises, its previous result
+                remains in effect.
+            setup: Receives the result of `find` as its second argument. The controller is restarted whenever
+                that result changes.
+            look_s: The maximum interval between two calls of `find`, in seconds.
         """
 
         async def supervise() -> None:
@@ -118,7 +122,7 @@ class Manager:
                 while True:
                     try:
                         found = await find()
-                    except Exception as error:  # noqa: BLE001 - the next look may succeed
+                    except Exception as error:  # noqa: BLE001 - the next check may succeed
                         self.log.failed(name, error)
                         found = before
                     if found != before:
@@ -132,7 +136,7 @@ class Manager:
         self._added.append(supervise)
 
     async def run(self) -> None:
-        """Runs all controllers until cancelled, or until one calls `resign`."""
+        """Runs all controllers until it is cancelled, or until one of them calls `resign`."""
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(start()) for start in self._added]
             await self._resigned.wait()
@@ -140,7 +144,7 @@ class Manager:
                 task.cancel()
 
     def resign(self) -> None:
-        """Ends `run`, so that another process can lead."""
+        """Makes `run` return, so that another process can become the leader."""
         self._resigned.set()
 
     async def _keep_running(self, name: str, setup: Callable[[Controller], Awaitable[None]]) -> None:
@@ -150,12 +154,12 @@ class Manager:
                 self.controllers[name] = Controller(name, self)
                 try:
                     await self.controllers[name].run(setup)
-                except Exception as error:  # noqa: BLE001 - the other controllers must go on
+                except Exception as error:  # noqa: BLE001 - the other controllers must keep running
                     self.log.failed(name, error)
                 finally:
                     del self.controllers[name]
                 if (task := asyncio.current_task()) and task.cancelling():
-                    raise asyncio.CancelledError  # a task group that is failing drops the cancellation
+                    raise asyncio.CancelledError  # a failing task group swallows the cancellation
                 wait_s = backoff.next_s()
                 self.failing_until[name] = self.clock.now() + wait_s + STABLE_S
                 await self.clock.sleep(wait_s)
@@ -165,7 +169,11 @@ class Manager:
     def share(
         self, key: Hashable, make: Callable[[], Any], stack: AsyncExitStack
     ) -> tuple[Any, asyncio.Task[None]]:
-        """The cache for a key, and the task that runs it until the stacks of all its users are closed."""
+        """
+        Returns the shared cache for a key and the task that runs it, and creates both on first use.
+
+        The task is cancelled once every user of the cache has closed its `stack`.
+        """
         if key not in self._shared:
             cache = make()
             self._shared[key] = cache, asyncio.ensure_future(cache.run())
@@ -180,7 +188,11 @@ class Manager:
 
 
 class Controller:
-    """One run of a controller. Everything that is started here ends with it, and its failure ends the run."""
+    """
+    One run of a controller, which owns its informers, queues and tasks.
+
+    They all stop when the run ends, and the run ends if any of them fails.
+    """
 
     def __init__(self, name: str, manager: Manager) -> None:
         self.name = name
@@ -188,17 +200,17 @@ class Controller:
         self.informers: list[Informer] = []
         self.queues: list[WorkQueue[Any]] = []
         self.unserved: list[Callable[[], Iterable[Unserved]]] = []
-        """Functions that list the objects which this controller cannot serve now, for `weaveipam check`."""
+        """Functions that list the objects that this controller cannot serve, for `weaveipam check`."""
         self.started = asyncio.Event()
-        """Set when the queues begin to work."""
+        """Set when the queues start processing."""
         self.cleanup = AsyncExitStack()
-        """Is closed at the end of the run."""
+        """Cleanup callbacks, which are called when the run ends."""
         self._syncs: list[asyncio.Event] = []
         self._tasks = asyncio.TaskGroup()
         self._failure: asyncio.Future[BaseException] = asyncio.Future()
 
     async def run(self, setup: Callable[[Controller], Awaitable[None]]) -> None:
-        """Works until cancelled, or until something fails."""
+        """Runs the controller until it is cancelled or something fails."""
 
         async def begin() -> None:
             await setup(self)
@@ -210,11 +222,15 @@ class Controller:
             raise await self._failure
 
     def start(self, work: Coroutine[Any, Any, object]) -> None:
-        """Runs a coroutine beside the queues."""
+        """Runs a coroutine in the background until the run ends."""
         self._tasks.create_task(work)
 
     def informer(self, source: Source, *, optional: bool = False) -> Informer:
-        """The informer that all controllers share for a source. An `optional` one may lack its rights."""
+        """
+        Returns the informer for a source, which all controllers share.
+
+        If `optional` is true, the controller starts even if it lacks the permission to list the objects.
+        """
         manager = self.manager
         informer: Informer = self._use(
             source, partial(Informer, manager.client, source, manager.log.api_failed)
@@ -224,7 +240,7 @@ class Controller:
         return informer
 
     async def synced(self) -> None:
-        """Waits until the informers have listed their objects."""
+        """Waits until the informers have completed their initial listing."""
         for event in self._syncs:
             await event.wait()
 
@@ -234,11 +250,15 @@ class Controller:
         changed: Callable[[Key], None],
         deleted: Callable[[Object], None] = lambda _: None,
     ) -> None:
-        """Subscribes to an informer, as `Informer.subscribed`. Often `changed` is `add` of a queue."""
+        """
+        Subscribes to an informer for the rest of the run.
+
+        `changed` is typically a queue's `add` method.
+        """
         self.cleanup.enter_context(informer.subscribed(self._guarded(changed), self._guarded(deleted)))
 
     def report_unserved(self, informer: Informer, explain: Callable[[Object], str] = why_not_ready) -> None:
-        """Adds an informer to `unserved`. `explain` returns an empty string for an object that is served."""
+        """Reports an informer's unserved objects. `explain` returns the reason, or "" for a served object."""
 
         def find() -> Iterator[Unserved]:
             for key, item in informer.objects.items():
@@ -248,7 +268,11 @@ class Controller:
         self.unserved.append(find)
 
     def watch_pools(self, changed: Callable[[Collection[str]], None]) -> None:
-        """Keeps `manager.pools` current, and subscribes to it, as `PoolCache.subscribed`."""
+        """
+        Keeps `manager.pools` up to date, and subscribes to it for the rest of the run.
+
+        See `PoolCache.subscribed` for when `changed` is called.
+        """
         pools: PoolCache = self._use(PoolCache, lambda: self.manager.pools)
         self.cleanup.enter_context(pools.subscribed(self._guarded(changed)))
 
@@ -261,7 +285,7 @@ class Controller:
         added: Callable[[K], object] = lambda _: None,
         is_urgent: Callable[[K], bool] = lambda _: False,
     ) -> WorkQueue[K]:
-        """A new work queue. The arguments are those of `WorkQueue`."""
+        """Creates a work queue that starts with the controller. See `WorkQueue` for the arguments."""
 
         def failed(key: K, error: Exception) -> None:
             parts = key if isinstance(key, tuple) else (key,)
@@ -296,9 +320,9 @@ class Controller:
         pause_factor: float = 0.0,
     ) -> Callable[[], None]:
         """
-        Does some work at an interval, and sooner after a failure. Returns a function that has it done soon.
+        Runs `work` periodically, and retries it sooner after a failure. See `paced` for the arguments.
 
-        The arguments are those of `paced`.
+        Returns a function that triggers an early run.
         """
         call = paced(work, self.manager.clock, interval_s, pause_s=pause_s, pause_factor=pause_factor)
         queue: WorkQueue[None] = self.queue(
@@ -308,7 +332,7 @@ class Controller:
         return partial(queue.add, None)
 
     async def insist(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Repeats some work of the setup until the daemon and the API server let it succeed."""
+        """Runs a setup step, and retries it with backoff while the daemon or the API server fails."""
         backoff = Backoff(*RETRY_S)
         while True:
             try:
@@ -318,7 +342,7 @@ class Controller:
             await self.manager.clock.sleep(backoff.next_s())
 
     def _use(self, key: Hashable, make: Callable[[], Any]) -> Any:
-        """A shared cache. If it fails, this controller fails."""
+        """Returns a shared cache, and makes this controller fail if the cache fails."""
 
         def ended(task: asyncio.Task[None]) -> None:
             if not task.cancelled():
@@ -330,12 +354,12 @@ class Controller:
         return cache
 
     def _guarded(self, subscriber: Callable[[T], object]) -> Callable[[T], None]:
-        """A subscriber whose exception ends this controller, and not the cache that calls it."""
+        """Wraps a subscriber so that its exceptions stop this controller instead of the shared cache."""
 
         def call(argument: T) -> None:
             try:
                 subscriber(argument)
-            except Exception as error:  # noqa: BLE001 - the run raises it
+            except Exception as error:  # noqa: BLE001 - `run` re-raises it
                 self._fail(error)
 
         return call
@@ -347,7 +371,7 @@ class Controller:
 
 @asynccontextmanager
 async def in_background(work: Coroutine[Any, Any, None]) -> AsyncIterator[asyncio.Task[None]]:
-    """Runs a coroutine while the context is open."""
+    """Runs a coroutine as a task, and cancels the task when the context exits."""
     task = asyncio.ensure_future(work)
     try:
         yield task

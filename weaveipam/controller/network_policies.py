@@ -1,4 +1,8 @@
-"""Gives each NetworkPolicy a warning event, until the operator says that another program enforces it."""
+"""
+Warns that NetworkPolicies have no effect, because weaveipam does not enforce them.
+
+Each policy gets a warning event until the operator declares an enforcer in an annotation on the DaemonSet.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +17,12 @@ from weaveipam.kube.workqueue import DONE, Result
 
 
 def register(manager: Manager) -> None:
-    """Adds the controller."""
+    """Registers the NetworkPolicy controller, which runs while no enforcer is declared."""
     manager.add_while("policies", partial(_find_advice, manager), _setup)
 
 
 async def _find_advice(manager: Manager) -> str | None:
-    """The advice for the events. None if policies are enforced."""
+    """Returns the advice to include in the warnings, or None if no warning is needed."""
     enforcement = await read_enforcement(manager.client, manager.namespace)
     if not enforcement.is_missing:
         return None
@@ -33,6 +37,7 @@ async def _setup(controller: Controller, steps: str) -> None:
         if key not in policies.objects:
             return DONE
         await manager.recorder.record(POLICIES, policies.objects[key], Event("NotEnforced", message))
-        return Result(REPEAT_S / 2)  # the recorder repeats it before the API server deletes the event
+        # Requeue the policy, so that the event is repeated before the API server expires it.
+        return Result(REPEAT_S / 2)
 
     controller.watch(policies, controller.queue(reconcile).add)

@@ -1,8 +1,12 @@
 """
-The pools of the cluster, read and changed through the daemon on this host.
+Caches the cluster's pools, and changes them through the local daemon.
 
-One request waits for the daemon's next event, and then the changed pools are read. Changes of pools, and
-members that join, fail, leave or are removed, are events. New electors and automatic pools are not.
+The cache long-polls the daemon for its next event, and then fetches the pools that have changed. The daemon
+emits an event when a pool changes, and when a member joins, fails, leaves or is removed. New electors and
+automatically created pools cause no event, so the cache also refreshes periodically.
+
+A pool is represented by its *table*, a dictionary with the same keys as a `[[pool]]` table in the
+configuration file.
 """
 
 from __future__ import annotations
@@ -29,68 +33,77 @@ from weaveipam.kube.workqueue import Result, WorkQueue, paced
 from weaveipam.system.clock import Clock
 
 AGREE_S = 8.0
-"""Seconds that the members have to agree to a change. After that it is refused, and can be tried again."""
+"""Seconds to wait for the members to agree to a change. After that, it is rejected and can be retried."""
 AWAY_S = 2.0
-"""The same if the change may wait for a node that is off. Other work goes on sooner."""
+"""A shorter timeout for a change that may need a node that is down, so that other work is delayed less."""
 EVENT_S = 60.0
-"""Seconds for which one request waits for an event."""
+"""The timeout of one long poll for an event, in seconds."""
 GATHER_S = 0.2
-"""Least seconds between two such requests, and between two readings of the pools."""
+"""The minimum interval between two long polls, and between two refreshes, in seconds."""
 RESYNC_S = 60.0
-"""Most seconds between two readings, for changes that are no events."""
+"""The maximum interval between two refreshes, in seconds. It catches changes that cause no event."""
 RETRY_S = 2.0
-"""Most seconds until a daemon that has failed is asked again."""
+"""The maximum delay before a failed request to the daemon is retried, in seconds."""
 PAUSE_FACTOR, PAUSE_MAX_S = 5, 5.0
-"""Long readings are rarer: the pause is so many times as long as the answer took, up to so many seconds."""
+"""The pause after a refresh, as a multiple of its duration, and the limit of that pause in seconds."""
 WAITS = "NotReady"
-"""The reason of a refusal that ends by itself when members answer."""
+"""The reason for a rejection that resolves itself once enough members respond."""
 
 _Job = Literal["events", "pools"]
 Origin = Literal["configuration", "object"]
-"""Where a range was removed: in the configuration, or in the pool's WeavePool."""
+"""Where a range was removed: in the configuration file, or in the pool's WeavePool."""
 
 
 class PoolCache:
-    """All pools but those of network instances. Its methods raise as those of `InternalClient`."""
+    """
+    A cache of all pools except those of network instances.
+
+    Its methods raise the same errors as `InternalClient`.
+    """
 
     def __init__(self, daemon: InternalClient, clock: Clock, log: Log) -> None:
         self.cluster = ""
-        """The id of the cluster; empty until the daemon was ready once."""
+        """The cluster's ID. Empty until the daemon has been ready once."""
         self.members = (0, 0)
-        """How many members are alive, and how many are known."""
+        """The number of live members, and the number of known members."""
         self.tables: dict[str, Table] = {}
-        """The definition of each pool, by name. It is the same object until the pool changes."""
+        """The table of each pool, by name. A table remains the same object until its pool changes."""
         self._draining: dict[tuple[str, Origin], AddressSet] = {}
         self._holds: dict[str, tuple[str, AddressSet]] = {}
-        """The network and the held addresses of each pool that has a hold."""
+        """The network and the addresses held for a restore, for each pool that has any."""
         self._daemon = daemon
         self._clock = clock
         self._log = log
         self._subscribers: list[Callable[[Collection[str]], None]] = []
         self._jobs: WorkQueue[_Job] | None = None
         self._event: int | None = None
-        """The last event of the daemon that was seen."""
+        """The ID of the last event seen from the daemon."""
         self._turn = asyncio.Lock()
-        """For readings. Changes do not take it, as one that waits for a node would delay all others."""
+        """
+        Serializes refreshes.
+
+        Writes do not take it, because one that waits for a node would delay all others.
+        """
         self._position = ALL_POOLS
         self._read: dict[str, Table] = {}
-        """As `tables`, but only from readings."""
+        """The tables as last fetched from the daemon. Unlike `tables`, this does not reflect local writes."""
         self._unconfirmed: set[str] = set()
-        """Pools that were changed here, until `tables` has their state from a later reading."""
+        """Pools that were written through this cache, until a later refresh has confirmed their state."""
         self._overtaken: set[str] = set()
-        """Pools that were changed here since the last reading began. Its answer may be older."""
+        """Pools that were written since the last refresh began, so that its response may be stale."""
         self._unreachable: set[str] = set()
-        """Pools with addresses whose owner did not answer at the last reading."""
+        """Pools with addresses whose owner was unreachable at the last refresh."""
         self._all_at = 0.0
-        """When all pools are read again, if members are away. New owners are no changes of pools."""
+        """When to fetch all pools again while members are down, because a new owner is not a pool change."""
 
     @contextmanager
     def subscribed(self, changed: Callable[[Collection[str]], None]) -> Iterator[None]:
         """
-        Calls a function while the context is open: after each reading, and after each change made here.
+        Calls `changed` after every refresh and every write, while the context is open.
 
-        It gets the names of the pools that are new, different or gone; at first those of all known pools.
-        Without names, something else may have happened in the cluster, or the daemon has stopped answering.
+        The callback receives the names of the pools that were created, changed or deleted. On subscription,
+        it receives the names of all known pools. An empty collection means that something else may have
+        happened in the cluster, or that the daemon has stopped responding.
         """
         self._subscribers.append(changed)
         try:
@@ -101,15 +114,15 @@ class PoolCache:
             self._subscribers.remove(changed)
 
     def held(self, network: str) -> AddressSet:
-        """The addresses of a network that are held for a restore."""
+        """Returns the addresses in a network that are held for a restore."""
         return joined(*(addresses for other, addresses in self._holds.values() if other == network))
 
     def draining(self, name: str) -> AddressSet:
-        """The addresses that are being removed from a pool. The daemons know them only as reserved."""
+        """Returns the addresses that are being removed from a pool. The daemons only see them as reserved."""
         return joined(*(self._draining.get((name, origin), {}) for origin in get_args(Origin)))
 
     def note_draining(self, name: str, origin: Origin, addresses: AddressSet) -> None:
-        """Replaces the addresses that drain from a pool, and notifies the subscribers of a change."""
+        """Records which addresses are draining from a pool, and notifies the subscribers if they changed."""
         before = self._draining.pop((name, origin), {})
         if addresses:
             self._draining[name, origin] = addresses
@@ -117,7 +130,7 @@ class PoolCache:
             self._notify([name])
 
     async def run(self) -> None:
-        """Follows the daemon until cancelled."""
+        """Keeps the cache up to date until it is cancelled."""
         self._event = None
         read = paced(
             self.refresh,
@@ -135,7 +148,7 @@ class PoolCache:
         await self._jobs.run()
 
     async def _await_event(self) -> Result:
-        before, self._event = self._event, None  # after a failure, another daemon may answer
+        before, self._event = self._event, None  # after a failure, a different daemon may respond
         try:
             self._event = await self._daemon.last_event(before, EVENT_S)
         except DaemonError:
@@ -151,7 +164,11 @@ class PoolCache:
             self._jobs.add("pools")
 
     async def refresh(self) -> None:
-        """Reads the changes now. It ignores them while the daemon is not ready, as it may know too little."""
+        """
+        Fetches the latest changes.
+
+        They are ignored while the daemon is not ready and may know too little.
+        """
         async with self._turn:
             self._overtaken.clear()
             changes = await self._daemon.pool_changes(self._position)
@@ -160,13 +177,13 @@ class PoolCache:
             self._notify(self._apply(changes) if changes["state"] == "ready" else [])
 
     def _needs_all(self, changes: PoolChanges) -> bool:
-        """Whether other pools than the changed ones may have become reachable, or unreachable."""
+        """Returns whether to fetch all pools, because unchanged pools may have become (un)reachable."""
         alive, total = changes["members_alive"], changes["members_total"]
         is_anybody_away = alive < total or bool(self._unreachable)
         return is_anybody_away and ((alive, total) != self.members or self._clock.now() >= self._all_at)
 
     def _apply(self, changes: PoolChanges) -> list[str]:
-        """Stores a reading. Returns the names of the pools that are new, different or gone."""
+        """Stores fetched changes, and returns the names of the created, changed and deleted pools."""
         names = dict.fromkeys(self._read if changes["complete"] else changes["deleted"])
         names |= dict.fromkeys(pool["name"] for pool in changes["pools"])
         for name in names:
@@ -174,7 +191,7 @@ class PoolCache:
             self._unreachable.discard(name)
             self._holds.pop(name, None)
         for pool in changes["pools"]:
-            # The prefixes of network instances have objects of their own, or belong to other clients.
+            # The prefixes of network instances have their own objects, or belong to other clients.
             if MANAGED not in (pool["definition"].get("labels") or {}).items():
                 self._read[pool["name"]] = pool["definition"]
                 if hold := pool.get("hold"):
@@ -185,6 +202,7 @@ class PoolCache:
             self._all_at = self._clock.now() + RESYNC_S
         names |= dict.fromkeys(sorted(self._unconfirmed))
         self._unconfirmed &= self._overtaken
+        # If the daemon belongs to a different cluster now, every pool counts as changed.
         renewed = [] if self.cluster == changes["cluster_id"] else [*self.tables]
         self._position, self.cluster = changes["last"], changes["cluster_id"]
         self.members = (changes["members_alive"], changes["members_total"])
@@ -193,7 +211,7 @@ class PoolCache:
         return list(dict.fromkeys(renewed + changed))
 
     async def put(self, name: str, table: Table) -> None:
-        """Creates a pool with its network, or replaces all its settings."""
+        """Replaces all settings of a pool, or creates the pool and its network if the pool does not exist."""
         before = self.tables.get(name)
         if before is not None:
             wait_s = self._wait_s(name) if without(usable_in(before), usable_in(table)) else AGREE_S
@@ -202,34 +220,34 @@ class PoolCache:
         await self.create(table)
 
     async def create(self, table: Table) -> None:
-        """Creates a pool with its network. It is refused if a different pool has this name."""
+        """Creates a pool and its network. The daemon rejects this if a different pool has the same name."""
         if table["network"] != DEFAULT_NETWORK:
             await self._daemon.create_network(table["network"], wait=AGREE_S)
         self._note(table["name"], await self._daemon.create_pool(wait=AGREE_S, **table))
 
     async def patch(self, name: str, change: Document) -> None:
-        """Changes only some settings of a pool. So it loses no change that somebody else makes meanwhile."""
+        """Changes only the given settings of a pool, so that concurrent changes to others are preserved."""
         self._note(name, await self._daemon.update_pool(name, wait=AGREE_S, **change))
 
     async def delete(self, name: str) -> None:
-        """Deletes a pool. It is refused while addresses are in use."""
+        """Deletes a pool. The daemon rejects this while any of its addresses are in use."""
         await self._daemon.delete_pool(name, wait=self._wait_s(name))
         self._note(name, None)
 
     def _wait_s(self, name: str) -> float:
-        """For a change in which a pool loses addresses, so that their owners must answer."""
+        """Returns the timeout for a change that removes addresses from a pool, and so needs their owners."""
         return AWAY_S if name in self._unreachable else AGREE_S
 
     def _note(self, name: str, pool: Pool | None) -> None:
-        """Stores the answer to a change. A reading may have been quicker."""
+        """Caches the result of a write, which a concurrent refresh may already have seen."""
         self._overtaken.add(name)
         self._unconfirmed.add(name)
-        self._refresh_soon()  # a reading may have seen a later change, which this answer has replaced
+        self._refresh_soon()  # the result may replace a later state that a refresh has already cached
         if self._store(name, plain(pool.settings) if pool else None):
             self._notify([name])
 
     def _store(self, name: str, table: Table | None) -> bool:
-        """Stores or removes a table. Returns whether that is a change."""
+        """Stores a table, or removes it if `table` is None. Returns whether anything changed."""
         if table == self.tables.get(name):
             return False
         if table is None:
@@ -244,12 +262,12 @@ class PoolCache:
 
 
 def ranges_of(allocation: Allocation) -> str:
-    """The addresses and blocks of an allocation."""
+    """Formats the addresses and blocks of an allocation as a comma-separated list."""
     return ", ".join(str(given.block if given.is_block else given.address) for given in allocation.addresses)
 
 
 def user_of(allocation: Allocation) -> str:
-    """The addresses of an allocation, with their user and node."""
+    """Describes an allocation for a message: its addresses, what uses them, and on which node."""
     labels, addresses = allocation.labels, ranges_of(allocation)
     if allocation.key.startswith(KEPT):
         return f"{addresses} kept for {allocation.key.removeprefix(KEPT)} on {allocation.node}"
@@ -259,13 +277,13 @@ def user_of(allocation: Allocation) -> str:
 
 
 def change_waits(why: str) -> Condition:
-    """The condition of a pool that works, while its change waits for members."""
+    """Returns the condition for a pool that still works, but whose change is waiting for members."""
     message = f"the pool works with its earlier settings. The change waits: {why}"
     return Condition("Ready", is_true=True, reason="ChangeWaits", message=message)
 
 
 def refusal_of(error: RefusedError) -> Event:
-    """Why the daemon has refused a change, with the keys of pools as the Kubernetes API writes them."""
+    """Converts the daemon's rejection of a change to an event, with setting names as in the CRD."""
     reason = "".join(part.capitalize() for part in error.reason.split("-"))
     return Event(
         reason, re.sub(r"(?:^|(?<=; ))[a-z]+(_[a-z]+)+(?=[:.\[])", lambda key: camel(key[0]), error.detail)

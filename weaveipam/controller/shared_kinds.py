@@ -1,4 +1,8 @@
-"""Kinds of objects that several controllers read, with the parts that any of them needs."""
+"""
+Informer sources and labels that several controllers share.
+
+Controllers that use the same source share one watch, so each source keeps every field that any of them needs.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +11,10 @@ from weaveipam.kube.informer import Source
 from weaveipam.kube.objects import only_identity
 
 OWN_LABELS = {"app.kubernetes.io/name": "weaveipam-controller"}
-"""Of the objects in which the controller stores its state, as in the manifests."""
+"""The labels of the objects in which the controller stores its state. They match the manifests."""
 
 DAEMON_PODS = "app.kubernetes.io/name=weaveipam"
-"""Selects the pods of the DaemonSet."""
+"""The label selector for the pods of the DaemonSet."""
 
 _CONDITIONS = ("Ready", "NetworkUnavailable")
 
@@ -22,7 +26,7 @@ def _namespace(item: Object) -> Object:
 
 
 def _node(item: Object) -> Object:
-    """Other fields, mostly about images, would need much memory in a large cluster."""
+    """Strips a Node to the fields in use. The rest, mostly images, would waste memory in a large cluster."""
     kept, spec, status = only_identity(item), item.get("spec") or {}, item.get("status") or {}
     for field in ("annotations", "labels"):
         entries = (item["metadata"].get(field) or {}).items()

@@ -1,7 +1,8 @@
 """
-Frees the sticky addresses that are tied to a StatefulSet, when that is deleted or scaled down.
+Releases the sticky addresses that are tied to a StatefulSet when it is deleted or scaled down.
 
-A label of each allocation names its pod. So this also finds what happened while no controller was running.
+Each such allocation has a label with the name of its pod. The controller compares these labels with the
+existing StatefulSets, so it also catches up on changes that happened while no controller was running.
 """
 
 from __future__ import annotations
@@ -25,23 +26,29 @@ from weaveipam.kube.workqueue import Result
 
 STATEFUL_SETS = Kind("statefulsets", "apps", name="StatefulSet")
 RESYNC_S = 300.0
-"""Most seconds between two comparisons of all StatefulSets with all names."""
+"""The maximum interval between two comparisons of all StatefulSets with all sticky names, in seconds."""
 PAUSE_S = 10.0
-"""Least seconds between them. While pods are ending, the pause grows with the time since the last change."""
+"""
+The minimum interval between two comparisons, in seconds.
+
+While pods are terminating, the interval grows with the time since a StatefulSet last changed.
+"""
 _POD = re.compile(r"([a-z0-9-]+)/([a-z0-9][a-z0-9.-]*)-([0-9]{1,10})")
 
 
 class _Tie(NamedTuple):
+    """The StatefulSet pod to which a sticky name is tied."""
+
     stateful_set: Key
     ordinal: int
 
     def holds(self, item: Object | None) -> bool:
-        """Whether a StatefulSet, as `_reduced` returns it, still wants this pod."""
+        """Returns whether the StatefulSet, as returned by `_reduced`, exists and still includes this pod."""
         return item is not None and self.ordinal in item["ordinals"]
 
 
 def register(manager: Manager) -> None:
-    """Adds the controller."""
+    """Registers the StatefulSet controller."""
     manager.add("stateful sets", _setup)
 
 
@@ -56,6 +63,7 @@ async def _setup(controller: Controller) -> None:
         for allocation in listing.allocations:
             tie = _tie_of(allocation)
             if tie is not None and not tie.holds(sets.objects.get(tie.stateful_set)):
+                # Only an allocation with a KEPT key is idle. Otherwise its pod is still terminating.
                 is_done &= allocation.key.startswith(KEPT) and await _release(manager, allocation, tie)
         return None if is_done else Result(min(max(PAUSE_S, manager.clock.now() - changed_at), RESYNC_S))
 
@@ -73,9 +81,9 @@ async def _setup(controller: Controller) -> None:
 
 
 async def _release(manager: Manager, allocation: Allocation, tie: _Tie) -> bool:
-    """Frees an idle name. Returns False if that must be tried again."""
+    """Releases a sticky name that no pod uses. Returns False if the release must be retried."""
     namespace, name = tie.stateful_set
-    with suppress(NotFoundError):  # the watch may lag
+    with suppress(NotFoundError):  # ask the API server, because the watch may lag
         if tie.holds(_reduced(await manager.client.get(STATEFUL_SETS, name, namespace))):
             return True
     try:
@@ -85,7 +93,7 @@ async def _release(manager: Manager, allocation: Allocation, tie: _Tie) -> bool:
     if released is not None:
         message = f"it has no pod {name}-{tie.ordinal} any more, and others can get {ranges_of(released)}"
         manager.log.found(Event("Released", message, is_warning=False), f"StatefulSet {namespace}/{name}")
-    return released is not None  # otherwise the name has just moved
+    return released is not None  # None means that the name has just moved
 
 
 def _tie_of(allocation: Allocation) -> _Tie | None:

@@ -17,12 +17,16 @@ from weaveipam.core.protocol.wording import listed
 
 INTERVAL_S = 5.0
 UNSERVED_S = 30.0
-"""Seconds for which an object must be unserved. Objects that are applied together wait for each other."""
+"""
+Seconds for which an object must be unserved before it is reported.
+
+The delay is needed because objects that are applied together briefly wait for each other.
+"""
 _NAMES_CHARACTERS_MAX, _MESSAGE_CHARACTERS_MAX = 250, 650
 
 
 def register(manager: Manager) -> None:
-    """Adds the controller that reports for all others."""
+    """Registers the controller that reports unserved objects on behalf of all other controllers."""
 
     async def setup(controller: Controller) -> None:
         controller.every(INTERVAL_S, UnservedReporter(manager).run, at_start=True)
@@ -31,18 +35,18 @@ def register(manager: Manager) -> None:
 
 
 class UnservedReporter:
-    """Collects `Controller.unserved` from all running controllers."""
+    """Collects the unserved objects of all running controllers, and reports them to the daemon."""
 
     def __init__(self, manager: Manager) -> None:
         self._manager = manager
         self._since: dict[tuple[str, str], float] = {}
-        """When each object was first seen unserved, by kind and name."""
+        """When each object was first found to be unserved, by kind and name."""
         self._has_reported = False
         self._may_be_stale = True
         """Whether the daemon may still have the report of an earlier leader."""
 
     async def run(self) -> None:
-        """Sends the current report, unless it is empty and the daemon's is too. Raises DaemonError."""
+        """Sends the current report, unless both it and the daemon's are empty. May raise DaemonError."""
         now, found = self._manager.clock.now(), sorted(self._collect())
         self._since = {(it.kind, it.name): self._since.get((it.kind, it.name), now) for it in found}
         lasting = [it for it in found if now - self._since[it.kind, it.name] >= UNSERVED_S]
@@ -73,7 +77,7 @@ class UnservedReporter:
 
 
 def describe(objects: Sequence[Unserved]) -> list[str]:
-    """One text for the objects of each kind and message, starting with the largest group."""
+    """Returns one description for each group of objects with the same kind and message, largest first."""
     alike: dict[tuple[str, str], list[str]] = {}
     for item in objects:
         alike.setdefault((item.kind, item.message), []).append(item.name)

@@ -118,47 +118,47 @@ class DaemonAllocations:
         """Whether `by_key` includes all allocations made by earlier leaders."""
         self._changed: set[str] = set()
         """Keys that were allocated or released since the last `refresh` began."""
-        self._away: dict[str, UnavailableAddresses] = {}
-        self._emptied: set[str] = set()
+        self._unavailable: dict[str, UnavailableAddresses] = {}
+        self._unneeded_networks: set[str] = set()
         """Networks that the controller no longer needs, but has not been able to delete yet."""
-        self._sources: set[str] = set()
+        self._source_pools: set[str] = set()
         """The controller's own pools, and other pools with wanted addresses, as of the last `sync_pools`."""
-        self._syncing = asyncio.Lock()
+        self._sync_lock = asyncio.Lock()
 
     def first(self, key: str) -> KeyAllocation | None:
         """Returns one of a key's allocations, or None if the key has none."""
-        return next(iter(self._all(key)), None)
+        return next(iter(self._allocations_of(key)), None)
 
     def has_only(self, key: str, ip: AddressRange, network: str = DEFAULT_NETWORK) -> bool:
         """Returns whether a key has exactly one allocation, which is for the given address."""
-        return [held.is_at(ip, network) for held in self._all(key)] == [True]
+        return [held.is_at(ip, network) for held in self._allocations_of(key)] == [True]
 
     def away(self, network: str = DEFAULT_NETWORK) -> UnavailableAddresses:
         """Returns the addresses of a network that were recently found to be unavailable."""
-        away = self._away.get(network)
+        away = self._unavailable.get(network)
         return away if away and self._clock.now() < away.until else UnavailableAddresses({})
 
     async def refresh(self) -> bool:
         """Reloads all of the controller's allocations. Returns whether every member responded."""
         self._changed.clear()
         listing = await self._daemon.listing(label=f"{MANAGED_BY_LABEL}={self._name}", wait=ANSWER_S)
-        silent = {member.name for member in listing.unanswered}
-        self._is_complete |= not silent
+        unresponsive = {member.name for member in listing.unanswered}
+        self._is_complete |= not unresponsive
         found: dict[str, list[KeyAllocation]] = {}
         for allocation in listing.allocations:
             if allocation.key not in self._changed:  # otherwise the listing may be out of date
-                found.setdefault(allocation.key, []).append(_parsed(allocation))
+                found.setdefault(allocation.key, []).append(_parse_allocation(allocation))
         # Keep the cached allocations that are newer than the listing, or whose daemon did not respond.
         for key, before in self.by_key.items():
-            if known := [held for held in before if key in self._changed or held.node in silent]:
+            if known := [held for held in before if key in self._changed or held.node in unresponsive]:
                 found.setdefault(key, []).extend(known)
         self.by_key = found
-        return not silent
+        return not unresponsive
 
     async def find(self, key: str) -> None:
         """Asks all members for the allocations of one key, and caches any that they report."""
         allocations = (await self._daemon.lookup(key, partial=True, wait=ANSWER_S)).allocations
-        if found := [_parsed(allocation) for allocation in allocations if allocation.key == key]:
+        if found := [_parse_allocation(allocation) for allocation in allocations if allocation.key == key]:
             self.by_key[key] = found
 
     async def allocate(
@@ -180,27 +180,27 @@ class DaemonAllocations:
             UnavailableError: the address's owner is unreachable, or the address is held for a restore.
             RefusedError: the daemon cannot allocate any address for this key at the moment.
         """
-        if any(held.is_at(ip, network) for held in self._all(key)):
+        if any(held.is_at(ip, network) for held in self._allocations_of(key)):
             return
         labels = {**(labels or {}), MANAGED_BY_LABEL: self._name}
         try:
-            held = _parsed(await self._allocate(key, ip, network, labels, name))
+            held = _parse_allocation(await self._allocate(key, ip, network, labels, name))
         except RefusedError as error:
             reason = error.reason
             if reason == Reason.CONFLICT:
                 await self.find(key)  # the key has another address, which is not cached yet
             elif error.cause == Cause.HELD:
                 await self._pools.refresh()
-                self._avoid([str(ip), *texts_of(self._pools.held(network))], network, error.detail)
+                self._mark_unavailable([str(ip), *texts_of(self._pools.held(network))], network, error.detail)
                 raise UnavailableError(reason, error.detail) from None
             elif reason == Reason.NOT_OWNER or (reason == Reason.NOT_READY and self._keys_name_addresses):
                 # NOT_READY means here that the owner is down, but gossip has not detected that yet.
-                self._avoid(await self._ranges_of_owner(ip, network), network, error.detail)
+                self._mark_unavailable(await self._ranges_of_owner(ip, network), network, error.detail)
                 raise UnavailableError(reason, error.detail) from None
             elif reason in {Reason.IN_USE, Reason.EXHAUSTED} or error.cause == Cause.UNUSABLE_ADDRESS:
                 raise TakenError(error.detail) from None
             raise
-        self.by_key[key] = [held, *self._all(key)]
+        self.by_key[key] = [held, *self._allocations_of(key)]
         self._changed.add(key)
 
     async def _allocate(
@@ -232,11 +232,13 @@ class DaemonAllocations:
         owned = [run["range"] for run in await self._daemon.ring(network) if run["owner"] == owner]
         return [str(ip), *owned]
 
-    def _avoid(self, texts: Iterable[str], network: str, why: str) -> None:
+    def _mark_unavailable(self, texts: Iterable[str], network: str, why: str) -> None:
         """Marks ranges as unavailable, so that `away` returns them."""
-        before = self.away(network)
-        ranges = address_set([*texts, *texts_of(before.ranges)])
-        self._away[network] = UnavailableAddresses(ranges, why, before.until or self._clock.now() + AWAY_S)
+        current = self.away(network)
+        ranges = address_set([*texts, *texts_of(current.ranges)])
+        self._unavailable[network] = UnavailableAddresses(
+            ranges, why, current.until or self._clock.now() + AWAY_S
+        )
 
     async def keep(self, key: str, ip: AddressRange, network: str = DEFAULT_NETWORK) -> None:
         """
@@ -244,8 +246,8 @@ class DaemonAllocations:
 
         Raises the same errors as `allocate` and `release`.
         """
-        others = [held for held in self._all(key) if not held.is_at(ip, network)]
-        if len(others) < len(self._all(key)):
+        others = [held for held in self._allocations_of(key) if not held.is_at(ip, network)]
+        if len(others) < len(self._allocations_of(key)):
             # The key already has the address. If the release fails, `has_only` shows that work remains.
             with suppress(RefusedError):
                 await self._release(key, others)
@@ -259,7 +261,7 @@ class DaemonAllocations:
         """Releases all allocations of a key. Raises RefusedError if their daemon does not respond."""
         if key not in self.by_key and not self._is_complete:
             await self.find(key)
-        await self._release(key, self._all(key))
+        await self._release(key, self._allocations_of(key))
 
     def forget(self, key: str) -> None:
         """Drops a key that cannot be released yet. `refresh` finds it again once its daemon responds."""
@@ -271,28 +273,30 @@ class DaemonAllocations:
                 await self._daemon.release(key, network=held.network, node=held.node, wait=ANSWER_S)
             except IncompleteError:
                 raise RefusedError(Reason.NOT_READY, f"{held.node} does not answer") from None
-            if left := [it for it in self.by_key.pop(key, ()) if not it.is_at(held.ip, held.network)]:
-                self.by_key[key] = left
+            if remaining := [
+                other for other in self.by_key.pop(key, ()) if not other.is_at(held.ip, held.network)
+            ]:
+                self.by_key[key] = remaining
             self._changed.add(key)
 
-    def _all(self, key: str) -> list[KeyAllocation]:
+    def _allocations_of(self, key: str) -> list[KeyAllocation]:
         return self.by_key.get(key, [])
 
     # The controller's own pools
 
     def unpooled(self) -> AddressSet:
         """Returns the wanted addresses in the default network that no pool contains yet."""
-        left = self._wanted().get(DEFAULT_NETWORK, {})
+        remaining = self._wanted().get(DEFAULT_NETWORK, {})
         for table in self._pools.tables.values():
-            if left and _network(table) == DEFAULT_NETWORK:
-                left = without(left, _ranges(table))
-        return left
+            if remaining and _network(table) == DEFAULT_NETWORK:
+                remaining = without(remaining, _ranges(table))
+        return remaining
 
     def depends_on(self, pool: str) -> bool:
         """Returns whether creating, changing or deleting this pool may require a call of `sync_pools`."""
         table = self._pools.tables.get(pool)
-        if table is None or pool in self._sources:
-            return pool in self._sources
+        if table is None or pool in self._source_pools:
+            return pool in self._source_pools
         wanted = self._wanted().get(_network(table), {})
         return _managed_by(table) == self._name or without(wanted, _ranges(table)) != wanted
 
@@ -306,12 +310,12 @@ class DaemonAllocations:
         Raises:
             RefusedError: the members did not agree to a change.
         """
-        async with self._syncing:
+        async with self._sync_lock:
             await self.refresh_pools()
             wanted = self._wanted()
-            self._sources.clear()
+            self._source_pools.clear()
             networks: dict[str, dict[str, Table]] = {
-                network: {} for network in (DEFAULT_NETWORK, *wanted, *sorted(self._emptied))
+                network: {} for network in (DEFAULT_NETWORK, *wanted, *sorted(self._unneeded_networks))
             }
             for name, table in self._pools.tables.items():
                 networks.setdefault(_network(table), {})[name] = table
@@ -324,31 +328,31 @@ class DaemonAllocations:
             if refusals:
                 raise refusals[0]
 
-    async def _sync_network(self, network: str, tables: Mapping[str, Table], left: AddressSet) -> None:
+    async def _sync_network(self, network: str, tables: Mapping[str, Table], unpooled: AddressSet) -> None:
         """Does the work of `sync_pools` for one network, given its pools and its wanted addresses."""
         is_default = network == DEFAULT_NETWORK
         own = next((name for name, table in tables.items() if _managed_by(table) == self._name), None)
         own = own or self._unused_name(self._name if is_default else network)
         others = {name: table for name, table in tables.items() if name != own}
-        is_needed = bool(left)
-        self._sources.add(own)
+        is_needed = bool(unpooled)
+        self._source_pools.add(own)
         for name, table in others.items():
-            if left and (rest := without(left, _ranges(table))) != left:
-                self._sources.add(name)
-                left = rest
-        await self._set_ranges(own, network, left)
+            if unpooled and (rest := without(unpooled, _ranges(table))) != unpooled:
+                self._source_pools.add(name)
+                unpooled = rest
+        await self._set_ranges(own, network, unpooled)
         if is_needed or is_default or own in self._pools.tables:
             return
         # The controller no longer needs this network, so delete it if the controller created it.
         # COMPAT(0.1.0, stored): that release's controller created a pool for names in each of its networks.
-        is_ours = own in tables or others or network in self._emptied
+        is_ours = own in tables or others or network in self._unneeded_networks
         if is_ours and {*map(_managed_by, others.values())} <= {f"{self._name}-names"}:
-            self._emptied.add(network)
+            self._unneeded_networks.add(network)
             with suppress(RefusedError):  # an allocation remains, so the next call retries
                 for name in others:
                     await self._pools.delete(name)
                 await self._daemon.delete_network(network)
-                self._emptied.discard(network)
+                self._unneeded_networks.discard(network)
 
     def _unused_name(self, wanted: str) -> str:
         """Returns the wanted name for a new pool, with a numeric suffix if the name is already taken."""
@@ -364,12 +368,12 @@ class DaemonAllocations:
         before = self._pools.tables.get(pool)
         old = _ranges(before) if before else {}
         if without(ranges, old):
-            await self._put(pool, network, address_set([*texts_of(ranges), *texts_of(old)]))
+            await self._write_pool(pool, network, address_set([*texts_of(ranges), *texts_of(old)]))
         if without(old, ranges):
             with suppress(RefusedError):  # an address is still in use, so the next call retries
-                await (self._put(pool, network, ranges) if ranges else self._pools.delete(pool))
+                await (self._write_pool(pool, network, ranges) if ranges else self._pools.delete(pool))
 
-    async def _put(self, pool: str, network: str, ranges: AddressSet) -> None:
+    async def _write_pool(self, pool: str, network: str, ranges: AddressSet) -> None:
         """Writes a pool that only serves requests for a specific address, and that excludes no address."""
         table = {
             "name": pool,
@@ -390,7 +394,7 @@ class DaemonAllocations:
             raise RefusedError(Reason.NOT_READY, "the daemon is starting")
 
 
-def _parsed(allocation: Allocation) -> KeyAllocation:
+def _parse_allocation(allocation: Allocation) -> KeyAllocation:
     block = allocation.addresses[0].block
     start = int(block.network_address)
     ip = AddressRange(Family(block.version), Range(start, start + block.num_addresses))

@@ -45,10 +45,10 @@ class EventRecorder:
 
     async def record(self, kind: Kind, subject: Object, event: Event) -> None:
         """Logs an event and attaches it to the given object, unless it was recorded recently."""
-        about = subject["metadata"]
-        if not self._written.add((about["uid"], event), self._clock.now()):
+        metadata = subject["metadata"]
+        if not self._written.add((metadata["uid"], event), self._clock.now()):
             return
-        self._log.found(event, f"{kind.name} {about['name']}")
+        self._log.found(event, f"{kind.name} {metadata['name']}")
         try:
             await self._write(kind, subject, event)
         except (ApiError, ConfigError) as error:

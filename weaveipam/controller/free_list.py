@@ -107,20 +107,20 @@ class FreeList:
                 it picks the lowest.
         """
         self._block = block
-        self._chance = chance
-        self._kept = {family: union(self._blocks_of(family, kept)) for family in Family}
+        self._rng = chance
+        self._reserved = {family: union(self._blocks_of(family, kept)) for family in Family}
         self._holders: Counter[AddressRange] = Counter()
-        self._odd = 0
+        self._unaligned_count = 0
         """The number of held ranges that are not exactly one aligned block."""
         self._spans: list[tuple[Span, Space]] = []
         self.total = 0
         """The pool's capacity in blocks, including the reserved addresses."""
         used: dict[Family, tuple[Range, ...]] = {}
         for span in spans:
-            ranges = tuple(self._inner(subtract(span.ranges, used.get(span.family, ()))))
+            ranges = tuple(self._round_inwards(subtract(span.ranges, used.get(span.family, ()))))
             used[span.family] = union((*used.get(span.family, ()), *ranges))
             space = Space(cooldown_s=0)
-            for addresses in subtract(ranges, self._kept[span.family]):
+            for addresses in subtract(ranges, self._reserved[span.family]):
                 space.add(addresses)
             self._spans.append((span._replace(ranges=ranges), space))
             self.total += sum(addresses.size for addresses in ranges) // block
@@ -141,7 +141,7 @@ class FreeList:
             avoided = avoid.get(span.family) if avoid else None
             ranges = subtract(span.ranges, avoided) if avoided else span.ranges
             if space.free_count and ranges:
-                found = self._any(ranges, space) if self._chance else None
+                found = self._pick_random(ranges, space) if self._rng else None
                 found = found or space.lowest(self._block, ranges if avoided else ())
                 if found:
                     return AddressRange(span.family, found)
@@ -166,16 +166,16 @@ class FreeList:
 
     def is_kept(self, ip: AddressRange) -> bool:
         """Returns whether an address is reserved, so that `next` never returns it."""
-        return bool(meeting(self._kept[ip.family], ip.addresses))
+        return bool(meeting(self._reserved[ip.family], ip.addresses))
 
     def hold(self, ip: AddressRange) -> None:
         """Adds a holder for an address, which may be outside the pool."""
         self._holders[ip] += 1
         if self._holders[ip] == 1:
-            self._odd += not self._is_block(ip)
+            self._unaligned_count += not self._is_block(ip)
             for span, space in self._spans:
                 if span.family is ip.family:
-                    space.remove(self._outer(ip.addresses))
+                    space.remove(self._round_outwards(ip.addresses))
 
     def release(self, ip: AddressRange) -> None:
         """Removes one holder of an address, and frees the address if it was the last."""
@@ -183,22 +183,22 @@ class FreeList:
         if self._holders[ip] > 0:
             return
         del self._holders[ip]
-        self._odd -= not self._is_block(ip)
-        outer = self._outer(ip.addresses)
+        self._unaligned_count -= not self._is_block(ip)
+        outer = self._round_outwards(ip.addresses)
         # If all held ranges are aligned blocks, no other holder can overlap this block.
-        others = self._holders if self._odd else ()
-        held = [self._outer(other.addresses) for other in others if other.family is ip.family]
-        taken = (*meeting(self._kept[ip.family], outer), *held)
+        others = self._holders if self._unaligned_count else ()
+        held = [self._round_outwards(other.addresses) for other in others if other.family is ip.family]
+        taken = (*meeting(self._reserved[ip.family], outer), *held)
         for span, space in self._spans:
             if span.family is ip.family:
                 for addresses in subtract(meeting(span.ranges, outer), taken):
                     space.remove(addresses)
                     space.add(addresses)
 
-    def _any(self, ranges: Sequence[Range], space: Space) -> Range | None:
+    def _pick_random(self, ranges: Sequence[Range], space: Space) -> Range | None:
         """Returns the first free block after a random position in the ranges, or None if there is none."""
-        assert self._chance is not None, "the caller has checked it"
-        number = self._chance.randrange(sum(addresses.size for addresses in ranges))
+        assert self._rng is not None, "the caller has checked it"
+        number = self._rng.randrange(sum(addresses.size for addresses in ranges))
         for index, addresses in enumerate(ranges):
             if number < addresses.size:
                 rest = (Range(addresses.start + number, addresses.stop), *ranges[index + 1 :])
@@ -209,13 +209,13 @@ class FreeList:
     def _is_block(self, ip: AddressRange) -> bool:
         return ip.addresses.size == self._block and ip.addresses.start % self._block == 0
 
-    def _outer(self, addresses: Range) -> Range:
+    def _round_outwards(self, addresses: Range) -> Range:
         """Returns a range rounded outwards to block boundaries."""
         return Range(
             addresses.start - addresses.start % self._block, -(-addresses.stop // self._block) * self._block
         )
 
-    def _inner(self, ranges: Sequence[Range]) -> Iterator[Range]:
+    def _round_inwards(self, ranges: Sequence[Range]) -> Iterator[Range]:
         """Yields each range rounded inwards to block boundaries, unless it contains no whole block."""
         for addresses in ranges:
             start = -(-addresses.start // self._block) * self._block
@@ -224,4 +224,4 @@ class FreeList:
                 yield Range(start, stop)
 
     def _blocks_of(self, family: Family, ips: Iterable[AddressRange]) -> list[Range]:
-        return [self._outer(ip.addresses) for ip in ips if ip.family is family]
+        return [self._round_outwards(ip.addresses) for ip in ips if ip.family is family]

@@ -30,15 +30,15 @@ USED_S = 10.0
 
 def register(manager: Manager) -> None:
     """Registers the IPAMClaim controller, which runs while the IPAMClaim CRD is installed."""
-    manager.add_while("claims", partial(_definition_uid, manager.client), _setup, RESYNC_S)
+    manager.add_while("claims", partial(_read_crd_uid, manager.client), _setup, RESYNC_S)
 
 
-async def _definition_uid(client: Client) -> str:
-    definition = await definition_of(client, IPAM_CLAIMS)
-    return str(definition["metadata"]["uid"]) if definition else ""
+async def _read_crd_uid(client: Client) -> str:
+    crd = await definition_of(client, IPAM_CLAIMS)
+    return str(crd["metadata"]["uid"]) if crd else ""
 
 
-async def _setup(controller: Controller, definition_uid: str) -> None:
+async def _setup(controller: Controller, crd_uid: str) -> None:
     manager, claims = controller.manager, controller.informer(Source(IPAM_CLAIMS, only_identity))
 
     async def reconcile(key: Key) -> Result:
@@ -48,7 +48,7 @@ async def _setup(controller: Controller, definition_uid: str) -> None:
             await manager.client.get(IPAM_CLAIMS, key[1], key[0])
         except NotFoundError:
             # Deleting the CRD deletes every claim, but is not a request to release their addresses.
-            if await _definition_uid(manager.client) == definition_uid:
+            if await _read_crd_uid(manager.client) == crd_uid:
                 return await _release(manager, *key)
         return DONE
 

@@ -80,8 +80,8 @@ class LeaseRules:
         if seen != self._seen:
             self._seen, self._seen_at = seen, now
         self.holder = spec.get("holderIdentity") or ""
-        lasts_s = spec.get("leaseDurationSeconds", LEASE_S)
-        if spec.get("holderIdentity") not in {"", self.identity} and now < self._seen_at + lasts_s:
+        duration_s = spec.get("leaseDurationSeconds", LEASE_S)
+        if spec.get("holderIdentity") not in {"", self.identity} and now < self._seen_at + duration_s:
             return None
         timestamp = wall.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         if self.holder == self.identity:
@@ -147,22 +147,22 @@ class LeaderElection:
             lead: Runs while this candidate is the leader, and is cancelled when the term ends. If it returns,
                 this candidate resigns, so that another one can take over.
         """
-        followed: str | None = None
+        logged_leader: str | None = None
         while True:
             # Count the term from before the attempt, because the response may be delayed.
             self._expires_at = self._clock.now() + RENEW_S
-            if not await self._try():
-                if self.rules.holder != followed:
-                    followed = self.rules.holder
-                    self._log.leads(leads=False, holder=followed)
+            if not await self._try_acquire_or_renew():
+                if self.rules.holder != logged_leader:
+                    logged_leader = self.rules.holder
+                    self._log.leads(leads=False, holder=logged_leader)
                 await self._clock.sleep(RETRY_S * random.uniform(1, 2))
                 continue
-            self.leads, followed = True, self.rules.identity
+            self.leads, logged_leader = True, self.rules.identity
             self._log.leads(leads=True, holder=self.rules.identity)
             has_resigned = False
             try:
                 async with asyncio.TaskGroup() as group:
-                    tasks = group.create_task(self._expire()), group.create_task(self._renew())
+                    tasks = group.create_task(self._wait_for_expiry()), group.create_task(self._renew())
                     await lead()
                     has_resigned = True
                     for task in tasks:
@@ -193,16 +193,16 @@ class LeaderElection:
             if (left_s := tried_at + RETRY_S - self._clock.now()) > 0:
                 await self._clock.sleep(left_s)
             tried_at = self._clock.now()
-            if await self._try() and self._clock.now() < self._expires_at:
+            if await self._try_acquire_or_renew() and self._clock.now() < self._expires_at:
                 self._expires_at = tried_at + RENEW_S
 
-    async def _expire(self) -> None:
+    async def _wait_for_expiry(self) -> None:
         """Waits until the term has expired, and then raises _ExpiredError."""
         while (left_s := self._expires_at - self._clock.now()) > 0:
             await self._clock.sleep(left_s)
         raise _ExpiredError
 
-    async def _try(self) -> bool:
+    async def _try_acquire_or_renew(self) -> bool:
         """Tries to acquire or renew the Lease, and returns whether it succeeded."""
         try:
             await self._client.access.log_in()

@@ -24,7 +24,7 @@ class Log:
     def __init__(self, report: Callable[[Report], None], clock: Callable[[], float] = time.monotonic) -> None:
         self._report = report
         self._clock = clock
-        self._written_at = Recent(REPEAT_S)
+        self._recent = Recent(REPEAT_S)
 
     def found(self, event: Event, subject: str = "") -> None:
         """
@@ -77,7 +77,7 @@ class Log:
             self._report(Report.error("controller-failed", part=name, detail=detail, place=place))
 
     def _is_new(self, message: str) -> bool:
-        return self._written_at.add(message, self._clock())
+        return self._recent.add(message, self._clock())
 
 
 class Recent:

@@ -112,9 +112,9 @@ async def run(settings: Settings, report: Callable[[Report], None], clock: Clock
         if settings.http is not None:
             await stack.enter_async_context(serving(election, *settings.http))
         # Every replica serves the webhook, so it has a manager that is independent of the election.
-        always = new_manager()
-        webhook.register(always, AdmissionReviews(client).decide, settings.webhook_port)
-        await stack.enter_async_context(in_background(always.run()))
+        webhook_manager = new_manager()
+        webhook.register(webhook_manager, AdmissionReviews(client).decide, settings.webhook_port)
+        await stack.enter_async_context(in_background(webhook_manager.run()))
         await election.run(lambda: _lead(new_manager(), settings))
 
 

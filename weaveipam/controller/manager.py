@@ -63,7 +63,7 @@ class Unserved(NamedTuple):
     message: str
 
 
-async def _always() -> bool:
+async def _always_leads() -> bool:
     return True
 
 
@@ -78,7 +78,7 @@ class Manager:
     recorder: EventRecorder
     log: Log
     clock: Clock
-    still_leads: Callable[[], Awaitable[bool]] = _always
+    still_leads: Callable[[], Awaitable[bool]] = _always_leads
     """Asks the API server whether this process has been the only leader since the manager started."""
     pools: PoolCache = field(init=False)
     controllers: dict[str, Controller] = field(init=False, default_factory=dict)
@@ -88,14 +88,14 @@ class Manager:
 
     def __post_init__(self) -> None:
         self.pools = PoolCache(self.daemon, self.clock, self.log)
-        self._added: list[Callable[[], Coroutine[Any, Any, None]]] = []
+        self._runners: list[Callable[[], Coroutine[Any, Any, None]]] = []
         self._resigned = asyncio.Event()
         self._shared: dict[Hashable, tuple[Any, asyncio.Task[None]]] = {}
         self._users: Counter[Hashable] = Counter()
 
     def add(self, name: str, setup: Callable[[Controller], Awaitable[None]]) -> None:
         """Adds a controller, whose `name` appears in the log. Call this before `run`."""
-        self._added.append(partial(self._keep_running, name, setup))
+        self._runners.append(partial(self._keep_running, name, setup))
 
     def add_while(
         self,
@@ -118,27 +118,27 @@ class Manager:
 
         async def supervise() -> None:
             async with AsyncExitStack() as running:
-                waits, before = Backoff(FIRST_LOOK_S, look_s), None
+                backoff, previous = Backoff(FIRST_LOOK_S, look_s), None
                 while True:
                     try:
                         found = await find()
                     except Exception as error:  # noqa: BLE001 - the next check may succeed
                         self.log.failed(name, error)
-                        found = before
-                    if found != before:
+                        found = previous
+                    if found != previous:
                         await running.aclose()
                         if found:
                             work = self._keep_running(name, partial(_with_result, setup, found))
                             await running.enter_async_context(in_background(work))
-                    before = found
-                    await self.clock.sleep(waits.next_s())
+                    previous = found
+                    await self.clock.sleep(backoff.next_s())
 
-        self._added.append(supervise)
+        self._runners.append(supervise)
 
     async def run(self) -> None:
         """Runs all controllers until it is cancelled, or until one of them calls `resign`."""
         async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(start()) for start in self._added]
+            tasks = [group.create_task(start()) for start in self._runners]
             await self._resigned.wait()
             for task in tasks:
                 task.cancel()
@@ -205,7 +205,7 @@ class Controller:
         """Set when the queues start processing."""
         self.cleanup = AsyncExitStack()
         """Cleanup callbacks, which are called when the run ends."""
-        self._syncs: list[asyncio.Event] = []
+        self._sync_events: list[asyncio.Event] = []
         self._tasks = asyncio.TaskGroup()
         self._failure: asyncio.Future[BaseException] = asyncio.Future()
 
@@ -232,16 +232,16 @@ class Controller:
         If `optional` is true, the controller starts even if it lacks the permission to list the objects.
         """
         manager = self.manager
-        informer: Informer = self._use(
+        informer: Informer = self._use_shared(
             source, partial(Informer, manager.client, source, manager.log.api_failed)
         )
         self.informers.append(informer)
-        self._syncs.append(informer.answered if optional else informer.synced)
+        self._sync_events.append(informer.answered if optional else informer.synced)
         return informer
 
     async def synced(self) -> None:
         """Waits until the informers have completed their initial listing."""
-        for event in self._syncs:
+        for event in self._sync_events:
             await event.wait()
 
     def watch(
@@ -273,7 +273,7 @@ class Controller:
 
         See `PoolCache.subscribed` for when `changed` is called.
         """
-        pools: PoolCache = self._use(PoolCache, lambda: self.manager.pools)
+        pools: PoolCache = self._use_shared(PoolCache, lambda: self.manager.pools)
         self.cleanup.enter_context(pools.subscribed(self._guarded(changed)))
 
     def queue(
@@ -341,16 +341,16 @@ class Controller:
                 self.manager.log.failed(self.name, error)
             await self.manager.clock.sleep(backoff.next_s())
 
-    def _use(self, key: Hashable, make: Callable[[], Any]) -> Any:
+    def _use_shared(self, key: Hashable, make: Callable[[], Any]) -> Any:
         """Returns a shared cache, and makes this controller fail if the cache fails."""
 
-        def ended(task: asyncio.Task[None]) -> None:
+        def on_done(task: asyncio.Task[None]) -> None:
             if not task.cancelled():
                 self._fail(task.exception())
 
         cache, task = self.manager.share(key, make, self.cleanup)
-        task.add_done_callback(ended)
-        self.cleanup.callback(task.remove_done_callback, ended)
+        task.add_done_callback(on_done)
+        self.cleanup.callback(task.remove_done_callback, on_done)
         return cache
 
     def _guarded(self, subscriber: Callable[[T], object]) -> Callable[[T], None]:

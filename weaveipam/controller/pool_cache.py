@@ -76,24 +76,24 @@ class PoolCache:
         self._log = log
         self._subscribers: list[Callable[[Collection[str]], None]] = []
         self._jobs: WorkQueue[_Job] | None = None
-        self._event: int | None = None
+        self._last_event_id: int | None = None
         """The ID of the last event seen from the daemon."""
-        self._turn = asyncio.Lock()
+        self._refresh_lock = asyncio.Lock()
         """
         Serializes refreshes.
 
         Writes do not take it, because one that waits for a node would delay all others.
         """
         self._position = ALL_POOLS
-        self._read: dict[str, Table] = {}
+        self._fetched: dict[str, Table] = {}
         """The tables as last fetched from the daemon. Unlike `tables`, this does not reflect local writes."""
         self._unconfirmed: set[str] = set()
         """Pools that were written through this cache, until a later refresh has confirmed their state."""
-        self._overtaken: set[str] = set()
+        self._written_during_refresh: set[str] = set()
         """Pools that were written since the last refresh began, so that its response may be stale."""
         self._unreachable: set[str] = set()
         """Pools with addresses whose owner was unreachable at the last refresh."""
-        self._all_at = 0.0
+        self._full_refresh_at = 0.0
         """When to fetch all pools again while members are down, because a new owner is not a pool change."""
 
     @contextmanager
@@ -131,7 +131,7 @@ class PoolCache:
 
     async def run(self) -> None:
         """Keeps the cache up to date until it is cancelled."""
-        self._event = None
+        self._last_event_id = None
         read = paced(
             self.refresh,
             self._clock,
@@ -148,14 +148,17 @@ class PoolCache:
         await self._jobs.run()
 
     async def _await_event(self) -> Result:
-        before, self._event = self._event, None  # after a failure, a different daemon may respond
+        before, self._last_event_id = (
+            self._last_event_id,
+            None,
+        )  # after a failure, a different daemon may respond
         try:
-            self._event = await self._daemon.last_event(before, EVENT_S)
+            self._last_event_id = await self._daemon.last_event(before, EVENT_S)
         except DaemonError:
             if before is not None:
                 self._notify(())
             raise
-        if self._event != before:
+        if self._last_event_id != before:
             self._refresh_soon()
         return Result(GATHER_S)
 
@@ -169,53 +172,57 @@ class PoolCache:
 
         They are ignored while the daemon is not ready and may know too little.
         """
-        async with self._turn:
-            self._overtaken.clear()
+        async with self._refresh_lock:
+            self._written_during_refresh.clear()
             changes = await self._daemon.pool_changes(self._position)
-            if changes["state"] == "ready" and not changes["complete"] and self._needs_all(changes):
+            if changes["state"] == "ready" and not changes["complete"] and self._needs_full_refresh(changes):
                 changes = await self._daemon.pool_changes(ALL_POOLS)
             self._notify(self._apply(changes) if changes["state"] == "ready" else [])
 
-    def _needs_all(self, changes: PoolChanges) -> bool:
+    def _needs_full_refresh(self, changes: PoolChanges) -> bool:
         """Returns whether to fetch all pools, because unchanged pools may have become (un)reachable."""
         alive, total = changes["members_alive"], changes["members_total"]
-        is_anybody_away = alive < total or bool(self._unreachable)
-        return is_anybody_away and ((alive, total) != self.members or self._clock.now() >= self._all_at)
+        is_any_member_down = alive < total or bool(self._unreachable)
+        return is_any_member_down and (
+            (alive, total) != self.members or self._clock.now() >= self._full_refresh_at
+        )
 
     def _apply(self, changes: PoolChanges) -> list[str]:
         """Stores fetched changes, and returns the names of the created, changed and deleted pools."""
-        names = dict.fromkeys(self._read if changes["complete"] else changes["deleted"])
+        names = dict.fromkeys(self._fetched if changes["complete"] else changes["deleted"])
         names |= dict.fromkeys(pool["name"] for pool in changes["pools"])
         for name in names:
-            self._read.pop(name, None)
+            self._fetched.pop(name, None)
             self._unreachable.discard(name)
             self._holds.pop(name, None)
         for pool in changes["pools"]:
             # The prefixes of network instances have their own objects, or belong to other clients.
             if MANAGED not in (pool["definition"].get("labels") or {}).items():
-                self._read[pool["name"]] = pool["definition"]
+                self._fetched[pool["name"]] = pool["definition"]
                 if hold := pool.get("hold"):
                     self._holds[pool["name"]] = pool["network"], address_set(hold)
                 if pool["unreachable"]:
                     self._unreachable.add(pool["name"])
         if changes["complete"]:
-            self._all_at = self._clock.now() + RESYNC_S
+            self._full_refresh_at = self._clock.now() + RESYNC_S
         names |= dict.fromkeys(sorted(self._unconfirmed))
-        self._unconfirmed &= self._overtaken
+        self._unconfirmed &= self._written_during_refresh
         # If the daemon belongs to a different cluster now, every pool counts as changed.
-        renewed = [] if self.cluster == changes["cluster_id"] else [*self.tables]
+        invalidated = [] if self.cluster == changes["cluster_id"] else [*self.tables]
         self._position, self.cluster = changes["last"], changes["cluster_id"]
         self.members = (changes["members_alive"], changes["members_total"])
-        settled = (name for name in names if name not in self._overtaken)
-        changed = [name for name in settled if self._store(name, self._read.get(name))]
-        return list(dict.fromkeys(renewed + changed))
+        settled = (name for name in names if name not in self._written_during_refresh)
+        changed = [name for name in settled if self._store(name, self._fetched.get(name))]
+        return list(dict.fromkeys(invalidated + changed))
 
     async def put(self, name: str, table: Table) -> None:
         """Replaces all settings of a pool, or creates the pool and its network if the pool does not exist."""
         before = self.tables.get(name)
         if before is not None:
-            wait_s = self._wait_s(name) if without(usable_in(before), usable_in(table)) else AGREE_S
-            self._note(name, await self._daemon.replace_pool(name, table, wait=wait_s))
+            wait_s = (
+                self._removal_timeout_s(name) if without(usable_in(before), usable_in(table)) else AGREE_S
+            )
+            self._cache_write_result(name, await self._daemon.replace_pool(name, table, wait=wait_s))
             return
         await self.create(table)
 
@@ -223,24 +230,24 @@ class PoolCache:
         """Creates a pool and its network. The daemon rejects this if a different pool has the same name."""
         if table["network"] != DEFAULT_NETWORK:
             await self._daemon.create_network(table["network"], wait=AGREE_S)
-        self._note(table["name"], await self._daemon.create_pool(wait=AGREE_S, **table))
+        self._cache_write_result(table["name"], await self._daemon.create_pool(wait=AGREE_S, **table))
 
     async def patch(self, name: str, change: Document) -> None:
         """Changes only the given settings of a pool, so that concurrent changes to others are preserved."""
-        self._note(name, await self._daemon.update_pool(name, wait=AGREE_S, **change))
+        self._cache_write_result(name, await self._daemon.update_pool(name, wait=AGREE_S, **change))
 
     async def delete(self, name: str) -> None:
         """Deletes a pool. The daemon rejects this while any of its addresses are in use."""
-        await self._daemon.delete_pool(name, wait=self._wait_s(name))
-        self._note(name, None)
+        await self._daemon.delete_pool(name, wait=self._removal_timeout_s(name))
+        self._cache_write_result(name, None)
 
-    def _wait_s(self, name: str) -> float:
+    def _removal_timeout_s(self, name: str) -> float:
         """Returns the timeout for a change that removes addresses from a pool, and so needs their owners."""
         return AWAY_S if name in self._unreachable else AGREE_S
 
-    def _note(self, name: str, pool: Pool | None) -> None:
+    def _cache_write_result(self, name: str, pool: Pool | None) -> None:
         """Caches the result of a write, which a concurrent refresh may already have seen."""
-        self._overtaken.add(name)
+        self._written_during_refresh.add(name)
         self._unconfirmed.add(name)
         self._refresh_soon()  # the result may replace a later state that a refresh has already cached
         if self._store(name, plain(pool.settings) if pool else None):
@@ -263,7 +270,7 @@ class PoolCache:
 
 def ranges_of(allocation: Allocation) -> str:
     """Formats the addresses and blocks of an allocation as a comma-separated list."""
-    return ", ".join(str(given.block if given.is_block else given.address) for given in allocation.addresses)
+    return ", ".join(str(entry.block if entry.is_block else entry.address) for entry in allocation.addresses)
 
 
 def user_of(allocation: Allocation) -> str:

@@ -19,13 +19,13 @@ DAEMON_PODS = "app.kubernetes.io/name=weaveipam"
 _CONDITIONS = ("Ready", "NetworkUnavailable")
 
 
-def _namespace(item: Object) -> Object:
+def _strip_namespace(item: Object) -> Object:
     kept = only_identity(item)
     kept["metadata"] |= {key: item["metadata"].get(key) or {} for key in ("labels", "annotations")}
     return kept
 
 
-def _node(item: Object) -> Object:
+def _strip_node(item: Object) -> Object:
     """Strips a Node to the fields in use. The rest, mostly images, would waste memory in a large cluster."""
     kept, spec, status = only_identity(item), item.get("spec") or {}, item.get("status") or {}
     for field in ("annotations", "labels"):
@@ -40,5 +40,5 @@ def _node(item: Object) -> Object:
     return {**kept, "status": {"addresses": status.get("addresses") or [], "conditions": conditions}}
 
 
-ALL_NAMESPACES = Source(NAMESPACES, _namespace)
-ALL_NODES = Source(NODES, _node)
+ALL_NAMESPACES = Source(NAMESPACES, _strip_namespace)
+ALL_NODES = Source(NODES, _strip_node)

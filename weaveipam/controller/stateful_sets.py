@@ -36,14 +36,14 @@ While pods are terminating, the interval grows with the time since a StatefulSet
 _POD = re.compile(r"([a-z0-9-]+)/([a-z0-9][a-z0-9.-]*)-([0-9]{1,10})")
 
 
-class _Tie(NamedTuple):
+class _StatefulPod(NamedTuple):
     """The StatefulSet pod to which a sticky name is tied."""
 
     stateful_set: Key
     ordinal: int
 
     def holds(self, item: Object | None) -> bool:
-        """Returns whether the StatefulSet, as returned by `_reduced`, exists and still includes this pod."""
+        """Returns whether a StatefulSet from `_strip_stateful_set` exists and still includes this pod."""
         return item is not None and self.ordinal in item["ordinals"]
 
 
@@ -53,7 +53,7 @@ def register(manager: Manager) -> None:
 
 
 async def _setup(controller: Controller) -> None:
-    manager, sets = controller.manager, controller.informer(Source(STATEFUL_SETS, _reduced))
+    manager, sets = controller.manager, controller.informer(Source(STATEFUL_SETS, _strip_stateful_set))
     ordinals: dict[Key, range] = {}
     changed_at = manager.clock.now()
 
@@ -61,13 +61,13 @@ async def _setup(controller: Controller) -> None:
         listing = await list_named_everywhere(manager.daemon)
         is_done = not listing.unanswered
         for allocation in listing.allocations:
-            tie = _tie_of(allocation)
-            if tie is not None and not tie.holds(sets.objects.get(tie.stateful_set)):
+            pod = _pod_of(allocation)
+            if pod is not None and not pod.holds(sets.objects.get(pod.stateful_set)):
                 # Only an allocation with a KEPT key is idle. Otherwise its pod is still terminating.
-                is_done &= allocation.key.startswith(KEPT) and await _release(manager, allocation, tie)
+                is_done &= allocation.key.startswith(KEPT) and await _release(manager, allocation, pod)
         return None if is_done else Result(min(max(PAUSE_S, manager.clock.now() - changed_at), RESYNC_S))
 
-    def note(key: Key) -> None:
+    def on_change(key: Key) -> None:
         nonlocal changed_at
         before = ordinals.pop(key, None)
         if key in sets.objects:
@@ -77,31 +77,31 @@ async def _setup(controller: Controller) -> None:
             compare_soon()
 
     compare_soon = controller.every(RESYNC_S, compare, at_start=True, pause_s=PAUSE_S)
-    controller.watch(sets, note)
+    controller.watch(sets, on_change)
 
 
-async def _release(manager: Manager, allocation: Allocation, tie: _Tie) -> bool:
+async def _release(manager: Manager, allocation: Allocation, pod: _StatefulPod) -> bool:
     """Releases a sticky name that no pod uses. Returns False if the release must be retried."""
-    namespace, name = tie.stateful_set
+    namespace, name = pod.stateful_set
     with suppress(NotFoundError):  # ask the API server, because the watch may lag
-        if tie.holds(_reduced(await manager.client.get(STATEFUL_SETS, name, namespace))):
+        if pod.holds(_strip_stateful_set(await manager.client.get(STATEFUL_SETS, name, namespace))):
             return True
     try:
         released = await manager.daemon.release(allocation)
     except IncompleteError:
         return False
     if released is not None:
-        message = f"it has no pod {name}-{tie.ordinal} any more, and others can get {ranges_of(released)}"
+        message = f"it has no pod {name}-{pod.ordinal} any more, and others can get {ranges_of(released)}"
         manager.log.found(Event("Released", message, is_warning=False), f"StatefulSet {namespace}/{name}")
     return released is not None  # None means that the name has just moved
 
 
-def _tie_of(allocation: Allocation) -> _Tie | None:
+def _pod_of(allocation: Allocation) -> _StatefulPod | None:
     found = _POD.fullmatch(allocation.labels.get(STATEFUL_POD_LABEL, ""))
-    return _Tie((found[1], found[2]), int(found[3])) if found else None
+    return _StatefulPod((found[1], found[2]), int(found[3])) if found else None
 
 
-def _reduced(item: Object) -> Object:
+def _strip_stateful_set(item: Object) -> Object:
     spec = item["spec"]
     start = (spec.get("ordinals") or {}).get("start", 0)
     return {**only_identity(item), "ordinals": range(start, start + spec.get("replicas", 1))}

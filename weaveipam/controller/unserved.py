@@ -48,12 +48,12 @@ class UnservedReporter:
     async def run(self) -> None:
         """Sends the current report, unless both it and the daemon's are empty. May raise DaemonError."""
         now, found = self._manager.clock.now(), sorted(self._collect())
-        self._since = {(it.kind, it.name): self._since.get((it.kind, it.name), now) for it in found}
-        lasting = [it for it in found if now - self._since[it.kind, it.name] >= UNSERVED_S]
+        self._since = {(item.kind, item.name): self._since.get((item.kind, item.name), now) for item in found}
+        lasting = [item for item in found if now - self._since[item.kind, item.name] >= UNSERVED_S]
         if not (lasting or self._has_reported or (self._may_be_stale and not found)):
             return
         try:
-            count = len({(it.kind, it.name) for it in lasting})
+            count = len({(item.kind, item.name) for item in lasting})
             await self._manager.daemon.report_unserved(describe(lasting), count)
         except RefusedError as error:
             if error.reason != "not-found":  # COMPAT(0.4.0, running): the daemon lacks this route
@@ -78,10 +78,10 @@ class UnservedReporter:
 
 def describe(objects: Sequence[Unserved]) -> list[str]:
     """Returns one description for each group of objects with the same kind and message, largest first."""
-    alike: dict[tuple[str, str], list[str]] = {}
+    names_by_problem: dict[tuple[str, str], list[str]] = {}
     for item in objects:
-        alike.setdefault((item.kind, item.message), []).append(item.name)
-    groups = sorted(alike.items(), key=lambda group: len(group[1]), reverse=True)
+        names_by_problem.setdefault((item.kind, item.message), []).append(item.name)
+    groups = sorted(names_by_problem.items(), key=lambda group: len(group[1]), reverse=True)
     details = []
     for (kind, message), names in groups[:FINDINGS_MAX]:
         subject = one_line(f"{kind}{'s' if names[1:] else ''} {listed(names)}", _NAMES_CHARACTERS_MAX)

@@ -28,7 +28,7 @@ Separation: TypeAlias = Literal["shared", "namespace", "pool"]
 
 _PREFIX = "machines-"
 """The prefix of the network names, which stops users from selecting a network that has another purpose."""
-_PLAIN = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
+_PLAIN_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
 
 
 def network_of(pool: PoolKey, item: Object | None, namespace: Object | None, separation: Separation) -> str:
@@ -44,11 +44,11 @@ def network_of(pool: PoolKey, item: Object | None, namespace: Object | None, sep
     if name := annotated(item) or annotated(namespace):
         if name == DEFAULT_NETWORK:
             return DEFAULT_NETWORK
-        return _PREFIX + name if _PLAIN.fullmatch(name) else _hashed(name, "annotation", name)
+        return _PREFIX + name if _PLAIN_NAME.fullmatch(name) else _hashed_name(name, "annotation", name)
     if separation == "pool":
-        return _hashed(f"{pool.namespace}-{pool.name}", *pool)
+        return _hashed_name(f"{pool.namespace}-{pool.name}", *pool)
     if separation == "namespace" and pool.namespace:
-        return _hashed(pool.namespace, "namespace", pool.namespace)
+        return _hashed_name(pool.namespace, "namespace", pool.namespace)
     return DEFAULT_NETWORK
 
 
@@ -58,7 +58,7 @@ def annotated(item: Object | None) -> str:
     return annotations.get(ANNOTATION, "")
 
 
-def _hashed(hint: str, *parts: str) -> str:
+def _hashed_name(hint: str, *parts: str) -> str:
     """
     Returns a valid network name that people can recognize by `hint`.
 

@@ -36,7 +36,7 @@ Its value is the claim's UID at that time.
 """
 
 
-class _Noted(NamedTuple):
+class _Entry(NamedTuple):
     """The pool, claim and address that an address object refers to."""
 
     pool: ClaimPool
@@ -56,13 +56,13 @@ class AddressReconciler:
         self._client, self._recorder = controller.manager.client, controller.manager.recorder
         self._pools = pools
         self._allocations = allocations
-        self._noted: dict[Key, _Noted] = {}
-        self._of_claims: dict[Key, dict[Key, None]] = {}
+        self._entries: dict[Key, _Entry] = {}
+        self._by_claim: dict[Key, dict[Key, None]] = {}
         """The keys of each claim's address objects, as an ordered set. There should only be one."""
-        self._gone: set[str] = set()
+        self._deleted_uids: set[str] = set()
         """The UIDs of objects that this controller has deleted, until the watch reports the deletion."""
         controller.watch(
-            self.informer, self._changed, lambda item: self._gone.discard(item["metadata"]["uid"])
+            self.informer, self._on_changed, lambda item: self._deleted_uids.discard(item["metadata"]["uid"])
         )
 
     def of(self, claim: Key) -> Object | None:
@@ -72,18 +72,18 @@ class AddressReconciler:
         A claim can have several if a leader that was paused has created another one. In that case, this
         returns the object whose address is allocated, or otherwise the oldest.
         """
-        keys = tuple(self._of_claims.get(claim, ()))
+        keys = tuple(self._by_claim.get(claim, ()))
         if len(keys) > 1:
             held = self._allocations.first(key_for(self.form.name, claim))
-            keys = tuple(key for key in keys if held and self._noted[key].use.ip == held.ip) or keys
+            keys = tuple(key for key in keys if held and self._entries[key].use.ip == held.ip) or keys
         items = [self.informer.objects[key] for key in keys]
         return min(items, key=lambda item: item["metadata"]["creationTimestamp"], default=None)
 
     def has_object(self, claim: Key) -> bool:
         """Returns whether a claim has an address object."""
-        return claim in self._of_claims
+        return claim in self._by_claim
 
-    def _changed(self, key: Key) -> None:
+    def _on_changed(self, key: Key) -> None:
         self._note(key)
         self.queue.add(key)
 
@@ -95,28 +95,28 @@ class AddressReconciler:
         has just written the object.
         """
         item = self.informer.objects.get(key)
-        before, now = self._noted.pop(key, None), self._read(item) if item else None
-        if now:
-            self._noted[key] = now
-        if now == before:
+        before, after = self._entries.pop(key, None), self._read(item) if item else None
+        if after:
+            self._entries[key] = after
+        if after == before:
             return
         holder = (self.form.name, key)
         if before:
-            del self._of_claims[before.claim][key]
-            if not self._of_claims[before.claim]:
-                del self._of_claims[before.claim]
-            if not now or now.pool is not before.pool:
+            del self._by_claim[before.claim][key]
+            if not self._by_claim[before.claim]:
+                del self._by_claim[before.claim]
+            if not after or after.pool is not before.pool:
                 self._pools.free(before.pool, holder)
-        if now:
-            self._of_claims.setdefault(now.claim, {})[key] = None
-            self._pools.use(now.pool, holder, now.use)
-        for noted in (before, now):
-            if noted and noted.claim != writer:
-                self._pools.enqueue(Claimant(self.form.name, noted.claim))
+        if after:
+            self._by_claim.setdefault(after.claim, {})[key] = None
+            self._pools.use(after.pool, holder, after.use)
+        for entry in (before, after):
+            if entry and entry.claim != writer:
+                self._pools.enqueue(Claimant(self.form.name, entry.claim))
 
     def check(self, item: Object) -> None:
         """Enqueues an address object, unless its address is already its claim's only allocation."""
-        if (noted := self._noted.get(key_of(item))) and not self._is_allocated(noted):
+        if (entry := self._entries.get(key_of(item))) and not self._is_allocated(entry):
             self.queue.add(key_of(item))
 
     async def restore(self) -> None:
@@ -131,55 +131,55 @@ class AddressReconciler:
         missing = self.unallocated()
         for first in range(0, len(missing), AT_ONCE):
             keys = missing[first : first + AT_ONCE]
-            attempts = (self._allocate(self._noted[key]) for key in keys if key in self._noted)
+            attempts = (self._allocate(self._entries[key]) for key in keys if key in self._entries)
             for outcome in await asyncio.gather(*attempts, return_exceptions=True):
                 if isinstance(outcome, BaseException) and not isinstance(outcome, TakenError | RefusedError):
                     raise outcome
 
     def unallocated(self) -> list[Key]:
         """Returns the keys of the address objects whose address is not their claim's only allocation."""
-        return [key for key, noted in self._noted.items() if not self._is_allocated(noted)]
+        return [key for key, entry in self._entries.items() if not self._is_allocated(entry)]
 
-    def _is_allocated(self, noted: _Noted) -> bool:
-        key = key_for(self.form.name, noted.claim)
-        return self._allocations.has_only(key, noted.use.ip, noted.pool.network)
+    def _is_allocated(self, entry: _Entry) -> bool:
+        key = key_for(self.form.name, entry.claim)
+        return self._allocations.has_only(key, entry.use.ip, entry.pool.network)
 
-    def _read(self, item: Object) -> _Noted | None:
+    def _read(self, item: Object) -> _Entry | None:
         """Parses an address object. Returns None if it is deleted or invalid, or belongs to another IPAM."""
         pool = self._pools.find(self.form.pool_of(item))
-        if pool is None or item["metadata"]["uid"] in self._gone:
+        if pool is None or item["metadata"]["uid"] in self._deleted_uids:
             return None
         ip, claim = self.form.ip_of(item, pool.form), self.form.claim_of(item)
-        return _Noted(pool, claim, UsedAddress(ip, claim[1])) if ip else None
+        return _Entry(pool, claim, UsedAddress(ip, claim[1])) if ip else None
 
     async def _reconcile(self, key: Key) -> Result:
-        item, noted = self.informer.objects.get(key), self._noted.get(key)
-        if item is None or noted is None:
+        item, entry = self.informer.objects.get(key), self._entries.get(key)
+        if item is None or entry is None:
             return DONE
         if "deletionTimestamp" in item["metadata"]:
             # The claim reconciler lets the object go if its claim no longer exists.
-            self._pools.enqueue(Claimant(self.form.name, noted.claim))
+            self._pools.enqueue(Claimant(self.form.name, entry.claim))
             return DONE
-        if self.of(noted.claim) is not item:
+        if self.of(entry.claim) is not item:
             return DONE  # the claim uses another object, and this one is deleted together with the claim
         try:
-            await self._allocate(noted)
+            await self._allocate(entry)
         except TakenError as error:
-            event = Event("AddressInUse", f"somebody else has {noted.use.ip}, too: {error}")
+            event = Event("AddressInUse", f"somebody else has {entry.use.ip}, too: {error}")
             await self._recorder.record(self.form.addresses, item, event)
             # If a claim in another pool has the address, retry as soon as that claim is deleted.
-            return Result(TAKEN_S, [noted.pool.topic_of(noted.use.ip)])
+            return Result(TAKEN_S, [entry.pool.topic_of(entry.use.ip)])
         return DONE
 
-    async def _allocate(self, noted: _Noted) -> None:
+    async def _allocate(self, entry: _Entry) -> None:
         """
         Allocates the address of an object that was moved here, restored, or created by someone else.
 
         Raises:
             TakenError: the address is in use elsewhere.
         """
-        key = key_for(self.form.name, noted.claim)
-        await self._allocations.keep(key, noted.use.ip, noted.pool.network)
+        key = key_for(self.form.name, entry.claim)
+        await self._allocations.keep(key, entry.use.ip, entry.pool.network)
 
     async def confirm(self, item: Object, claim: Object) -> None:
         """
@@ -191,23 +191,23 @@ class AddressReconciler:
             TakenError: the address is in use elsewhere, and publishing it would create a new duplicate.
             RetryError: the address object no longer exists.
         """
-        noted = self._require(item)
+        entry = self._require(item)
         try:
-            await self._allocate(noted)
+            await self._allocate(entry)
         except TakenError:
             is_new = (item["metadata"].get("annotations") or {}).get(CREATED_FOR) == claim["metadata"]["uid"]
             # No other IPAM assigns an address twice from one pool, so such a duplicate cannot be an old one.
-            if is_new or noted.pool.ips().count(noted.use.ip) > 1:
+            if is_new or entry.pool.ips().count(entry.use.ip) > 1:
                 raise
 
     def ip_of(self, item: Object) -> AddressRange:
         """Returns the address in an address object. Raises RetryError if the object no longer exists."""
         return self._require(item).use.ip
 
-    def _require(self, item: Object) -> _Noted:
-        if (noted := self._noted.get(key_of(item))) is None:
+    def _require(self, item: Object) -> _Entry:
+        if (entry := self._entries.get(key_of(item))) is None:
             raise RetryError
-        return noted
+        return entry
 
     async def create(self, claim: Object, pool: ClaimPool, ip: AddressRange) -> Object | None:
         """
@@ -221,28 +221,28 @@ class AddressReconciler:
         span = pool.free_list.span_of(ip)
         if span is None or pool.item is None:
             raise RetryError  # the pool has just changed
-        about = claim["metadata"]
+        metadata = claim["metadata"]
         new: Object = {
             "apiVersion": self.form.addresses.api_version,
             "kind": self.form.addresses.name,
             "metadata": {
                 "name": pool.form.address_name(pool.item, claim, ip),
-                "namespace": about["namespace"],
-                "annotations": {CREATED_FOR: about["uid"]},
+                "namespace": metadata["namespace"],
+                "annotations": {CREATED_FOR: metadata["uid"]},
                 **self._metadata(claim, pool, {}),
             },
             "spec": self.form.spec(claim, pool.key, ip, span),
         }
         try:
-            item = await self.informer.create(new, about["namespace"])
+            item = await self.informer.create(new, metadata["namespace"])
         except ExistsError:
-            item = await self._client.get(self.form.addresses, new["metadata"]["name"], about["namespace"])
+            item = await self._client.get(self.form.addresses, new["metadata"]["name"], metadata["namespace"])
             if self.form.claim_of(item) != key_of(claim):
                 return None
-            if item["metadata"]["uid"] in self._gone:
+            if item["metadata"]["uid"] in self._deleted_uids:
                 raise RetryError from None  # the object is being deleted
             self.informer.wrote(item)
-        return self._wrote(item)
+        return self._index_written(item)
 
     async def complete(self, item: Object, claim: Object, pool: ClaimPool) -> Object:
         """
@@ -252,29 +252,29 @@ class AddressReconciler:
             RetryError: the object no longer exists.
         """
         wanted = self._metadata(claim, pool, item["metadata"])
-        return self._wrote(await self.informer.write_metadata(item, wanted))
+        return self._index_written(await self.informer.write_metadata(item, wanted))
 
-    def _metadata(self, claim: Object, pool: ClaimPool, about: Object) -> dict[str, Any]:
+    def _metadata(self, claim: Object, pool: ClaimPool, metadata: Object) -> dict[str, Any]:
         """Returns the finalizers, owners and labels of an address object, with ours added."""
         assert pool.item is not None, "the caller has checked it"
         finalizer = pool.form.address_finalizers[self.form.name]
-        finalizers = about.get("finalizers") or []
+        finalizers = metadata.get("finalizers") or []
         owners = pool.form.owners(self.form.claims, claim, pool.item)
         names = [(owner["kind"], owner["name"]) for owner in owners]
         others = [
             owner
-            for owner in about.get("ownerReferences") or ()
+            for owner in metadata.get("ownerReferences") or ()
             # Compare names, because a moved object can have the UIDs of another API server.
             if (owner["kind"], owner["name"]) not in names
         ]
-        labels = {**(about.get("labels") or {}), **pool.form.labels(claim)}
+        labels = {**(metadata.get("labels") or {}), **pool.form.labels(claim)}
         return {
             "finalizers": finalizers if finalizer in finalizers else [*finalizers, finalizer],
             "ownerReferences": [*owners, *others],
             **({"labels": labels} if labels else {}),  # the API server drops an empty map
         }
 
-    def _wrote(self, item: Object) -> Object:
+    def _index_written(self, item: Object) -> Object:
         """Indexes an object that was just written for its claim. Raises RetryError if it no longer exists."""
         self._note(key_of(item), self.form.claim_of(item))
         if key_of(item) not in self.informer.objects:
@@ -288,36 +288,38 @@ class AddressReconciler:
         An object that was restored from a backup has our finalizer but no owners. It must be kept, because
         its claim may be restored later.
         """
-        about = item["metadata"]
-        has_finalizer = form.address_finalizers[self.form.name] in (about.get("finalizers") or ())
-        return has_finalizer and bool(about.get("ownerReferences") or "deletionTimestamp" in about)
+        metadata = item["metadata"]
+        has_finalizer = form.address_finalizers[self.form.name] in (metadata.get("finalizers") or ())
+        return has_finalizer and bool(metadata.get("ownerReferences") or "deletionTimestamp" in metadata)
 
     async def disown(self, claim: Key) -> None:
         """Removes our finalizer from a claim's address object, which then stays until someone deletes it."""
         item = self.of(claim)
         if item is not None:
-            finalizer = self._noted[key_of(item)].pool.form.address_finalizers[self.form.name]
+            finalizer = self._entries[key_of(item)].pool.form.address_finalizers[self.form.name]
             with suppress(NotFoundError):
                 await self.informer.write_finalizer(item, finalizer, is_there=False)
 
     async def delete(self, item: Object, form: PoolFormat) -> bool:
         """Deletes an address object. Returns False if another controller's finalizer still keeps it."""
-        about = item["metadata"]
-        left: Object | None = item
+        metadata = item["metadata"]
+        remaining: Object | None = item
         with suppress(NotFoundError):
-            if "deletionTimestamp" not in about:
+            if "deletionTimestamp" not in metadata:
                 # Delete only this version, so that a leader that was paused cannot delete an object that
                 # another leader has created since.
-                left = await self._client.delete(
-                    self.form.addresses, about["name"], about["namespace"], seen=item
+                remaining = await self._client.delete(
+                    self.form.addresses, metadata["name"], metadata["namespace"], seen=item
                 )
-            if left is not None:
+            if remaining is not None:
                 finalizer = form.address_finalizers[self.form.name]
-                left = await self.informer.write_finalizer(left, finalizer, is_there=False)
-                if left["metadata"].get("finalizers"):
+                remaining = await self.informer.write_finalizer(remaining, finalizer, is_there=False)
+                if remaining["metadata"].get("finalizers"):
                     return False
         known = self.informer.objects.get(key_of(item))
-        if known and known["metadata"]["uid"] == about["uid"]:  # otherwise the watch has already reported it
-            self._gone.add(about["uid"])
+        if (
+            known and known["metadata"]["uid"] == metadata["uid"]
+        ):  # otherwise the watch has already reported it
+            self._deleted_uids.add(metadata["uid"])
         self._note(key_of(item), self.form.claim_of(item))
         return True

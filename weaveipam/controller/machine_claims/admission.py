@@ -43,15 +43,15 @@ class AdmissionReviews:
         item, before = request.get("object"), request.get("oldObject")
         if form := _POOLS.get(kind):
             if item:
-                return await self._changed(form, item, before)
-            return await self._deleted(form, before or {})
+                return await self._review_pool_change(form, item, before)
+            return await self._review_pool_deletion(form, before or {})
         if item:
             for claims in (versions[0] for versions in _CLAIMS.values()):
                 if kind == (claims.claims.group, claims.claims.name):
-                    return _claimed(claims, item, before)
+                    return _review_claim(claims, item, before)
         return ALLOWED
 
-    async def _changed(self, form: PoolFormat, item: Object, before: Object | None) -> Decision:
+    async def _review_pool_change(self, form: PoolFormat, item: Object, before: Object | None) -> Decision:
         if before and item["spec"] == before["spec"]:
             return ALLOWED  # even if the spec is invalid, finalizers and labels must stay writable
         offer, error = refusals.read(form, item)
@@ -61,21 +61,23 @@ class AdmissionReviews:
             return Decision(error)
         if before:
             old, old_error = refusals.read(form, before)
-            lost = refusals.outside(offer, await self._used(form, item)) if old != offer else ()
+            lost = (
+                refusals.outside(offer, await self._list_used_addresses(form, item)) if old != offer else ()
+            )
             if lost and not old_error:  # ignore addresses that were already outside the pool
                 lost = tuple(set(lost).difference(refusals.outside(old, lost)))
             if lost:
                 return Decision(refusals.missing(form, item, lost))
         return Decision(warnings=offer.notes)
 
-    async def _deleted(self, form: PoolFormat, item: Object) -> Decision:
-        about = item["metadata"]
-        if not form.unguarded or is_moved(item) or form.unguarded in (about.get("annotations") or {}):
+    async def _review_pool_deletion(self, form: PoolFormat, item: Object) -> Decision:
+        metadata = item["metadata"]
+        if not form.unguarded or is_moved(item) or form.unguarded in (metadata.get("annotations") or {}):
             return ALLOWED
-        used = await self._used(form, item)
+        used = await self._list_used_addresses(form, item)
         return Decision(refusals.needed(form, item, used)) if used else ALLOWED
 
-    async def _used(self, form: PoolFormat, item: Object) -> list[AddressRange]:
+    async def _list_used_addresses(self, form: PoolFormat, item: Object) -> list[AddressRange]:
         """Returns the addresses of all address objects that refer to a pool."""
         namespace = item["metadata"].get("namespace", "")
         wanted = form.key_of((namespace, item["metadata"]["name"]))
@@ -83,7 +85,9 @@ class AdmissionReviews:
         for name in form.claim_finalizers:
             for claims in _CLAIMS[name]:
                 try:
-                    listing = await self._client.listing(claims.addresses, namespace or None, keep=_reduced)
+                    listing = await self._client.listing(
+                        claims.addresses, namespace or None, keep=_strip_address
+                    )
                 except NotFoundError:
                     continue  # the API server does not serve this version
                 for address in listing.items:
@@ -94,7 +98,7 @@ class AdmissionReviews:
         return [ip for ip in ips if ip]
 
 
-def _claimed(form: ClaimFormat, claim: Object, before: Object | None) -> Decision:
+def _review_claim(form: ClaimFormat, claim: Object, before: Object | None) -> Decision:
     """Rejects a claim whose new or changed annotation requests an invalid address."""
     if before and form.requested(before) == form.requested(claim):
         return ALLOWED
@@ -105,7 +109,7 @@ def _claimed(form: ClaimFormat, claim: Object, before: Object | None) -> Decisio
     return ALLOWED
 
 
-def _reduced(item: Object) -> Object:
+def _strip_address(item: Object) -> Object:
     """Strips an address object to the fields that this module uses."""
-    about = item["metadata"]
-    return {"metadata": {"namespace": about["namespace"], "name": about["name"]}, "spec": item["spec"]}
+    metadata = item["metadata"]
+    return {"metadata": {"namespace": metadata["namespace"], "name": metadata["name"]}, "spec": item["spec"]}

@@ -36,8 +36,8 @@ class Age(NamedTuple):
     @classmethod
     def of(cls, claimant: Claimant, claim: Object) -> Age:
         """Returns the sort key for a claim object."""
-        about = claim["metadata"]
-        return cls(about["creationTimestamp"], int(about["resourceVersion"]), about["uid"], claimant)
+        metadata = claim["metadata"]
+        return cls(metadata["creationTimestamp"], int(metadata["resourceVersion"]), metadata["uid"], claimant)
 
 
 class ClaimQueue:

@@ -119,13 +119,13 @@ class _ClusterApiPool(PoolFormat):
         numbers = {
             "total": counts.total,
             "used": counts.used,
-            "free": self._free(counts),
+            "free": self._free_count(counts),
             "outOfRange": counts.outside,
         }
         capped = {name: min(number, COUNT_MAX) for name, number in numbers.items()}
         return {**(item.get("status") or {}), "ipAddresses": capped}
 
-    def _free(self, counts: Counts) -> int:
+    def _free_count(self, counts: Counts) -> int:
         return counts.total - counts.used - counts.shared
 
 
@@ -134,24 +134,24 @@ class AddressPool(_ClusterApiPool):
 
     def read(self, item: Object) -> Offer:
         spec = item["spec"]
-        family, ranges = _ranges_of("addresses", spec.get("addresses") or ())
+        family, ranges = _parse_ranges("addresses", spec.get("addresses") or ())
         length = int(spec.get("prefix", -1))
         if not 0 <= length <= family.bits:
             raise ValueError(f"prefix: expected 0 to {family.bits} for IPv{family}, not {length}")
-        network = _around(ranges[0].start, family, length)
+        network = _subnet_of(ranges[0].start, family, length)
         if any(not network.covers(addresses) for addresses in ranges):
             raise ValueError(f"addresses: not all are in one network of prefix {length}. Use a pool for each")
-        never: list[Range] = []
+        unusable: list[Range] = []
         if spec.get("excludedAddresses"):
-            never += _ranges_of("excludedAddresses", spec["excludedAddresses"], family)[1]
+            unusable += _parse_ranges("excludedAddresses", spec["excludedAddresses"], family)[1]
         if spec.get("gateway"):
-            never += _ranges_of("gateway", [spec["gateway"]], family)[1]
+            unusable += _parse_ranges("gateway", [spec["gateway"]], family)[1]
         # A subnet with only one or two addresses has neither a network address nor a broadcast address.
         if not spec.get("allocateReservedIPAddresses") and network.size > 2:  # noqa: PLR2004 - see the comment above
-            never.append(Range(network.start, network.start + 1))
+            unusable.append(Range(network.start, network.start + 1))
             if family is Family.V4:
-                never.append(Range(network.stop - 1, network.stop))
-        span = Span(family, subtract(ranges, never), length, spec.get("gateway") or "")
+                unusable.append(Range(network.stop - 1, network.stop))
+        span = Span(family, subtract(ranges, unusable), length, spec.get("gateway") or "")
         return Offer(spans=(span,), grace_s=float(spec.get("addressReuseGracePeriodSeconds") or 0))
 
 
@@ -177,17 +177,17 @@ class PrefixPool(_ClusterApiPool):
             ranges.append(addresses)
         if not ranges:
             raise ValueError("prefixes: expected at least one")
-        gateway = _ranges_of("gateway", [spec["gateway"]], Family.V6)[1] if spec.get("gateway") else ()
-        never: Sequence[Range] = ()
+        gateway = _parse_ranges("gateway", [spec["gateway"]], Family.V6)[1] if spec.get("gateway") else ()
+        unusable: Sequence[Range] = ()
         if spec.get("excludedPrefixes"):
-            _, excluded = _ranges_of("excludedPrefixes", spec["excludedPrefixes"], Family.V6)
+            _, excluded = _parse_ranges("excludedPrefixes", spec["excludedPrefixes"], Family.V6)
             # A block is never allocated if even one of its addresses is excluded.
             size = 1 << (Family.V6.bits - length)
-            never = [
+            unusable = [
                 Range(addresses.start - addresses.start % size, -(-addresses.stop // size) * size)
                 for addresses in excluded
             ]
-        span = Span(Family.V6, subtract(ranges, never), length, spec.get("gateway") or "")
+        span = Span(Family.V6, subtract(ranges, unusable), length, spec.get("gateway") or "")
         notes = []
         if length == Family.V6.bits:
             notes.append("each claim gets a single address. InClusterIPPools are made for this")
@@ -195,7 +195,7 @@ class PrefixPool(_ClusterApiPool):
                 notes.append("a claim can get the address of the gateway. Add it to excludedPrefixes")
         return Offer(spans=(span,), block=1 << (Family.V6.bits - length), notes=tuple(notes))
 
-    def _free(self, counts: Counts) -> int:
+    def _free_count(self, counts: Counts) -> int:
         return max(0, counts.total - counts.used - counts.shared + counts.outside)
 
 
@@ -207,7 +207,7 @@ POOLS = (
 )
 
 
-def _ranges_of(
+def _parse_ranges(
     field: str, texts: Iterable[str], only: Family | None = None
 ) -> tuple[Family, tuple[Range, ...]]:
     """
@@ -225,7 +225,7 @@ def _ranges_of(
             head, slash, length = text.partition("/")
             if slash and length.isdecimal():
                 family, address = parse_address(head)
-                addresses = _around(address, family, int(length))
+                addresses = _subnet_of(address, family, int(length))
             else:
                 family, addresses = parse_range(text)
         except ValueError as error:
@@ -240,7 +240,7 @@ def _ranges_of(
     return family, union(ranges)
 
 
-def _around(address: int, family: Family, length: int) -> Range:
+def _subnet_of(address: int, family: Family, length: int) -> Range:
     """Returns the subnet that contains an address. Raises ValueError if the prefix length is too large."""
     if length > family.bits:
         raise ValueError(f"an IPv{family} address has no prefix of length {length}")

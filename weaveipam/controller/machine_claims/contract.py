@@ -282,5 +282,10 @@ def is_moved(item: Object) -> bool:
 
 def owner(kind: Kind, item: Object) -> dict[str, Any]:
     """Returns an owner reference to an object, without the optional fields."""
-    about = item["metadata"]
-    return {"apiVersion": kind.api_version, "kind": kind.name, "name": about["name"], "uid": about["uid"]}
+    metadata = item["metadata"]
+    return {
+        "apiVersion": kind.api_version,
+        "kind": kind.name,
+        "name": metadata["name"],
+        "uid": metadata["uid"],
+    }

@@ -40,10 +40,10 @@ def register(manager: Manager, separation: address_spaces.Separation = "shared")
     async def setup(controller: Controller, kinds: Mapping[Kind, Kind]) -> None:
         await MachineClaims(controller, kinds, separation).start()
 
-    manager.add_while("machines", partial(_installed, manager.client), setup)
+    manager.add_while("machines", partial(_find_installed_kinds, manager.client), setup)
 
 
-async def _installed(client: Client) -> dict[Kind, Kind]:
+async def _find_installed_kinds(client: Client) -> dict[Kind, Kind]:
     """
     Returns the installed claim, pool and Cluster kinds, each mapped to the version to use.
 
@@ -162,5 +162,5 @@ class MachineClaims:
 
 def _cluster(item: Object) -> Object:
     """Strips a Cluster to its identity and the fields that can pause it."""
-    about = {**only_identity(item)["metadata"], "annotations": item["metadata"].get("annotations")}
-    return {"metadata": about, "spec": {"paused": (item.get("spec") or {}).get("paused")}}
+    metadata = {**only_identity(item)["metadata"], "annotations": item["metadata"].get("annotations")}
+    return {"metadata": metadata, "spec": {"paused": (item.get("spec") or {}).get("paused")}}

@@ -39,7 +39,7 @@ ADDRESSES = Kind("ipaddresses", GROUP, VERSION, "IPAddress")
 PROVIDER_LABEL, PROVIDER = "cluster.x-k8s.io/provider", "ipam-metal3"
 """The label, and its value, for pools that belong to a Cluster."""
 
-_OPEN_LENGTHS = {Family.V4: 24, Family.V6: 64}
+_OPEN_RANGE_LENGTHS = {Family.V4: 24, Family.V6: 64}
 """
 The default prefix lengths for a range that has neither an end nor a subnet.
 
@@ -75,27 +75,27 @@ class Metal3Claims(ClaimFormat):
 
         Like Metal3, it ignores the reference's namespace.
         """
-        return PoolKey(GROUP, POOLS.name, item["metadata"]["namespace"], _name(item, "pool"))
+        return PoolKey(GROUP, POOLS.name, item["metadata"]["namespace"], _referenced_name(item, "pool"))
 
     def claim_of(self, address: Object) -> Key:
         """Returns the namespace and name of the claim that an IPAddress belongs to."""
-        return address["metadata"]["namespace"], _name(address, "claim")
+        return address["metadata"]["namespace"], _referenced_name(address, "claim")
 
     def spec(self, claim: Object, pool: PoolKey, ip: AddressRange, span: Span) -> dict[str, Any]:
         """Returns the `spec` for an IPAddress, which includes the settings of the address's range."""
-        space = claim["metadata"]["namespace"]
+        namespace = claim["metadata"]["namespace"]
         settings = {"prefix": span.prefix_length, "gateway": span.gateway, "dnsServers": list(span.dns)}
         return {
             "address": ip.address,
-            "pool": {"name": pool.name, "namespace": space},
-            "claim": {"name": claim["metadata"]["name"], "namespace": space},
+            "pool": {"name": pool.name, "namespace": namespace},
+            "claim": {"name": claim["metadata"]["name"], "namespace": namespace},
             **{key: value for key, value in settings.items() if value},
         }
 
     def served(self, claim: Object, address: Object) -> dict[str, Any]:  # noqa: ARG002 - as in the base class
         """Returns a status with only the address. Metal3 machines treat even an empty error as a failure."""
-        about = address["metadata"]
-        return {"address": {"name": about["name"], "namespace": about["namespace"]}}
+        metadata = address["metadata"]
+        return {"address": {"name": metadata["name"], "namespace": metadata["namespace"]}}
 
     def failed(self, claim: Object, failure: ClaimFailure) -> dict[str, Any]:
         """Returns a status with an error message. Metal3 machines display it, and check again later."""
@@ -129,9 +129,9 @@ class Metal3Pool(PoolFormat):
         Raises ValueError if it has errors and no usable range.
         """
         spec = item["spec"]
-        spans, problems, notes = _spans(spec)
-        kept = dict(_kept(spec, problems))
-        for text, is_accepted in _misplaced(spec, spans, kept):
+        spans, problems, notes = _parse_spans(spec)
+        kept = dict(_parse_preallocations(spec, problems))
+        for text, is_accepted in _check_preallocations(spec, spans, kept):
             (notes if is_accepted else problems).append(text)
         if problems and not spans:
             raise ValueError("; ".join(problems))
@@ -156,13 +156,13 @@ class Metal3Pool(PoolFormat):
         name = self.cluster_of(item)
         if not name:
             return {}
-        about = item["metadata"]
-        labels = {**(about.get("labels") or {}), CLUSTER_LABEL: name, PROVIDER_LABEL: PROVIDER}
+        metadata = item["metadata"]
+        labels = {**(metadata.get("labels") or {}), CLUSTER_LABEL: name, PROVIDER_LABEL: PROVIDER}
         if cluster is None:
             return {"labels": labels}
         owners = [
             other
-            for other in about.get("ownerReferences") or ()
+            for other in metadata.get("ownerReferences") or ()
             if (other["kind"], other["name"]) != (cluster["kind"], cluster["name"])
         ]
         return {"labels": labels, "ownerReferences": [*owners, cluster]}
@@ -185,7 +185,7 @@ class _EmptyRangeError(ValueError):
     """A range contains no addresses, which Metal3 accepts."""
 
 
-def _misplaced(
+def _check_preallocations(
     spec: Mapping[str, Any], spans: Sequence[Span], kept: Mapping[str, AddressRange]
 ) -> Iterator[tuple[str, bool]]:
     """Yields a message for each duplicate or out-of-range preallocation, and whether Metal3 accepts it."""
@@ -197,11 +197,11 @@ def _misplaced(
         claims.setdefault(ip, claim)
         ranges = (addresses for span in spans if span.family is ip.family for addresses in span.ranges)
         if not any(addresses.covers(ip.addresses) for addresses in ranges):
-            is_accepted = any(_accepts(entry, ip) for entry in spec.get("pools") or ())
+            is_accepted = any(_is_accepted_by_metal3(entry, ip) for entry in spec.get("pools") or ())
             yield f"{text} is in no range of the pool. Add a range with it", is_accepted
 
 
-def _accepts(entry: Mapping[str, Any], ip: AddressRange) -> bool:
+def _is_accepted_by_metal3(entry: Mapping[str, Any], ip: AddressRange) -> bool:
     """Returns whether Metal3 considers a preallocated address to be in a range, even if it is unusable."""
     if not any(entry.get(key) for key in ("start", "end", "subnet")):
         return False
@@ -210,19 +210,19 @@ def _accepts(entry: Mapping[str, Any], ip: AddressRange) -> bool:
         start = parse_address(entry["start"]) if entry.get("start") else (family, 0)
         end = parse_address(entry["end"]) if entry.get("end") else (family, family.size)
         other, _, net = (
-            _subnet(entry["subnet"]) if entry.get("subnet") else (family, 0, Range(0, family.size))
+            _parse_subnet(entry["subnet"]) if entry.get("subnet") else (family, 0, Range(0, family.size))
         )
     except ValueError:
         return False
     return other is family and address in net and start <= (family, address) <= end
 
 
-def _name(item: Object, key: str) -> str:
+def _referenced_name(item: Object, key: str) -> str:
     """Returns the name in the reference `spec[key]`. It can be empty in older objects."""
     return str(((item.get("spec") or {}).get(key) or {}).get("name") or "")
 
 
-def _kept(spec: Mapping[str, Any], problems: list[str]) -> Iterator[tuple[str, AddressRange]]:
+def _parse_preallocations(spec: Mapping[str, Any], problems: list[str]) -> Iterator[tuple[str, AddressRange]]:
     """Yields each preallocation as (claim name, address), and adds the invalid ones to `problems`."""
     for claim, text in sorted((spec.get("preAllocations") or {}).items()):
         try:
@@ -231,7 +231,7 @@ def _kept(spec: Mapping[str, Any], problems: list[str]) -> Iterator[tuple[str, A
             problems.append(f"preAllocations.{claim}: {error}")
 
 
-def _spans(spec: Mapping[str, Any]) -> tuple[list[Span], list[str], list[str]]:
+def _parse_spans(spec: Mapping[str, Any]) -> tuple[list[Span], list[str], list[str]]:
     """Returns a pool's usable ranges, errors for its invalid ranges, and warnings for its empty ones."""
     spans: list[Span] = []
     problems: list[str] = []
@@ -240,7 +240,7 @@ def _spans(spec: Mapping[str, Any]) -> tuple[list[Span], list[str], list[str]]:
     for index, entry in enumerate(spec.get("pools") or ()):
         length = entry.get("prefix") or spec.get("prefix") or 0
         try:
-            family, addresses = _range(entry, length)
+            family, addresses = _parse_range(entry, length)
             if is_random:
                 _check_random(entry, addresses)
         except _EmptyRangeError as error:
@@ -263,7 +263,7 @@ def _check_random(entry: Mapping[str, Any], addresses: Range) -> None:
         raise ValueError("the range is too large for allocationStrategy random. Use less than 2^63 addresses")
 
 
-def _range(entry: Mapping[str, Any], length: int) -> tuple[Family, Range]:
+def _parse_range(entry: Mapping[str, Any], length: int) -> tuple[Family, Range]:
     """
     Returns the addresses of one range. All are assignable, even the gateway and the subnet's last address.
 
@@ -277,11 +277,11 @@ def _range(entry: Mapping[str, Any], length: int) -> tuple[Family, Range]:
     texts = {key: entry[key] for key in ("start", "end") if entry.get(key)}
     values = {key: parse_address(text) for key, text in texts.items()}
     if entry.get("subnet"):
-        family, first, net = _subnet(entry["subnet"])
+        family, first, net = _parse_subnet(entry["subnet"])
     elif "start" in values:
         family, first = values["start"]
-        short = min(length or _OPEN_LENGTHS[family], _OPEN_LENGTHS[family])
-        net = _net(family, first, short) if "end" not in values else Range(0, family.size)
+        short = min(length or _OPEN_RANGE_LENGTHS[family], _OPEN_RANGE_LENGTHS[family])
+        net = _subnet_of(family, first, short) if "end" not in values else Range(0, family.size)
     else:
         text = "start and subnet are missing. Add one of them"
         raise _EmptyRangeError(text) if "end" in values else ValueError(text)
@@ -296,7 +296,7 @@ def _range(entry: Mapping[str, Any], length: int) -> tuple[Family, Range]:
     return family, Range(start, min(end + 1, net.stop))
 
 
-def _subnet(text: str) -> tuple[Family, int, Range]:
+def _parse_subnet(text: str) -> tuple[Family, int, Range]:
     """
     Parses a CIDR that may have host bits set.
 
@@ -306,9 +306,9 @@ def _subnet(text: str) -> tuple[Family, int, Range]:
     family, address = parse_address(head)
     if not length.isdecimal() or int(length) > family.bits:
         raise ValueError(f"subnet {text!r} is not a CIDR such as 192.168.0.0/24")
-    return family, address, _net(family, address, int(length))
+    return family, address, _subnet_of(family, address, int(length))
 
 
-def _net(family: Family, address: int, length: int) -> Range:
+def _subnet_of(family: Family, address: int, length: int) -> Range:
     size = 1 << (family.bits - length)
     return Range(address - address % size, address - address % size + size)

@@ -78,8 +78,8 @@ class PoolReconciler:
         """Enqueues the pools of a Cluster that do not yet have its labels and owner reference."""
         for key, item in self.informer.objects.items():
             if (key[0], self.form.cluster_of(item)) == cluster:
-                about = item["metadata"]
-                if difference(about, {**about, **self._metadata(item)}):
+                metadata = item["metadata"]
+                if difference(metadata, {**metadata, **self._metadata(item)}):
                     self.queue.add(key)
 
     def _metadata(self, item: Object) -> dict[str, Any]:
@@ -105,7 +105,7 @@ class PoolReconciler:
         if network != pool.network:
             self._moved.add(key)
         if "deletionTimestamp" in item["metadata"]:
-            return await self._end(pool, item)
+            return await self._finalize(pool, item)
         if is_paused(item):
             self._pools.note(pool, item, error=pool.error)
             return DONE
@@ -114,7 +114,7 @@ class PoolReconciler:
         if pool.item is None:
             self._pools.note(pool, item, error="the cluster does not have the addresses of the pool yet")
         offer, error = refusals.read(self.form, item)
-        refusal, waits = "", None
+        refusal, pending = "", None
         if offer != pool.offer or key in self._moved:
             # The daemons must have the new addresses before claims can get them.
             pool.coming = offer
@@ -124,33 +124,35 @@ class PoolReconciler:
             except RefusedError as refused:
                 reason, why, _ = refusal_of(refused)
                 refusal, offer = f"the cluster does not take the addresses yet: {why}", pool.offer
-                waits = change_waits(why) if reason == WAITS and offer.spans and not error else None
+                pending = change_waits(why) if reason == WAITS and offer.spans and not error else None
             finally:
                 pool.coming = None
         is_new = offer != pool.offer
         self._pools.note(pool, item, offer, error or ("" if offer.spans else refusal))
         if is_new:
             await self._allocations.sync_pools()  # drops the addresses that the pool no longer offers
-        await self._write(pool, item, error or refusal, waits)
+        await self._write_status(pool, item, error or refusal, pending)
         if refusal:
             raise RetryError
         return DONE
 
-    async def _write(self, pool: ClaimPool, item: Object, error: str, waits: Condition | None = None) -> None:
+    async def _write_status(
+        self, pool: ClaimPool, item: Object, error: str, pending: Condition | None = None
+    ) -> None:
         """
         Writes a pool's counts and Ready condition.
 
-        `waits` overrides the condition while a change is pending.
+        `pending` overrides the condition while a change is pending.
         """
-        conditions = with_conditions(item, waits or _readiness(pool, item, error))
+        conditions = with_conditions(item, pending or _readiness(pool, item, error))
         status = {**self.form.status(item, pool.counts(), self._clock.wall()), "conditions": conditions}
         await self.informer.write_status(item, status)
 
-    async def _end(self, pool: ClaimPool, item: Object) -> Result:
+    async def _finalize(self, pool: ClaimPool, item: Object) -> Result:
         """Removes the finalizer from a deleted pool once none of its addresses are in use."""
         self._pools.note(pool, item, error=pool.error)
         if ips := pool.ips():
-            await self._write(pool, item, refusals.needed(self.form, item, ips))
+            await self._write_status(pool, item, refusals.needed(self.form, item, ips))
             # Deleting an address object requeues the pool, but a release in the daemon does not, so poll for
             # that.
             return DONE if pool.addresses else Result(COUNT_S)

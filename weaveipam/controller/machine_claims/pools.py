@@ -135,10 +135,10 @@ class ClaimPools:
         self.enqueue = enqueue
         self._wake = wake
         self._counted = counted
-        self._chance = chance or random.Random()
+        self._rng = chance or random.Random()
         self._used: Counter[tuple[str, AddressRange]] = Counter()
         """The number of address objects that have each address, by network and address."""
-        self._lines: dict[Claimant, ClaimPool] = {}
+        self._queued_in: dict[Claimant, ClaimPool] = {}
         """For each waiting claim, the pool in whose queue it is."""
         self._preferred: dict[Claimant, tuple[str, AddressRange]] = {}
         """The network and address that each waiting claim requests, or had before it was restored."""
@@ -174,17 +174,17 @@ class ClaimPools:
             self._wake(pool.topic)
         elif _state(pool) != before:
             self._wake(pool.topic)
-        self._advance_line(pool)
+        self._advance_queue(pool)
 
     def move(self, pool: ClaimPool, network: str) -> None:
         """Moves a pool and all of its addresses to another address space."""
         for use in pool.addresses.values():
-            self._unuse(pool.network, use.ip)
+            self._decrement_use(pool.network, use.ip)
             self._used[network, use.ip] += 1
         pool.network = network
         self._rebuild(pool, pool.offer)
         self._wake(pool.topic)
-        self._advance_line(pool)
+        self._advance_queue(pool)
 
     def _rebuild(self, pool: ClaimPool, offer: Offer) -> None:
         """Applies new settings to a pool, and recomputes its free list and its neighbours."""
@@ -193,7 +193,7 @@ class ClaimPools:
             del other.neighbours[pool]
             for ip in ips:
                 self._unshare(other, pool, ip)
-        chance = self._chance if offer.is_random else None
+        chance = self._rng if offer.is_random else None
         pool.offer, pool.neighbours, pool.shared, pool.blocked = offer, {}, Counter(), {}
         pool.free_list = FreeList(offer.spans, block=offer.block, kept=offer.kept.values(), chance=chance)
         for ip in ips:
@@ -201,15 +201,15 @@ class ClaimPools:
         pool.outside = sum(pool.free_list.span_of(use.ip) is None for use in pool.addresses.values())
         ranges = [(span.family, addresses) for span in offer.spans for addresses in span.ranges]
         for other in self.all.values():
-            is_near = other is not pool and other.network == pool.network
-            if is_near and any(other.free_list.meets(*addresses) for addresses in ranges):
+            is_same_space = other is not pool and other.network == pool.network
+            if is_same_space and any(other.free_list.meets(*addresses) for addresses in ranges):
                 pool.neighbours[other] = other.neighbours[pool] = None
                 for ip in ips:
                     self._share(other, pool, ip)
                 for ip in other.ips():
                     self._share(pool, other, ip)
         for other in before:
-            self._advance_line(other)
+            self._advance_queue(other)
         for claimant in [claimant for claimant in pool.line.ages if claimant.key[1] in offer.kept]:
             self.enqueue(claimant)  # it has a preallocated address now, so it need not wait
 
@@ -242,11 +242,11 @@ class ClaimPools:
         if use is None:
             return
         pool.outside -= pool.free_list.span_of(use.ip) is None
-        self._unuse(pool.network, use.ip)
+        self._decrement_use(pool.network, use.ip)
         self._release(pool, use.ip)
         self._counted(pool)
 
-    def _unuse(self, network: str, ip: AddressRange) -> None:
+    def _decrement_use(self, network: str, ip: AddressRange) -> None:
         self._used[network, ip] -= 1
         if not self._used[network, ip]:
             del self._used[network, ip]
@@ -289,7 +289,7 @@ class ClaimPools:
                 del pool.blocked[ip]
                 pool.free_list.release(ip)
                 self._wake(pool.topic_of(ip))
-                self._advance_line(pool)
+                self._advance_queue(pool)
 
     def _hold(self, pool: ClaimPool, ip: AddressRange) -> None:
         """Holds an address in the free lists of a pool and its neighbours."""
@@ -304,7 +304,7 @@ class ClaimPools:
             self._unshare(other, pool, ip)
         self._wake(pool.topic_of(ip))
         for changed in (pool, *pool.neighbours):
-            self._advance_line(changed)
+            self._advance_queue(changed)
 
     def _share(self, pool: ClaimPool, user: ClaimPool, ip: AddressRange) -> None:
         """Records in `pool` that its neighbour `user` is using an address."""
@@ -324,9 +324,9 @@ class ClaimPools:
 
     def join(self, pool: ClaimPool, age: Age, preferred: AddressRange | None = None) -> None:
         """Adds a claim to a pool's queue. The caller must reconcile the claim soon."""
-        if self._lines.get(age.claimant, pool) is not pool:  # the claim was recreated for another pool
+        if self._queued_in.get(age.claimant, pool) is not pool:  # the claim was recreated for another pool
             self.leave(age.claimant)
-        self._lines[age.claimant] = pool
+        self._queued_in[age.claimant] = pool
         self._preferred.pop(age.claimant, None)
         if preferred and pool.offers(preferred):
             self._preferred[age.claimant] = pool.network, preferred
@@ -335,9 +335,9 @@ class ClaimPools:
     def leave(self, claimant: Claimant) -> None:
         """Removes a claim from its pool's queue, if it is queued, so that the next claim gets its turn."""
         self._preferred.pop(claimant, None)
-        if pool := self._lines.pop(claimant, None):
+        if pool := self._queued_in.pop(claimant, None):
             pool.line.leave(claimant)
-            self._advance_line(pool)
+            self._advance_queue(pool)
 
     def has_turn(self, pool: ClaimPool, claimant: Claimant, ip: AddressRange) -> bool:
         """
@@ -363,9 +363,9 @@ class ClaimPools:
         It is enqueued again once older claims leave a free address for it.
         """
         pool.line.sleep(claimant)
-        self._advance_line(pool)
+        self._advance_queue(pool)
 
-    def _advance_line(self, pool: ClaimPool) -> None:
+    def _advance_queue(self, pool: ClaimPool) -> None:
         """Enqueues the sleeping claims for which the pool has free addresses."""
         while pool.is_open and (claimant := pool.line.wake(pool.free_list.free, pool.taking)):
             self.enqueue(claimant)
@@ -375,5 +375,11 @@ def _state(pool: ClaimPool) -> tuple[object, ...]:
     """Returns the fields whose change wakes a pool's topic. They exclude the counts in the pool's status."""
     if pool.item is None:
         return ()
-    about = pool.item["metadata"]
-    return pool.error, about["uid"], about["generation"], "deletionTimestamp" in about, is_paused(pool.item)
+    metadata = pool.item["metadata"]
+    return (
+        pool.error,
+        metadata["uid"],
+        metadata["generation"],
+        "deletionTimestamp" in metadata,
+        is_paused(pool.item),
+    )

@@ -56,11 +56,11 @@ _RETRY_S = {
     ClaimProblem.OBJECT_REFUSED: LATER_S,
 }
 _NO_POOL = (ClaimProblem.POOL_MISSING, ClaimProblem.POOL_NOT_READY)
-_IN_LINE = (ClaimProblem.EXHAUSTED, ClaimProblem.FAILED)
+_KEEPS_TURN = (ClaimProblem.EXHAUSTED, ClaimProblem.FAILED)
 """The problems with which a claim keeps its position in the pool's queue."""
-_OF_KUBERNETES = ("foregroundDeletion", "orphan")
+_KUBERNETES_FINALIZERS = ("foregroundDeletion", "orphan")
 """Kubernetes' own finalizers. They wait for the address object, so its deletion must not wait for them."""
-_NEW_KIND = "cannot find RESTMapping"
+_NEW_KIND_ERROR = "cannot find RESTMapping"
 """
 Part of a transient error message.
 
@@ -86,18 +86,18 @@ class ClaimReconciler:
     ) -> None:
         self._form = addresses.form
         self._claims = controller.informer(Source(self._form.claims))
-        self.queue = controller.queue(self._reconcile, workers=WORKERS, added=self._line_up)
+        self.queue = controller.queue(self._reconcile, workers=WORKERS, added=self._join_pool_queue)
         self._manager, self._clock = controller.manager, controller.manager.clock
         self._addresses = addresses
         self._pools = pools
         self._allocations = allocations
         self._clusters = clusters
-        self._poolless: dict[Claimant, float] = {}
+        self._without_pool_since: dict[Claimant, float] = {}
         """For each claim whose pool is missing or not ready, when that was first noticed."""
         self._moved: set[Key] = set()
         """Claims that `clusterctl move` has deleted, and whose address objects still have our finalizer."""
         self._restores = Restores()
-        controller.watch(self._claims, self.queue.add, self._deleted)
+        controller.watch(self._claims, self.queue.add, self._on_deleted)
         controller.report_unserved(self._claims, self._why_unserved)
 
     def _why_unserved(self, claim: Object) -> str:
@@ -119,7 +119,7 @@ class ClaimReconciler:
             return ""
         return failure or "no address has been assigned. Run kubectl describe to see the claim's events"
 
-    def _line_up(self, key: Key) -> bool:
+    def _join_pool_queue(self, key: Key) -> bool:
         """
         Adds a claim to its pool's queue if it needs an address, and returns whether it is queued.
 
@@ -135,7 +135,7 @@ class ClaimReconciler:
         self._pools.join(pool, Age.of(Claimant(self._form.name, key), claim), preferred_by(claim))
         return True
 
-    def _deleted(self, claim: Object) -> None:
+    def _on_deleted(self, claim: Object) -> None:
         self._restores.forget(key_of(claim))
         if is_moved(claim):
             self._moved.add(key_of(claim))
@@ -143,36 +143,39 @@ class ClaimReconciler:
     async def _reconcile(self, key: Key) -> Result:
         claimant, claim = Claimant(self._form.name, key), self._claims.objects.get(key)
         pool = self._pools.find(self._form.pool_of(claim)) if claim else None
-        if not self._line_up(key):
+        if not self._join_pool_queue(key):
             self._pools.leave(claimant)
         if claim is None:
-            self._poolless.pop(claimant, None)
+            self._without_pool_since.pop(claimant, None)
             if key in self._moved:  # its machine still uses the address
                 await self._addresses.disown(key)
                 self._moved.discard(key)
-            return await self._clear(key)
+            return await self._clean_up_orphan(key)
         if pool is None or self._form.name not in pool.form.claim_finalizers:
             return DONE  # another IPAM serves this claim
         try:
-            if paused := DONE if is_moved(claim) else await self._paused(claim, pool):
+            if paused := DONE if is_moved(claim) else await self._check_paused(claim, pool):
                 self._pools.leave(claimant)
                 return paused
             if "deletionTimestamp" in claim["metadata"]:
-                return await self._end(claim, pool)
+                return await self._finalize(claim, pool)
             return await self._serve(claimant, claim, pool)
         except (InvalidError, ForbiddenError):  # other errors are transient, so the claim keeps its turn
             self._pools.leave(claimant)
             raise
 
-    async def _paused(self, claim: Object, pool: ClaimPool) -> Result | None:
+    async def _check_paused(self, claim: Object, pool: ClaimPool) -> Result | None:
         """Returns the result for a claim that must be left alone for now, or None if it is not paused."""
         if is_paused(claim):
             return DONE
         namespace = claim["metadata"]["namespace"]
-        own, of_pool = self._form.cluster_of(claim), pool.form.cluster_of(pool.item) if pool.item else ""
-        for name in sorted({own, of_pool} - {""}):
+        claim_cluster, pool_cluster = (
+            self._form.cluster_of(claim),
+            pool.form.cluster_of(pool.item) if pool.item else "",
+        )
+        for name in sorted({claim_cluster, pool_cluster} - {""}):
             cluster = self._clusters.get((namespace, name))
-            is_needed = name == of_pool or self._form.needs_cluster
+            is_needed = name == pool_cluster or self._form.needs_cluster
             # A Cluster can be deleted before its claims, so a deleted claim does not wait for it.
             is_missing = is_needed and cluster is None and "deletionTimestamp" not in claim["metadata"]
             if is_missing:  # only record an event, because the contract forbids changing the claim
@@ -186,7 +189,9 @@ class ClaimReconciler:
         """Assigns an address to a claim, or reports why it cannot get one."""
         finalizer = pool.form.claim_finalizers[self._form.name]
         claim = await self._claims.write_finalizer(claim, finalizer, is_there=True)
-        if paused := await self._paused(claim, pool):  # the pool and its Cluster may have appeared meanwhile
+        if paused := await self._check_paused(
+            claim, pool
+        ):  # the pool and its Cluster may have appeared meanwhile
             self._pools.leave(claimant)
             return paused
         if address := self._addresses.of(claimant.key):
@@ -204,7 +209,7 @@ class ClaimReconciler:
         if isinstance(outcome, ClaimFailure):
             return await self._fail(claimant, claim, outcome)
         self._pools.leave(claimant)
-        self._poolless.pop(claimant, None)
+        self._without_pool_since.pop(claimant, None)
         return await self._publish(claim, outcome, pool)
 
     async def _publish(self, claim: Object, address: Object, pool: ClaimPool, *wait_for: Topic) -> Result:
@@ -235,10 +240,14 @@ class ClaimReconciler:
     async def _fail(self, claimant: Claimant, claim: Object, failure: ClaimFailure) -> Result:
         """Reports why a claim cannot get an address, and returns when to retry it."""
         now = self._clock.now()
-        left_s = self._poolless.setdefault(claimant, now) + POOL_S - now if failure.problem in _NO_POOL else 0
+        left_s = (
+            self._without_pool_since.setdefault(claimant, now) + POOL_S - now
+            if failure.problem in _NO_POOL
+            else 0
+        )
         if left_s <= 0:
             await self._report(claim, failure)
-        if failure.problem not in _IN_LINE:
+        if failure.problem not in _KEEPS_TURN:
             self._pools.leave(claimant)
         return Result(left_s if left_s > 0 else _RETRY_S.get(failure.problem), failure.wait_for)
 
@@ -262,22 +271,22 @@ class ClaimReconciler:
         if wanted:
             pools.leave(claimant)
         else:
-            self._line_up(claimant.key)  # its address object may have just been deleted
-        wanted = await self._left_over(claimant, pool, wanted) or wanted
+            self._join_pool_queue(claimant.key)  # its address object may have just been deleted
+        wanted = await self._reuse_allocation(claimant, pool, wanted) or wanted
         previous = None if wanted else preferred_by(claim)
         if (
             previous
             and pool.offers(previous)
-            and (address := await self._take(claimant, claim, pool, previous, is_choice=False))
+            and (address := await self._try_address(claimant, claim, pool, previous, is_choice=False))
         ):
             return address
         began = self._clock.now()
         while self._clock.now() < began + TRIES_S:
-            away = self._allocations.away(pool.network)
-            next_ip = wanted or pools.next(pool, away.ranges)
+            unavailable = self._allocations.away(pool.network)
+            next_ip = wanted or pools.next(pool, unavailable.ranges)
             if next_ip is None and pool.free_list.free:
                 return ClaimFailure(
-                    ClaimProblem.FAILED, f"no free address of {pool.key.name} can be had: {away.why}"
+                    ClaimProblem.FAILED, f"no free address of {pool.key.name} can be had: {unavailable.why}"
                 )
             if next_ip is None:
                 pools.sleep(pool, claimant)
@@ -286,11 +295,11 @@ class ClaimReconciler:
                 return refusals.in_use(pool, wanted)
             if not wanted and not pools.has_turn(pool, claimant, next_ip):
                 return None
-            if address := await self._take(claimant, claim, pool, next_ip, is_choice=not wanted):
+            if address := await self._try_address(claimant, claim, pool, next_ip, is_choice=not wanted):
                 return address
         raise RetryError
 
-    async def _left_over(
+    async def _reuse_allocation(
         self, claimant: Claimant, pool: ClaimPool, wanted: AddressRange | None
     ) -> AddressRange | None:
         """
@@ -306,7 +315,7 @@ class ClaimReconciler:
             await self._allocations.release(key)
         return None
 
-    async def _take(
+    async def _try_address(
         self, claimant: Claimant, claim: Object, pool: ClaimPool, ip: AddressRange, *, is_choice: bool
     ) -> Object | ClaimFailure | None:
         """
@@ -330,7 +339,8 @@ class ClaimReconciler:
             return ClaimFailure(ClaimProblem.FAILED, f"the daemon cannot allocate {ip}: {error}")
         except (InvalidError, ForbiddenError) as error:
             return ClaimFailure(
-                ClaimProblem.FAILED if _NEW_KIND in str(error) else ClaimProblem.OBJECT_REFUSED, str(error)
+                ClaimProblem.FAILED if _NEW_KIND_ERROR in str(error) else ClaimProblem.OBJECT_REFUSED,
+                str(error),
             )
         finally:
             pools.end_take(pool, claimant)
@@ -340,24 +350,24 @@ class ClaimReconciler:
             return ClaimFailure(ClaimProblem.NAME_TAKEN, f"{message}, so that this claim can get {ip}")
         return address
 
-    async def _end(self, claim: Object, pool: ClaimPool) -> Result:
+    async def _finalize(self, claim: Object, pool: ClaimPool) -> Result:
         """Releases the address of a deleted claim, and removes the claim's finalizer."""
-        about = claim["metadata"]
+        metadata = claim["metadata"]
         own = pool.form.claim_finalizers[self._form.name]
-        others = {*(about.get("finalizers") or ())} - {own, *_OF_KUBERNETES}
+        others = {*(metadata.get("finalizers") or ())} - {own, *_KUBERNETES_FINALIZERS}
         if pool.form.waits_for_others and others:
             return DONE
         if pool.is_open and pool.offer.grace_s and self._addresses.of(key_of(claim)):
-            deleted_at = datetime.fromisoformat(about["deletionTimestamp"])
+            deleted_at = datetime.fromisoformat(metadata["deletionTimestamp"])
             left_s = pool.offer.grace_s - (self._clock.wall() - deleted_at).total_seconds()
             if left_s > 0:
                 return Result(left_s, [pool.topic])
-        if await self._free(key_of(claim), pool):
+        if await self._release_address(key_of(claim), pool):
             with suppress(NotFoundError):
                 await self._claims.write_finalizer(claim, own, is_there=False)
         return DONE
 
-    async def _free(self, key: Key, pool: ClaimPool) -> bool:
+    async def _release_address(self, key: Key, pool: ClaimPool) -> bool:
         """
         Deletes a claim's address object, and then releases the address.
 
@@ -377,7 +387,7 @@ class ClaimReconciler:
             self._pools.end_take(pool, claimant)
         return True
 
-    async def _clear(self, key: Key) -> Result:
+    async def _clean_up_orphan(self, key: Key) -> Result:
         """Releases the address of a claim that has disappeared without being finalized."""
         item = self._addresses.of(key)
         if item is None and key_for(self._form.name, key) not in self._allocations.by_key:
@@ -394,7 +404,7 @@ class ClaimReconciler:
             await self._manager.client.get(self._form.claims, key[1], key[0])
             return DONE  # the claim has just been created, and its watch event will follow
         if pool is not None:
-            await self._free(key, pool)
+            await self._release_address(key, pool)
         else:
             await self._allocations.release(key_for(self._form.name, key))
         return DONE

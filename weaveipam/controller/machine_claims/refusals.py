@@ -80,7 +80,7 @@ def exhausted(pool: ClaimPool) -> ClaimFailure:
     name, total = f"pool {pool.key.name}", pool.free_list.total
     reasons = [sharing(pool)] if pool.shared else []
     if pool.blocked:
-        reasons.append(f"{_some(pool.blocked)} in use or excluded elsewhere, for example by pods")
+        reasons.append(f"{_as_subject(pool.blocked)} in use or excluded elsewhere, for example by pods")
     if any(not pool.free_list.is_held(ip) for ip in pool.offer.kept.values()):
         reasons.append("It keeps addresses for other claims")
     state = (
@@ -123,19 +123,19 @@ def outside(offer: Offer, ips: Iterable[AddressRange]) -> tuple[AddressRange, ..
 def missing(form: PoolFormat, item: Object, ips: Iterable[AddressRange]) -> str:
     """Returns the message for addresses that are in use but outside their pool. `ips` must not be empty."""
     name = _name_of(form, item)
-    return f"{_some(ips)} in use, but not in {name}. Extend the pool, or delete the claims first"
+    return f"{_as_subject(ips)} in use, but not in {name}. Extend the pool, or delete the claims first"
 
 
 def needed(form: PoolFormat, item: Object, ips: Iterable[AddressRange]) -> str:
     """Returns the message for a pool whose deletion is blocked by `ips`, which must not be empty."""
-    return f"{_name_of(form, item)} cannot be deleted yet. {_some(ips)} in use. Delete the claims first"
+    return f"{_name_of(form, item)} cannot be deleted yet. {_as_subject(ips)} in use. Delete the claims first"
 
 
 def _name_of(form: PoolFormat, item: Object) -> str:
     return f"{form.kind.name} {item['metadata']['name']}"
 
 
-def _some(ips: Iterable[AddressRange]) -> str:
+def _as_subject(ips: Iterable[AddressRange]) -> str:
     """Formats the start of a sentence, such as "10.0.0.1 is" or "10.0.0.1 and 2 more addresses are"."""
     first, *others = sorted(set(ips))
     if not others:

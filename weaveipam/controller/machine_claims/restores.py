@@ -26,8 +26,8 @@ RESTORE_S = 60.0
 
 def preferred_by(claim: Object) -> AddressRange | None:
     """Returns the address that a claim requests, or else the address or block that it had before, if any."""
-    notes = claim["metadata"].get("annotations") or {}
-    if text := notes.get(REQUESTED) or notes.get(ASSIGNED):
+    annotations = claim["metadata"].get("annotations") or {}
+    if text := annotations.get(REQUESTED) or annotations.get(ASSIGNED):
         with suppress(ValueError):
             return AddressRange(*parse_range(text))
     return None
@@ -52,8 +52,8 @@ class Restores:
 
         This is done only once, to avoid fighting another controller.
         """
-        notes = claim["metadata"].get("annotations") or {}
-        return notes.get(ASSIGNED) != str(ip) and self._annotated.get(key_of(claim)) != ip
+        annotations = claim["metadata"].get("annotations") or {}
+        return annotations.get(ASSIGNED) != str(ip) and self._annotated.get(key_of(claim)) != ip
 
     def note_annotation(self, claim: Object, ip: AddressRange) -> None:
         """Records that a claim has been annotated with its address."""

@@ -87,39 +87,43 @@ def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
         wanted: The pool in the new configuration.
         drain: The drain state from the previous plan.
     """
-    present, old, new = map(_parts, (current, applied, wanted))
+    present, old, new = map(_split_table, (current, applied, wanted))
     if not current:
         # A pool that a user has deleted is only recreated if its configuration has changed.
-        created = {} if wanted == applied else _table(new)
+        created = {} if wanted == applied else _build_table(new)
         return Plan(created, created, {}, Drain(), [*new.ranges] if created else [])
     dropped = without(address_set(old.ranges), address_set(new.ranges))
-    resized = [text for text in present.ranges if _meets(text, dropped)]
-    for former in map(_parts, reversed(drain.former)):
+    resized = [text for text in present.ranges if _overlaps(text, dropped)]
+    for former in map(_split_table, reversed(drain.former)):
         old = _with_former(old, former, drain.ranges)
-    gone = ({*old.ranges, *resized, *drain.ranges} - new.ranges.keys()) & present.ranges.keys()
-    ranges = _final_ranges(present, old, new, gone)
-    leaving = without(address_set(gone), address_set(ranges))
+    removed = ({*old.ranges, *resized, *drain.ranges} - new.ranges.keys()) & present.ranges.keys()
+    ranges = _final_ranges(present, old, new, removed)
+    leaving = without(address_set(removed), address_set(ranges))
     # The previous plan's reservations are not the user's, so leave them out of the merge.
     present.sets["reserve"] = without(present.sets["reserve"], address_set(drain.reserved))
-    sets = {key: _merged_set(present.sets[key], old.sets[key], new.sets[key], leaving) for key in _SETS}
-    settings = _merged(present.settings, old.settings, new.settings) if wanted else present.settings
+    sets = {
+        key: _merge_address_set(present.sets[key], old.sets[key], new.sets[key], leaving) for key in _SETS
+    }
+    settings = _merge_settings(present.settings, old.settings, new.settings) if wanted else present.settings
     if "block_size" in settings:  # a family that is draining still needs its block size
         settings["block_size"] = present.settings.get("block_size", {}) | settings["block_size"]
-    final = _table(_Parts(settings, ranges, sets))
+    final = _build_table(_Parts(settings, ranges, sets))
     if not leaving or (final and any(key in settings for key in _CANNOT_DRAIN)):
         return Plan(final, final, {}, Drain(), sorted(ranges.keys() - present.ranges.keys()))
     # Until the drain ends, the pool keeps the removed ranges and reserves the addresses that are leaving.
-    held = {text: present.ranges[text] for text in sorted(gone) if _meets(text, leaving)}
-    meanwhile = _around(held, ranges)
+    draining = {text: present.ranges[text] for text in sorted(removed) if _overlaps(text, leaving)}
+    interim_ranges = _ranges_during_drain(draining, ranges)
     reserved = without(leaving, sets["reserve"])
-    now = _table(_Parts(settings, meanwhile, {**sets, "reserve": joined(sets["reserve"], leaving)}))
+    now = _build_table(
+        _Parts(settings, interim_ranges, {**sets, "reserve": joined(sets["reserve"], leaving)})
+    )
     tables = [
         table
         for table in (*drain.former, applied)
-        if any(_meets(text, leaving) for text in _parts(table).ranges)
+        if any(_overlaps(text, leaving) for text in _split_table(table).ranges)
     ]
-    left = Drain(sorted(meanwhile.keys() - ranges.keys()), texts_of(reserved), tables)
-    return Plan(now, final, leaving, left, sorted(meanwhile.keys() - present.ranges.keys()))
+    next_drain = Drain(sorted(interim_ranges.keys() - ranges.keys()), texts_of(reserved), tables)
+    return Plan(now, final, leaving, next_drain, sorted(interim_ranges.keys() - present.ranges.keys()))
 
 
 def _with_former(old: _Parts, former: _Parts, draining: Sequence[str]) -> _Parts:
@@ -130,77 +134,79 @@ def _with_former(old: _Parts, former: _Parts, draining: Sequence[str]) -> _Parts
     return _Parts(old.settings or former.settings, ranges | old.ranges, sets)
 
 
-def _final_ranges(present: _Parts, old: _Parts, new: _Parts, gone: set[str]) -> dict[str, Table]:
+def _final_ranges(present: _Parts, old: _Parts, new: _Parts, removed: set[str]) -> dict[str, Table]:
     """Returns the ranges that remain or are added, with their settings."""
     staying = {
-        text: _merged(entry, old.ranges.get(text, {}), new.ranges.get(text, {}))
+        text: _merge_settings(entry, old.ranges.get(text, {}), new.ranges.get(text, {}))
         for text, entry in present.ranges.items()
-        if text not in gone
+        if text not in removed
     }
-    kept, replaced = address_set(staying), address_set(gone)
+    kept, replaced = address_set(staying), address_set(removed)
     added = {
-        text: _inherited(text, present, old) | entry
+        text: _inherited_settings(text, present, old) | entry
         for text, entry in new.ranges.items()
         if text not in staying
-        and (text not in old.ranges or _meets(text, replaced))
+        and (text not in old.ranges or _overlaps(text, replaced))
         and without(address_set([text]), kept)
     }
     covered = address_set(added)
     return {text: entry for text, entry in staying.items() if without(address_set([text]), covered)} | added
 
 
-def _inherited(text: str, present: _Parts, old: _Parts) -> Table:
+def _inherited_settings(text: str, present: _Parts, old: _Parts) -> Table:
     """Returns the settings that a new range inherits: those that users gave to the range it replaces."""
     addresses = address_set([text])
-    former = next((other for other in present.ranges if _meets(other, addresses)), "")
+    former = next((other for other in present.ranges if _overlaps(other, addresses)), "")
     entry, configured = present.ranges.get(former, {}), old.ranges.get(former, {})
     return {key: entry[key] for key in _INHERITED if key in entry and entry[key] != configured.get(key)}
 
 
-def _around(held: Mapping[str, Table], ranges: Mapping[str, Table]) -> dict[str, Table]:
+def _ranges_during_drain(draining: Mapping[str, Table], ranges: Mapping[str, Table]) -> dict[str, Table]:
     """Returns the draining ranges, plus the parts of the final ranges that do not overlap them."""
-    taken, found = address_set(held), dict(held)
+    taken, found = address_set(draining), dict(draining)
     for text, entry in ranges.items():
         for piece in texts_of(without(address_set([text]), taken)):
             found[piece] = entry
     return found
 
 
-def _merged(present: Table, old: Table, new: Table) -> Table:
+def _merge_settings(present: Table, old: Table, new: Table) -> Table:
     """Returns the `present` settings with the differences between `old` and `new` applied."""
-    found = dict(present)
+    merged = dict(present)
     for key in {**old, **new}:
         if old.get(key) == new.get(key):
             continue
         if key in (*MERGED_KEYS, "dns") and isinstance(present.get(key), dict):
-            found[key] = _merged(present[key], old.get(key, {}), new.get(key, {}))
+            merged[key] = _merge_settings(present[key], old.get(key, {}), new.get(key, {}))
         elif key in new:
-            found[key] = new[key]
+            merged[key] = new[key]
         else:
-            found.pop(key, None)
-    return found
+            merged.pop(key, None)
+    return merged
 
 
-def _merged_set(present: AddressSet, old: AddressSet, new: AddressSet, leaving: AddressSet) -> AddressSet:
+def _merge_address_set(
+    present: AddressSet, old: AddressSet, new: AddressSet, leaving: AddressSet
+) -> AddressSet:
     """Applies the differences between two address sets, but removes no address that is still draining."""
     return joined(without(present, without(without(old, new), leaving)), without(new, old))
 
 
-def _parts(table: Table) -> _Parts:
+def _split_table(table: Table) -> _Parts:
     entries = range_tables(table.get("ranges", ()))
     shared = {"gateway": table["gateway"]} if "gateway" in table else {}
-    settings = _except(table, ("ranges", "gateway"))
+    settings = _without_keys(table, ("ranges", "gateway"))
     if "block_size" in table:
         families = sorted(address_set(entry["range"] for entry in entries))
         settings["block_size"] = dict(zip(families, table["block_size"], strict=False))
     return _Parts(
         settings,
-        {entry["range"]: shared | _except(entry, ("range", *_SETS)) for entry in entries},
+        {entry["range"]: shared | _without_keys(entry, ("range", *_SETS)) for entry in entries},
         {key: address_set(text for entry in entries for text in entry.get(key, ())) for key in _SETS},
     )
 
 
-def _table(parts: _Parts) -> Table:
+def _build_table(parts: _Parts) -> Table:
     """Converts parts back to a table. The table is complete, so that writing it replaces every setting."""
     if not parts.ranges:
         return {}
@@ -213,10 +219,10 @@ def _table(parts: _Parts) -> Table:
     return {**defaults, **parts.settings, **inside, "ranges": ranges}
 
 
-def _except(table: Table, keys: Iterable[str]) -> Table:
+def _without_keys(table: Table, keys: Iterable[str]) -> Table:
     return {key: value for key, value in table.items() if key not in keys}
 
 
-def _meets(text: str, others: AddressSet) -> bool:
+def _overlaps(text: str, others: AddressSet) -> bool:
     addresses = address_set([text])
     return without(addresses, others) != addresses

@@ -82,7 +82,7 @@ class ConfigSync:
         try:
             wanted = {pool.name: pool_table(pool) for pool in pools_in(item["data"][FILE], FILE)}
             if not state.is_known:
-                state.applied, state.is_known = await self._adopt(item, wanted), True
+                state.applied, state.is_known = await self._adopt_first_config(item, wanted), True
             conditions = await self._apply(item, state, wanted)
         except ConfigError as error:
             # Continue earlier drains, because the rejected change may need their addresses.
@@ -97,7 +97,7 @@ class ConfigSync:
             await self._record(item, Event(NOT_APPLIED, _not_applied(state.problems[0]).message))
         return Result(RETRY_S) if conditions or state.problems else DONE
 
-    async def _adopt(self, item: Object, wanted: Mapping[str, Table]) -> dict[str, Table]:
+    async def _adopt_first_config(self, item: Object, wanted: Mapping[str, Table]) -> dict[str, Table]:
         """
         Returns the pools to treat as already applied, when there is no last applied configuration yet.
 
@@ -147,7 +147,7 @@ class ConfigSync:
         if any(map(self._is_edited, names)):
             raise RetryError  # the pending edit would later overwrite all of the pool's settings
         plans = {name: plan_of(name) for name in names}
-        _check(self._pools.tables, plans)
+        _check_plans(self._pools.tables, plans)
         if self._pod_network:
             _check_pod_pool_remains(self._pools.tables, plans)
         conditions, problems, may_drain = {}, [], True
@@ -157,19 +157,21 @@ class ConfigSync:
             if step.leaving and name in differing and not may_drain:
                 continue  # adding ranges has failed, and this pool's users need them first
             try:
-                await self._begin(item, state, name, step, wanted.get(name, {}))
+                await self._begin_change(item, state, name, step, wanted.get(name, {}))
             except RefusedError as error:
                 problems.append(f"pool {name}: {error.detail}")
                 conditions[name] = _not_applied(error.detail)
                 may_drain = may_drain and not step.added
                 continue
-            if step.leaving and (obstacle := await self._finish(state, name, plan_of)):
+            if step.leaving and (obstacle := await self._finish_drain(state, name, plan_of)):
                 conditions[name] = draining(step, obstacle)
             self._pools.note_draining(name, "configuration", step.leaving if name in conditions else {})
         state.problems = problems
         return conditions
 
-    async def _begin(self, item: Object, state: ConfigState, name: str, step: Plan, wanted: Table) -> None:
+    async def _begin_change(
+        self, item: Object, state: ConfigState, name: str, step: Plan, wanted: Table
+    ) -> None:
         """Applies the first step of a plan, which does not have to wait for a range to drain."""
         current = self._pools.tables.get(name)
         if step.now and not (current and is_same(step.now, parse_pool(current), exactly=True)):
@@ -189,7 +191,7 @@ class ConfigSync:
         state.applied[name], state.drains[name] = wanted, step.drain
         await state.write()
 
-    async def _finish(self, state: ConfigState, name: str, plan_of: Callable[[str], Plan]) -> str:
+    async def _finish_drain(self, state: ConfigState, name: str, plan_of: Callable[[str], Plan]) -> str:
         """Tries to remove the draining ranges. Returns what prevents that, or an empty string on success."""
         step = plan_of(name)
         try:
@@ -207,7 +209,7 @@ class ConfigSync:
         await self._manager.recorder.record(CONFIG_MAPS, item, event)
 
 
-def _check(tables: Mapping[str, Table], plans: Mapping[str, Plan]) -> None:
+def _check_plans(tables: Mapping[str, Table], plans: Mapping[str, Plan]) -> None:
     """Raises ConfigError if a plan is invalid, clashes with another pool, or reverts to the default range."""
     pools = {name: parse_pool(table) for name, table in tables.items()}
     for name, step in plans.items():

@@ -65,14 +65,14 @@ def register(manager: Manager, *, pod_network: bool = True) -> None:
 async def _setup(controller: Controller, *, pod_network: bool) -> None:
     pools = PoolController(controller, pod_network=pod_network)
     await controller.synced()
-    await controller.insist(partial(_check_definition, controller.manager.client))
+    await controller.insist(partial(_check_crd, controller.manager.client))
     controller.watch_pools(pools.note_pools)
 
 
-async def _check_definition(client: Client) -> None:
+async def _check_crd(client: Client) -> None:
     """Raises ConfigError if the WeavePool CRD is outdated, because the API server would drop settings."""
-    definition = await client.get(DEFINITIONS, f"{POOLS.plural}.{POOLS.group}")
-    schema = definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
+    crd = await client.get(DEFINITIONS, f"{POOLS.plural}.{POOLS.group}")
+    schema = crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
     known = schema["properties"]["spec"]["properties"]
     if missing := listed([key for key in map(camel, KEYS) if key not in known]):
         raise ConfigError(f"the definition of WeavePools lacks {missing}. Apply the manifest of this version")
@@ -104,7 +104,7 @@ class PoolController:
         self._count_soon = controller.every(
             COUNT_S, self._counts.refresh, pause_s=COUNT_PAUSE_S, pause_factor=COUNT_PAUSE_FACTOR
         )
-        controller.watch(self._objects, self._note_object, self._deletions.note)
+        controller.watch(self._objects, self._on_object_changed, self._deletions.note)
 
     def note_pools(self, changed: Collection[str]) -> None:
         """Enqueues the WeavePools of changed pools, and the pools that have no WeavePool."""
@@ -124,14 +124,14 @@ class PoolController:
             if pool not in deleted:
                 self._enqueue_if_missing(pool)
 
-    def _note_object(self, key: Key) -> None:
+    def _on_object_changed(self, key: Key) -> None:
         item = self._objects.objects.get(key)
         self._queue.add(key)
-        if left := self._index.note(key, item):
-            self._enqueue([left])  # another WeavePool may take over that pool
-            self._to_check.add(left)
+        if former_pool := self._index.note(key, item):
+            self._enqueue([former_pool])  # another WeavePool may take over that pool
+            self._to_check.add(former_pool)
             if item is not None:
-                self._enqueue_if_missing(left)
+                self._enqueue_if_missing(former_pool)
 
     def _enqueue(self, pools: Collection[str]) -> None:
         for pool in pools:
@@ -165,7 +165,7 @@ class PoolController:
                 item, pool, Condition("Ready", is_true=False, reason="NameTaken", message=detail)
             )
             return DONE
-        if self._is_gone(item, pool):
+        if self._is_pool_deleted(item, pool):
             now = self._manager.clock.now()
             left_s = self._delete_at.setdefault(key, now + DELETE_S) - now
             if left_s > 0:  # the local daemon may not have heard of a new pool yet
@@ -231,6 +231,6 @@ class PoolController:
         items = map(self._objects.objects.get, self._index.of(pool))
         return any(item and self._sync.is_edited(item) for item in items)
 
-    def _is_gone(self, item: Object, pool: str) -> bool:
+    def _is_pool_deleted(self, item: Object, pool: str) -> bool:
         """Returns whether a WeavePool's pool has been deleted by other means, such as the CLI."""
         return pool not in self._pools.tables and was_in_force(item) and not self._sync.is_edited(item)

@@ -91,13 +91,15 @@ class PoolDeletions:
                 nodes = [node["used"] for row in rows for node in row["nodes"] if node["used"]]
                 if sum(nodes) > len(nodes) + NAMED_MAX:
                     return used  # too many to list, and they cannot all be the nodes' own addresses
-                found = (await daemon.listing(network=network, pool=pool)).allocations
-                if others := [user_of(each) for each in found if not is_of_node(each.key, each.node or "")]:
+                allocations = (await daemon.listing(network=network, pool=pool)).allocations
+                if others := [
+                    user_of(each) for each in allocations if not is_of_node(each.key, each.node or "")
+                ]:
                     return f"still in use: {listed(others)}"
                 # Disable the pool, so that the nodes cannot allocate the addresses again.
                 if not pools.tables.get(pool, {}).get("disabled"):
                     await pools.patch(pool, {"disabled": True})
-                for allocation in found:
+                for allocation in allocations:
                     with suppress(IncompleteError):  # the deletion below then fails and reports why
                         await daemon.release(allocation)
             await pools.delete(pool)
@@ -124,16 +126,16 @@ def is_reapplied(item: Object) -> bool:
 
     `item` must come from `with_appliers`.
     """
-    about = item["metadata"]
-    return RECREATED in (about.get("annotations") or {}) and (
-        bool(about["managedFields"]) or not is_unwanted(item)
+    metadata = item["metadata"]
+    return RECREATED in (metadata.get("annotations") or {}) and (
+        bool(metadata["managedFields"]) or not is_unwanted(item)
     )
 
 
 def recreated(item: Object) -> Object:
     """Returns the replacement for a deleted WeavePool whose pool is still in use."""
-    about = item["metadata"]
-    annotations = {**(about.get("annotations") or {}), WHEN_UNUSED: "true", RECREATED: "true"}
+    metadata = item["metadata"]
+    annotations = {**(metadata.get("annotations") or {}), WHEN_UNUSED: "true", RECREATED: "true"}
     # A client-side apply removes the fields that are in the last-applied annotation but not in the manifest.
     # Listing the two annotations there lets `kubectl apply` cancel the deletion.
     marks = {"annotations": {WHEN_UNUSED: "true", RECREATED: "true"}}
@@ -141,7 +143,7 @@ def recreated(item: Object) -> Object:
     return {
         "apiVersion": POOLS.api_version,
         "kind": POOLS.name,
-        "metadata": {"name": about["name"], "labels": about.get("labels"), "annotations": annotations},
+        "metadata": {"name": metadata["name"], "labels": metadata.get("labels"), "annotations": annotations},
         "spec": item["spec"],
     }
 

@@ -26,7 +26,7 @@ from weaveipam.core.protocol.values import NAD_NAMESPACE_LABEL
 KEEP_LABEL = "weaveipam.io/keep"
 """A pool label. If it is `true`, the controller never removes addresses from the derived pool."""
 
-_DISPOSABLE = frozenset(
+_UNRESTRICTIVE_SETTINGS = frozenset(
     ("name", "network", "ranges", "manual", "gateway", "labels", "cooldown", "order", "preallocate")
 )
 """
@@ -35,7 +35,7 @@ Settings that do not restrict who can use a pool.
 A pool with any other setting must not shrink, because that setting would be bypassed if a NAD got the
 addresses again.
 """
-_FOR_PODS = ("gateway", "dns", "routes", "vlan")
+_LINK_SETTINGS = ("gateway", "dns", "routes", "vlan")
 _ADDRESS_LISTS = ("exclude", "reserve")
 
 
@@ -46,7 +46,11 @@ def is_derived(table: Table) -> bool:
 
 def may_shrink(table: Table) -> bool:
     """Returns whether the controller may remove addresses that no NAD needs. `table` must be the daemon's."""
-    return is_derived(table) and table.keys() <= _DISPOSABLE and table["labels"].get(KEEP_LABEL) != "true"
+    return (
+        is_derived(table)
+        and table.keys() <= _UNRESTRICTIVE_SETTINGS
+        and table["labels"].get(KEEP_LABEL) != "true"
+    )
 
 
 def kept_out(table: Table, shared: AddressSet) -> AddressSet:
@@ -63,7 +67,9 @@ def kept_out(table: Table, shared: AddressSet) -> AddressSet:
     pool = parse_pool(table)
     singles = [(kept.family, kept.address) for kept in pool.preallocations]
     singles += [(part.family, part.gateway) for part in pool.ranges if part.gateway is not None]
-    return joined(excluded, without(reserved, shared), address_set(format_address(*it) for it in singles))
+    return joined(
+        excluded, without(reserved, shared), address_set(format_address(*single) for single in singles)
+    )
 
 
 def assignable_in(table: Table) -> AddressSet:
@@ -74,7 +80,7 @@ def assignable_in(table: Table) -> AddressSet:
 
 def has_link_settings(table: Table) -> bool:
     """Returns whether an operator has given a pool settings that pods receive, such as a gateway."""
-    return any(entry.get(key) for entry in range_tables(table["ranges"]) for key in _FOR_PODS)
+    return any(entry.get(key) for entry in range_tables(table["ranges"]) for key in _LINK_SETTINGS)
 
 
 def widened(table: Table, added: AddressSet, shared: AddressSet) -> list[Table]:
@@ -93,10 +99,10 @@ def widened(table: Table, added: AddressSet, shared: AddressSet) -> list[Table]:
             lists = {"exclude": texts_of(common(new, gateways)), "reserve": texts_of(common(new, shared))}
             # Part of a subnet can look like a CIDR, but its first and last addresses are usable.
             entries.append({**settings, "range": format_range(family, part), "set_aside": False, **lists})
-    return _coalesced(entries)
+    return _coalesce(entries)
 
 
-def _coalesced(entries: Iterable[Table]) -> list[Table]:
+def _coalesce(entries: Iterable[Table]) -> list[Table]:
     """Merges adjacent ranges with equal settings, so that the list does not grow with every edit of a NAD."""
     groups: dict[str, list[Table]] = {}
     for entry in entries:
@@ -110,7 +116,7 @@ def _coalesced(entries: Iterable[Table]) -> list[Table]:
 
 
 def _settings_of(entry: Table) -> Table:
-    return {key: entry[key] for key in ("prefix_length", *_FOR_PODS) if entry.get(key)}
+    return {key: entry[key] for key in ("prefix_length", *_LINK_SETTINGS) if entry.get(key)}
 
 
 def _link_of(entry: Table) -> AddressSet:

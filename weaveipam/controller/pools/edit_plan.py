@@ -24,7 +24,7 @@ def plan_edit(current: Table, wanted: Table) -> Plan | None:
     Returns None if a single step is enough, or if `wanted` is invalid.
     """
     try:
-        step = plan(current, current, _normalised(current, wanted), Drain())
+        step = plan(current, current, _normalize(current, wanted), Drain())
     except ValueError:
         return None  # the daemon explains what is wrong
     return step if step.leaving else None
@@ -35,13 +35,13 @@ def after_drain(current: Table, spec: Table, draining: Sequence[str]) -> Table:
     if not draining:
         return current
     try:
-        applied = _normalised(current, spec)
-        return _normalised(current, plan(current, applied, applied, Drain(draining)).final or current)
+        applied = _normalize(current, spec)
+        return _normalize(current, plan(current, applied, applied, Drain(draining)).final or current)
     except ValueError:
         return current
 
 
-def _normalised(current: Table, wanted: Table) -> Table:
+def _normalize(current: Table, wanted: Table) -> Table:
     """Returns `wanted` as a replacement for `current`, in the canonical format of `pool_table`."""
     # WeaveReservations may still cover addresses in a removed range, so drop those from `reserve`.
     reserve = address_set(wanted.get("reserve", ()))

@@ -50,7 +50,7 @@ class Reservations:
         """The addresses of each valid reservation."""
         self._generations: dict[Key, tuple[str, int] | None] = {}
         """The UID and generation of each reservation when it was last parsed, including invalid ones."""
-        self._parts: dict[Key, list[tuple[str, str]]] = {}
+        self._overlaps: dict[Key, list[tuple[str, str]]] = {}
         """For each reservation, its overlaps with pools, as sorted pairs of pool name and range."""
         self._pools: dict[str, NetworkRanges] = {}
         self._objects = controller.informer(Source(RESERVATIONS))
@@ -60,8 +60,8 @@ class Reservations:
 
     def note_cluster(self) -> None:
         """Parses and enqueues all reservations. Call this once the pools of a cluster are known."""
-        self._read()
-        self._assign(self._pools)
+        self._parse_changed()
+        self._update_shares(self._pools)
         self._queue.add_all(self._objects.objects)
 
     def note_pools(self, names: Collection[str]) -> None:
@@ -74,14 +74,14 @@ class Reservations:
             else:
                 self._pools.pop(name, None)
         if changed := dict.fromkeys(name for name in names if self._pools.get(name) != before[name]):
-            self._assign(changed)
+            self._update_shares(changed)
 
     def note_applied(self, pool: str, reserved: tuple[str, ...]) -> None:
         """Records the share that a pool now reserves, and wakes the reservations that were waiting for it."""
         self._applied[pool] = reserved
         self._queue.wake(Topic("reserved", pool))
 
-    def _assign(self, pools: Collection[str]) -> None:
+    def _update_shares(self, pools: Collection[str]) -> None:
         """
         Recomputes the shares of the given pools, after those pools or any reservations have changed.
 
@@ -89,15 +89,20 @@ class Reservations:
         for reservations that change together.
         """
         shares: dict[str, set[str]] = {}
-        parts = {key: [part for part in found if part[0] not in pools] for key, found in self._parts.items()}
+        parts = {
+            key: [part for part in found if part[0] not in pools] for key, found in self._overlaps.items()
+        }
         present = {pool: self._pools[pool] for pool in pools if pool in self._pools}
         for pool, key, text in overlaps(present, self._wanted):
             shares.setdefault(pool, set()).add(text)
             parts.setdefault(key, []).append((pool, text))
         before = {pool: self.shares.pop(pool, None) for pool in pools}
         self.shares |= {pool: tuple(sorted(texts)) for pool, texts in shares.items()}
-        moved, self._parts = self._parts, {key: sorted(found) for key, found in parts.items() if found}
-        self._queue.add_all(key for key in parts if moved.get(key) != self._parts.get(key))
+        previous, self._overlaps = (
+            self._overlaps,
+            {key: sorted(found) for key, found in parts.items() if found},
+        )
+        self._queue.add_all(key for key in parts if previous.get(key) != self._overlaps.get(key))
         self._changed([pool for pool in pools if before[pool] != self.shares.get(pool)])
 
     def _note_deleted(self, item: Object) -> None:
@@ -110,8 +115,8 @@ class Reservations:
             return DONE  # an uninstall leaves the pools unchanged
         self._deleted.pop(key, None)
         if self._generations.get(key) != _generation(item):
-            self._read()
-            self._assign(self._pools)
+            self._parse_changed()
+            self._update_shares(self._pools)
         if item is None or not self._manager.pools.cluster:
             return DONE
         condition, result = await self._condition(key, item)
@@ -120,12 +125,12 @@ class Reservations:
             "conditions": with_conditions(item, condition),
             "addresses": short_ranges(item["spec"]["addresses"]),
         }
-        if pools := dict.fromkeys(pool for pool, _ in self._parts.get(key, ())):
+        if pools := dict.fromkeys(pool for pool, _ in self._overlaps.get(key, ())):
             status["pools"] = ",".join(pools)  # some API servers reject an empty string
         await self._objects.write_status(item, status)
         return result
 
-    def _read(self) -> None:
+    def _parse_changed(self) -> None:
         """Parses all reservations that have changed, because many of them often change together."""
         present = {key: _generation(item) for key, item in self._objects.objects.items()}
         changed = [key for key, generation in present.items() if self._generations.get(key) != generation]
@@ -145,10 +150,10 @@ class Reservations:
         """Returns a reservation's Ready condition, and when to check it again."""
         wanted = self._wanted.get(key)
         if wanted is None:
-            return _invalid(item["spec"]["addresses"]), DONE
-        parts = self._parts.get(key, ())
-        if left := without(wanted.addresses, address_set(text for _, text in parts)):
-            message = f"{listed(texts_of(left))} is in no pool of network {wanted.network}"
+            return _invalid_condition(item["spec"]["addresses"]), DONE
+        parts = self._overlaps.get(key, ())
+        if unpooled := without(wanted.addresses, address_set(text for _, text in parts)):
+            message = f"{listed(texts_of(unpooled))} is in no pool of network {wanted.network}"
             return Condition("Ready", is_true=False, reason="NoPool", message=message), DONE
         for pool, _ in parts:
             if self._applied.get(pool) != self.shares.get(pool):
@@ -167,7 +172,7 @@ def _generation(item: Object | None) -> tuple[str, int] | None:
     return None if item is None else (item["metadata"]["uid"], item["metadata"]["generation"])
 
 
-def _invalid(texts: Collection[str]) -> Condition:
+def _invalid_condition(texts: Collection[str]) -> Condition:
     """Returns the condition for a reservation whose addresses cannot be parsed."""
     message = ""
     for text in texts:

@@ -24,18 +24,22 @@ async def vacate(daemon: InternalClient, pool: Table, addresses: AddressSet) -> 
     Returns:
         A description of what prevents the removal, or an empty string if nothing does.
     """
-    own: list[Allocation] = []
+    node_allocations: list[Allocation] = []
     for text in texts_of(addresses):
-        found, silent = await daemon.listing(network=pool["network"], pool=pool["name"], within=text)
-        if users := [user_of(allocation) for allocation in found if not _is_own(allocation)]:
+        allocations, unresponsive = await daemon.listing(
+            network=pool["network"], pool=pool["name"], within=text
+        )
+        if users := [
+            user_of(allocation) for allocation in allocations if not _is_node_allocation(allocation)
+        ]:
             return f"still in use: {listed(users)}"
-        if silent:
-            return f"no answer from {listed([member.name for member in silent])}, which may use some"
-        own += found
-    for allocation in own:
+        if unresponsive:
+            return f"no answer from {listed([member.name for member in unresponsive])}, which may use some"
+        node_allocations += allocations
+    for allocation in node_allocations:
         await daemon.release(allocation)
     return ""
 
 
-def _is_own(allocation: Allocation) -> bool:
+def _is_node_allocation(allocation: Allocation) -> bool:
     return is_of_node(allocation.key, allocation.node or "") or allocation.key.startswith(GATEWAY)

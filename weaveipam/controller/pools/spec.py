@@ -82,7 +82,7 @@ def table_of(item: Mapping[str, Any], reserved: Iterable[str] = ()) -> Table:
     table = {snake(key): value for key, value in spec.items()}
     for entry in (table, *(entry for entry in ranges if isinstance(entry, dict))):
         if isinstance(entry.get("gateway"), str):
-            entry["gateway"] = _gateways(entry["gateway"])
+            entry["gateway"] = _parse_gateways(entry["gateway"])
     for key in _COUNTS:
         if isinstance(table.get(key), str) and table[key].isdecimal():
             table[key] = int(table[key])
@@ -92,7 +92,7 @@ def table_of(item: Mapping[str, Any], reserved: Iterable[str] = ()) -> Table:
     return {**defaults, **table, "ranges": ranges, "name": pool_name(item)}
 
 
-def _gateways(text: str) -> str | list[str]:
+def _parse_gateways(text: str) -> str | list[str]:
     names = [name.strip() for name in text.split(",")]
     return NO_GATEWAY if names == [NO_GATEWAY] else names
 
@@ -127,9 +127,9 @@ def spec_of(definition: Mapping[str, Any], shared: AddressSet | None = None) -> 
             listed = texts_of(without(address_set(listed), shared))
         if listed:
             table[key] = listed
-    spec = _spec(table, ranges)
+    spec = _build_spec(table, ranges)
     for keys in (LINK_KEYS, [key for key in LINK_KEYS if key != "gateway"]):
-        short = _spec(*_shortened(table, ranges, keys))
+        short = _build_spec(*_hoist_shared_settings(table, ranges, keys))
         if "subnets" in short and "gateway" in keys:
             continue  # gateways are easier to read next to the other settings of their subnets
         if _pool_of(short) == _pool_of(spec):
@@ -145,7 +145,9 @@ def _pool_of(spec: Table) -> Pool | None:
         return None
 
 
-def _shortened(table: Table, ranges: Sequence[Table], keys: Sequence[str]) -> tuple[Table, list[Table]]:
+def _hoist_shared_settings(
+    table: Table, ranges: Sequence[Table], keys: Sequence[str]
+) -> tuple[Table, list[Table]]:
     """Moves the settings that all ranges share up to the pool. For some pools, this changes the meaning."""
     shared: Table = {}
     for key in keys:
@@ -158,7 +160,7 @@ def _shortened(table: Table, ranges: Sequence[Table], keys: Sequence[str]) -> tu
     return {**shared, **table}, left
 
 
-def _spec(table: Mapping[str, Any], ranges: Sequence[Mapping[str, Any]]) -> Table:
+def _build_spec(table: Mapping[str, Any], ranges: Sequence[Mapping[str, Any]]) -> Table:
     plain = [entry["range"] for entry in ranges if len(entry) == 1]
     subnets = [
         {camel(key): _value(key, value) for key, value in entry.items()} for entry in ranges if len(entry) > 1

@@ -25,15 +25,15 @@ def counts_of(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
         name: ",".join(short_count(row[name]) for row in rows) for name in SHOWN if rows
     }
     if rows:
-        status["used"] = ",".join(map(_used, rows))
+        status["used"] = ",".join(map(_format_used, rows))
     for row in rows:
         # IPv6 counts can exceed the integers of the Kubernetes API, so they are written as strings.
-        write = str if row["family"] == 6 else int  # noqa: PLR2004 - the IP version
-        status[f"ipv{row['family']}"] = {name: write(row[name]) for name in COUNTS}
+        convert = str if row["family"] == 6 else int  # noqa: PLR2004 - the IP version
+        status[f"ipv{row['family']}"] = {name: convert(row[name]) for name in COUNTS}
     return status
 
 
-def _used(row: Mapping[str, Any]) -> str:
+def _format_used(row: Mapping[str, Any]) -> str:
     """Formats the number of used addresses, and marks it if unreachable daemons may be using more."""
     if not row.get("is_partial"):
         return short_count(row["used"])

@@ -63,7 +63,7 @@ from weaveipam.kube.workqueue import RetryError
 
 _DELETING = "Deleting"
 DRAINING, NOT_APPLIED = "Draining", "NotApplied"
-_IN_FORCE = ("Ready", "Disabled", _DELETING, DRAINING, NOT_APPLIED)
+_APPLIED_REASONS = ("Ready", "Disabled", _DELETING, DRAINING, NOT_APPLIED)
 """The reasons of the Ready condition that mean that the WeavePool's spec has been applied to the pool."""
 
 
@@ -125,54 +125,56 @@ class PoolSync:
             return item
         # Pool to spec. The pool has the most recent change if the spec has already been applied, or if the
         # pool has changed since the spec was rejected.
-        is_latest = was_in_force(item) or self.refused.get(key, table) is not table
-        if table is not None and is_latest and not self.is_edited(item):
-            item = await self._follow(item, pool, after_drain(table, table_of(item), _draining_ranges(item)))
+        is_pool_newer = was_in_force(item) or self.refused.get(key, table) is not table
+        if table is not None and is_pool_newer and not self.is_edited(item):
+            item = await self._update_spec(
+                item, pool, after_drain(table, table_of(item), _draining_ranges(item))
+            )
         # Spec to pool. Keep the derived ranges and imported reservations that an old manifest would drop.
         wanted = table_of(item, reserved)
-        omitted = _omitted_derived_ranges(table, wanted, _draining_ranges(item)) if table else []
-        wanted["ranges"] += omitted
-        imported = _omitted_import(table, wanted) if table else {}
-        wanted |= imported
-        step = plan_edit(table, wanted) if table else None
-        if step:
+        omitted_ranges = _omitted_derived_ranges(table, wanted, _draining_ranges(item)) if table else []
+        wanted["ranges"] += omitted_ranges
+        omitted_import = _omitted_import(table, wanted) if table else {}
+        wanted |= omitted_import
+        drain_plan = plan_edit(table, wanted) if table else None
+        if drain_plan:
             # Record the drain first, so that the next leader continues it if this leader stops halfway.
-            item = await self._note_draining(item, {*_draining_ranges(item), *step.drain.ranges})
-        next_table = step.now if step else wanted
+            item = await self._record_draining(item, {*_draining_ranges(item), *drain_plan.drain.ranges})
+        next_table = drain_plan.now if drain_plan else wanted
         if table is None or not is_same(next_table, parse_pool(table), exactly=self.is_edited(item)):
-            item = await self._apply(key, item, pool, table, next_table)
+            item = await self._update_pool(key, item, pool, table, next_table)
             table = self.table(pool)
         self.refused.pop(key, None)
-        if omitted or imported:
+        if omitted_ranges or omitted_import:
             # The pool has kept settings that the spec left out, so add them to the spec.
-            item = await self._follow(item, pool, table)
-        if step and (obstacle := await self._finish_drain(table, step)):
-            self.drains[key] = draining(step, obstacle)
-            self._pools.note_draining(pool, "object", step.leaving)
+            item = await self._update_spec(item, pool, table)
+        if drain_plan and (obstacle := await self._finish_drain(table, drain_plan)):
+            self.drains[key] = draining(drain_plan, obstacle)
+            self._pools.note_draining(pool, "object", drain_plan.leaving)
             self._synced.pop(key, None)
-            item = await self._note_draining(item, step.drain.ranges)
+            item = await self._record_draining(item, drain_plan.drain.ranges)
         else:
             self.drains.pop(key, None)
             self._pools.note_draining(pool, "object", {})
-            item = await self._note_draining(item, ())
+            item = await self._record_draining(item, ())
             self._synced[key] = _Synced(item["metadata"]["generation"], table, reserved)
         self._reservations.note_applied(pool, reserved)
         return await self.note_reserved(item, reserved)
 
-    async def _finish_drain(self, table: Table, step: Plan) -> str:
+    async def _finish_drain(self, table: Table, drain_plan: Plan) -> str:
         """Tries to remove the draining ranges. Returns what prevents that, or an empty string on success."""
         try:
-            if obstacle := await vacate(self._daemon, step.now, step.leaving):
+            if obstacle := await vacate(self._daemon, drain_plan.now, drain_plan.leaving):
                 return obstacle
             await self._pools.refresh()
             if self.table(table["name"]) != table:
                 return "the pool has just been changed"
-            await self._pools.put(table["name"], step.final)
+            await self._pools.put(table["name"], drain_plan.final)
         except RefusedError as error:
             return error.detail
         return ""
 
-    async def _note_draining(self, item: Object, ranges: Collection[str]) -> Object:
+    async def _record_draining(self, item: Object, ranges: Collection[str]) -> Object:
         """Sets the WeavePool's `status.draining` to the given ranges."""
         if set(_draining_ranges(item)) == set(ranges):
             return item
@@ -180,17 +182,17 @@ class PoolSync:
             item, {**(item.get("status") or {}), "draining": sorted(ranges)}
         )
 
-    async def _follow(self, item: Object, pool: str, table: Table) -> Object:
+    async def _update_spec(self, item: Object, pool: str, table: Table) -> Object:
         """Rewrites the WeavePool's spec to match `table`, if the pool was changed by other means."""
         # Addresses that are reserved for WeaveReservations must stay out of the spec, unless it already lists
         # them. The status alone does not identify them all, because a derived pool gains addresses together
         # with their reservations, before the status is updated.
-        noted = (*(item.get("status") or {}).get("reserved", ()), *self._reservations.shares.get(pool, ()))
-        there = common(address_set(noted), reserved_in(table))
-        if is_same(table_of(item, texts_of(there)), parse_pool(table)):
+        recorded = (*(item.get("status") or {}).get("reserved", ()), *self._reservations.shares.get(pool, ()))
+        still_reserved = common(address_set(recorded), reserved_in(table))
+        if is_same(table_of(item, texts_of(still_reserved)), parse_pool(table)):
             return item
-        own = address_set((item.get("spec") or {}).get("reserve") or ())
-        spec = spec_of(table, without(there, own)) | (
+        reserved_by_spec = address_set((item.get("spec") or {}).get("reserve") or ())
+        spec = spec_of(table, without(still_reserved, reserved_by_spec)) | (
             {} if pool == item["metadata"]["name"] else {"name": pool}
         )
         item = await self._objects.write_spec(item, spec)
@@ -203,7 +205,9 @@ class PoolSync:
         await self._recorder.record(POOLS, item, Event("Followed", message, is_warning=False))
         return item
 
-    async def _apply(self, key: Key, item: Object, pool: str, table: Table | None, wanted: Table) -> Object:
+    async def _update_pool(
+        self, key: Key, item: Object, pool: str, table: Table | None, wanted: Table
+    ) -> Object:
         """
         Writes the `wanted` settings to the pool, whose current settings are `table`.
 
@@ -224,7 +228,7 @@ class PoolSync:
         except RefusedError as error:
             # Remember the table from before the attempt, because the pool may have changed in the meantime.
             self.refused[key] = table
-            refusal = await self._explain(pool, wanted, refusal_of(error))
+            refusal = await self._explain_rejection(pool, wanted, refusal_of(error))
             condition = Condition("Ready", is_true=False, reason=refusal.reason, message=refusal.message)
             if refusal.reason == WAITS and pool in self._pools.tables:
                 condition = change_waits(refusal.message)
@@ -242,9 +246,9 @@ class PoolSync:
             await self._recorder.record(POOLS, item, Event("ContainsNode", message))
         return item
 
-    async def _explain(self, pool: str, wanted: Table, refusal: Event) -> Event:
+    async def _explain_rejection(self, pool: str, wanted: Table, refusal: Event) -> Event:
         """Adds details to a rejection, such as the pods that still use the removed addresses."""
-        if refusal.reason == "Conflict" and (derived := self._derived_pools_in(wanted)):
+        if refusal.reason == "Conflict" and (derived := self._overlapping_derived_pools(wanted)):
             advice = (
                 f"Pool {listed(derived)} follows NetworkAttachmentDefinitions, and gives up each address "
                 "that none of them has in its range and no pod or sticky name uses. This change waits"
@@ -263,7 +267,7 @@ class PoolSync:
         )
         return refusal._replace(message=message)
 
-    def _derived_pools_in(self, wanted: Table) -> list[str]:
+    def _overlapping_derived_pools(self, wanted: Table) -> list[str]:
         """
         Returns the names of other derived pools that overlap `wanted` and may shrink.
 
@@ -335,9 +339,14 @@ def _omitted_import(table: Table, wanted: Table) -> Table:
     digest, labels = table.get("labels", {}).get(DIGEST_LABEL), wanted.get("labels") or {}
     if digest and DIGEST_LABEL not in labels:
         with suppress(ValueError):  # the daemon explains what is wrong
-            own = wanted.get("reserve", ())
-            if lost := without(common(reserved_in(table), addresses_in([wanted])), address_set(own)):
-                return {"labels": {**labels, DIGEST_LABEL: digest}, "reserve": [*own, *texts_of(lost)]}
+            reserved_by_spec = wanted.get("reserve", ())
+            if lost := without(
+                common(reserved_in(table), addresses_in([wanted])), address_set(reserved_by_spec)
+            ):
+                return {
+                    "labels": {**labels, DIGEST_LABEL: digest},
+                    "reserve": [*reserved_by_spec, *texts_of(lost)],
+                }
     return {}
 
 
@@ -345,14 +354,14 @@ def _draining_ranges(item: Object) -> list[str]:
     return list((item.get("status") or {}).get("draining") or ())
 
 
-def draining(step: Plan, obstacle: str) -> Condition:
+def draining(plan: Plan, obstacle: str) -> Condition:
     """
     Returns the condition for a WeavePool with draining ranges.
 
     `obstacle` says what they are waiting for.
     """
     message = (
-        f"the configuration no longer has {listed(texts_of(step.leaving))}. These addresses are not given "
+        f"the configuration no longer has {listed(texts_of(plan.leaving))}. These addresses are not given "
         f"out, and go when all are free. To keep them, put them back. The removal waits: {obstacle}"
     )
     return Condition("Ready", is_true=True, reason=DRAINING, message=message)
@@ -360,7 +369,7 @@ def draining(step: Plan, obstacle: str) -> Condition:
 
 def was_in_force(item: Object) -> bool:
     """Returns whether the WeavePool's spec had been applied to the pool when its status was last written."""
-    return condition_of(item, "Ready").get("reason") in _IN_FORCE
+    return condition_of(item, "Ready").get("reason") in _APPLIED_REASONS
 
 
 def in_force(table: Table) -> Condition:

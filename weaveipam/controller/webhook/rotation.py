@@ -35,7 +35,7 @@ class SharedCertificate:
         self._client = client
         self._namespace = namespace
         self._clock = clock
-        self._used: Certificate | None = None
+        self._in_use: Certificate | None = None
 
     async def refresh(self) -> Certificate | None:
         """
@@ -47,7 +47,7 @@ class SharedCertificate:
             try:
                 return await self._refresh()
             except (NotFoundError, ForbiddenError):
-                self._used = None
+                self._in_use = None
                 return None
             except ConflictError:  # another replica wrote first
                 continue
@@ -56,20 +56,20 @@ class SharedCertificate:
         configuration = await self._client.get(CONFIGURATIONS, NAME)
         newest = await self._read(_hosts_of(configuration))
         is_trusted = await self._trust(configuration, newest)
-        if is_trusted or self._used is None:
-            self._used = newest
-        return self._used
+        if is_trusted or self._in_use is None:
+            self._in_use = newest
+        return self._in_use
 
     async def _read(self, hosts: set[str]) -> Certificate:
         """Returns the certificate in the Secret, after renewing it if necessary."""
         secret = await self._client.get(SECRETS, NAME, self._namespace)
         data = secret.get("data") or {}
-        stored = Certificate(_decoded(data.get(_PUBLIC, "")), _decoded(data.get(_KEY, "")))
+        stored = Certificate(_decode_base64(data.get(_PUBLIC, "")), _decode_base64(data.get(_KEY, "")))
         now = self._clock.wall()
         if stored.key and is_good(stored.public, hosts, now):
             return stored
         newest = create(hosts, now)
-        data = {**data, _PUBLIC: _encoded(newest.public), _KEY: _encoded(newest.key)}
+        data = {**data, _PUBLIC: _encode_base64(newest.public), _KEY: _encode_base64(newest.key)}
         await self._client.update(SECRETS, {**secret, "data": data})
         return newest
 
@@ -80,12 +80,12 @@ class SharedCertificate:
         Returns whether the bundles were already up to date.
         """
         settings = [webhook["clientConfig"] for webhook in configuration["webhooks"]]
-        before = [_decoded(setting.get("caBundle", "")) for setting in settings]
+        before = [_decode_base64(setting.get("caBundle", "")) for setting in settings]
         trusted = join_valid([newest.public, *before], self._clock.wall())
         if all(text == trusted for text in before):
             return True
         for setting in settings:
-            setting["caBundle"] = _encoded(trusted)
+            setting["caBundle"] = _encode_base64(trusted)
         await self._client.update(CONFIGURATIONS, configuration)
         return False
 
@@ -102,11 +102,11 @@ def _hosts_of(configuration: Object) -> set[str]:
     return hosts
 
 
-def _encoded(text: str) -> str:
+def _encode_base64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def _decoded(text: str) -> str:
+def _decode_base64(text: str) -> str:
     """Decodes a base64 field. Returns an empty string if the field does not contain valid text."""
     try:
         return base64.b64decode(text).decode()

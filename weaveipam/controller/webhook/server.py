@@ -62,7 +62,7 @@ class Webhook:
         self._decide = decide
         self._log = manager.log
         self._endpoint = host, port
-        self._turns = asyncio.Semaphore(AT_ONCE_MAX)
+        self._review_slots = asyncio.Semaphore(AT_ONCE_MAX)
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._loaded: Certificate | None = None
         self._server = AsyncExitStack()
@@ -75,7 +75,7 @@ class Webhook:
             await self.close()
             return
         if certificate != self._loaded:
-            _load(self._context, certificate)  # only affects new connections
+            _load_certificate(self._context, certificate)  # only affects new connections
             self._loaded = certificate
         if not self._is_open:
             await self._listen()
@@ -93,14 +93,14 @@ class Webhook:
         await self._server.enter_async_context(server)
         self._is_open = True
 
-    async def _review(self, asked: web.Request) -> web.Response:
+    async def _review(self, http_request: web.Request) -> web.Response:
         try:
-            request = (await asked.json())["request"]
+            request = (await http_request.json())["request"]
             uid = request["uid"]
         except (ValueError, KeyError, TypeError):
             raise web.HTTPBadRequest(text="expected an AdmissionReview with a request") from None
         try:
-            async with self._turns:
+            async with self._review_slots:
                 decision = await self._decide(request)
         except Exception as error:  # noqa: BLE001 - each failure is logged
             self._log.failed("webhook", error)
@@ -120,7 +120,7 @@ def _answer(uid: str, decision: Decision) -> dict[str, Any]:
     return {"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response}
 
 
-def _load(context: ssl.SSLContext, certificate: Certificate) -> None:
+def _load_certificate(context: ssl.SSLContext, certificate: Certificate) -> None:
     """
     Loads a certificate into a TLS context.
 

@@ -154,7 +154,10 @@ class ClaimReconciler:
         if pool is None or self._form.name not in pool.form.claim_finalizers:
             return DONE  # another IPAM serves this claim
         try:
-            if paused := DONE if is_moved(claim) else await self._check_paused(claim, pool):
+            if is_moved(claim):
+                self._pools.leave(claimant)
+                return DONE
+            if paused := await self._check_paused(claim, pool):
                 self._pools.leave(claimant)
                 return paused
             if "deletionTimestamp" in claim["metadata"]:

@@ -111,7 +111,9 @@ def _pools(pools: Iterable[ClaimPool]) -> str:
     """Formats the name of the first pool, followed by the number of other pools."""
     first, *others = sorted(pool.key for pool in pools)
     name = f"{first.kind} {'/'.join(filter(None, (first.namespace, first.name)))}"
-    return f"{name} and {len(others)} more pool{'s' if len(others) > 1 else ''}" if others else name
+    if not others:
+        return name
+    return f"{name} and {len(others)} more pool{'s' if len(others) > 1 else ''}"
 
 
 def outside(offer: Offer, ips: Iterable[AddressRange]) -> tuple[AddressRange, ...]:

@@ -98,10 +98,8 @@ class Reservations:
             parts.setdefault(key, []).append((pool, text))
         before = {pool: self.shares.pop(pool, None) for pool in pools}
         self.shares |= {pool: tuple(sorted(texts)) for pool, texts in shares.items()}
-        previous, self._overlaps = (
-            self._overlaps,
-            {key: sorted(found) for key, found in parts.items() if found},
-        )
+        previous = self._overlaps
+        self._overlaps = {key: sorted(found) for key, found in parts.items() if found}
         self._queue.add_all(key for key in parts if previous.get(key) != self._overlaps.get(key))
         self._changed([pool for pool in pools if before[pool] != self.shares.get(pool)])
 

@@ -64,7 +64,11 @@ from weaveipam.kube.workqueue import RetryError
 _DELETING = "Deleting"
 DRAINING, NOT_APPLIED = "Draining", "NotApplied"
 _APPLIED_REASONS = ("Ready", "Disabled", _DELETING, DRAINING, NOT_APPLIED)
-"""The reasons of the Ready condition that mean that the WeavePool's spec has been applied to the pool."""
+"""
+The reasons of the Ready condition that mean that the WeavePool's spec has been applied to the pool.
+
+NOT_APPLIED is among them because it refers to a change in the ConfigMap, not to the spec.
+"""
 
 
 class _Synced(NamedTuple):
@@ -127,9 +131,8 @@ class PoolSync:
         # pool has changed since the spec was rejected.
         is_pool_newer = was_in_force(item) or self.refused.get(key, table) is not table
         if table is not None and is_pool_newer and not self.is_edited(item):
-            item = await self._update_spec(
-                item, pool, after_drain(table, table_of(item), _draining_ranges(item))
-            )
+            drained_table = after_drain(table, table_of(item), _draining_ranges(item))
+            item = await self._update_spec(item, pool, drained_table)
         # Spec to pool. Keep the derived ranges and imported reservations that an old manifest would drop.
         wanted = table_of(item, reserved)
         omitted_ranges = _omitted_derived_ranges(table, wanted, _draining_ranges(item)) if table else []

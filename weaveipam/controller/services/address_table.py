@@ -1,4 +1,12 @@
-"""The users of each address, and the free addresses of all sources.  Without I/O."""
+"""
+Tracks which Services use each address, and keeps the free lists of all groups and pools up to date.
+
+A Service *uses* an address that is in its status or that has been *offered* to it. An offer reserves the
+address between the moment when the controller chooses it and the write to the status. The table also mirrors
+the allocations in the daemons, so that it can report those that no Service uses.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +25,13 @@ from weaveipam.kube.workqueue import Topic
 
 PREFIX = "service/"
 SHARED = "shared:"
-"""No namespace begins so."""
+"""The marker in the allocation key of a shared address. A namespace name cannot contain a colon."""
 SHARING_CHARACTERS_MAX = 100
+"""The longest sharing key that is used verbatim. A longer one is hashed in keys and truncated in labels."""
 
 
 def key_for(service: Service, ip: AddressRange) -> str:
-    """The key of an address at the daemons. Services that share it have the same key."""
+    """Returns the allocation key for a Service's address. Services that share it get the same key."""
     if not service.sharing_key:
         return f"{PREFIX}{service.name}/{ip.address}"
     text = quote(service.sharing_key, safe="")
@@ -32,21 +41,25 @@ def key_for(service: Service, ip: AddressRange) -> str:
 
 
 def labels_for(service: Service) -> dict[str, str]:
-    """The labels of an allocation. They cannot change, so those of a shared address name no Service."""
+    """
+    Returns the labels for the allocation of a Service's address.
+
+    Labels are immutable, so a shared address is labelled with its sharing key instead of a Service.
+    """
     if key := service.sharing_key:
         return {SHARING_LABEL: (key if key.isprintable() else quote(key))[:SHARING_CHARACTERS_MAX]}
     return {"namespace": service.key[0], "service": service.key[1]}
 
 
 class Interests:
-    """The Services that want each address, whether or not they have it."""
+    """An index of the Services that want each address, whether or not they have it."""
 
     def __init__(self) -> None:
         self.by_address: dict[AddressRange, set[Key]] = {}
         self._by_service: dict[Key, frozenset[AddressRange]] = {}
 
     def replace(self, key: Key, ips: Iterable[AddressRange]) -> frozenset[AddressRange]:
-        """Sets the addresses of a Service, and returns those that were added or removed."""
+        """Replaces the addresses that a Service wants, and returns those that were added or removed."""
         old, new = self._by_service.pop(key, frozenset()), frozenset(ips)
         if new:
             self._by_service[key] = new
@@ -61,40 +74,47 @@ class Interests:
 
 class AddressTable:
     """
-    An address is free unless a Service has or wants it, a daemon has allocated it, or it is kept out.
+    The state of every address that matters to Services.
+
+    An address is free unless a Service uses or wants it, a daemon has allocated it, or it is excluded from
+    automatic assignment (`is_kept_out`).
 
     Args:
-        wake: Gets the topics of each change.
-        unused: Gets each allocated address that no Service has.
+        wake: Called with each topic that a change affects.
+        unused: Called with each allocated address that no Service uses.
     """
 
     def __init__(self, wake: Callable[[Topic], None], unused: Callable[[AddressRange], None]) -> None:
         self.services: dict[Key, Service] = {}
-        """Those with addresses or offers, also of other controllers."""
+        """The Services that have addresses or offers, including those that other controllers serve."""
         self.allocated: dict[AddressRange, str] = {}
-        """The keys at the daemons."""
+        """The allocation key of each address that the daemons have allocated."""
         self.blocked: dict[AddressRange, str] = {}
-        """Addresses that the daemons have refused, with the reason."""
+        """The addresses that the daemons have refused to allocate, each with the reason."""
         self.in_use: Mapping[AddressRange, str] = {}
-        """The addresses of gateways and of the API server, each with its role."""
+        """The addresses of gateways and of the API server, each with a description of its role."""
         self.of_nodes: Mapping[AddressRange, str] = {}
-        """The nodes' own addresses, each with its node."""
+        """The nodes' own addresses, each with the name of its node."""
         self._only_on_request: set[AddressRange] = set()
-        """The addresses of nodes that a Service must request to get them."""
+        """The node addresses that a Service gets only if it requests them explicitly."""
         self.requested, self.remembered = Interests(), Interests()
-        """As in `Service`. They are noted before any Service is reconciled, so the order does not matter."""
+        """
+        Indexes of `Service.requested` and `Service.remembered`.
+
+        They are filled before the first reconciliation, so the order of the Services does not matter.
+        """
         self._wake = wake
         self._unused = unused
         self._offers: dict[Key, tuple[AddressRange, ...]] = {}
         self._users: dict[AddressRange, dict[Key, Service]] = {}
         self._shared: dict[str, dict[AddressRange, int]] = {}
-        """For each sharing key its addresses, each with its number of Services."""
+        """For each sharing key, the number of Services that use each of its addresses."""
         self._subranges: list[tuple[AddressSource, Subrange]] = []
         self._held: dict[AddressRange, bool] = {}
-        """The addresses that are not free, and whether a Service has them."""
+        """The addresses that are not free, each with whether a Service uses it."""
 
     def use(self, sources: Iterable[AddressSource]) -> None:
-        """Updates the free lists of these sources from now on. New ones must have no holders yet."""
+        """Sets the sources whose free lists the table maintains. A new source must be entirely free."""
         known = {subrange for _, subrange in self._subranges}
         self._subranges = [(source, subrange) for source in sources for subrange in source.subranges]
         for subrange in (subrange for _, subrange in self._subranges if subrange not in known):
@@ -105,25 +125,26 @@ class AddressTable:
         self._protect_nodes()
 
     def users(self, ip: AddressRange) -> Mapping[Key, Service]:
-        """The Services that have an address, or are about to get it."""
+        """Returns the Services that have an address in their status or as an offer."""
         return self._users.get(ip, {})
 
     def shared(self, sharing_key: str) -> Iterable[AddressRange]:
-        """The addresses of the Services with a sharing key."""
+        """Returns the addresses that the Services with a sharing key use."""
         return self._shared.get(sharing_key, ())
 
     def offers(self, key: Key) -> tuple[AddressRange, ...]:
-        """The addresses that a Service is about to get."""
+        """Returns the addresses that are reserved for a Service until its status is written."""
         return self._offers.get(key, ())
 
     def note(self, key: Key, service: Service | None, offers: Sequence[AddressRange] | None = None) -> None:
         """
-        Notes the present state of a Service.
+        Records the current state of a Service, and wakes the topics that the change affects.
 
         Args:
-            key: Its name.
-            service: None: it is gone.
-            offers: Addresses that are not in its status yet, and that no other one gets. None: as before.
+            key: The Service's namespace and name.
+            service: The Service, or None if it was deleted.
+            offers: The addresses to reserve for the Service until they are in its status. None keeps the
+                current offers.
         """
         before, had = self.services.pop(key, None), self._offers.pop(key, ())
         offers = () if service is None else had if offers is None else offers
@@ -148,7 +169,7 @@ class AddressTable:
                     self._wake(topics.sharing(state.sharing_key))
 
     def note_allocation(self, ip: AddressRange, key: str | None) -> None:
-        """Notes the key that has an address at the daemons. None: it was released."""
+        """Records the key under which the daemons have allocated an address. None means it was released."""
         if key is None:
             self.allocated.pop(ip, None)
         else:
@@ -156,7 +177,7 @@ class AddressTable:
         self._update(ip)
 
     def block(self, ip: AddressRange, why: str) -> None:
-        """Keeps Services from an address until `unblock`."""
+        """Prevents Services from getting an address until `unblock` is called."""
         self.blocked[ip] = why
         self._update(ip)
 
@@ -168,19 +189,19 @@ class AddressTable:
             self._wake(topics.address(ip))
 
     def note_in_use(self, roles: Mapping[AddressRange, str]) -> None:
-        """Replaces `in_use`. A Service that has such an address keeps it."""
+        """Replaces the addresses of gateways and the API server. A Service that already has one keeps it."""
         before, self.in_use = self.in_use, roles
         for ip in before.keys() ^ roles.keys():
             self._update(ip)
             self._wake(topics.address(ip))
 
     def note_nodes(self, owners: Mapping[AddressRange, str]) -> None:
-        """Replaces `of_nodes`. A Service that has such an address keeps it."""
+        """Replaces the nodes' addresses. A Service that already has one keeps it."""
         self.of_nodes = owners
         self._protect_nodes()
 
     def _protect_nodes(self) -> None:
-        """Keeps the nodes' addresses out of automatic assignment, unless a source has no others to offer."""
+        """Excludes node addresses from automatic assignment, unless a source has no others in that family."""
         ranges: dict[tuple[AddressSource, Family], list[Range]] = {}
         for source, subrange in self._subranges:
             ranges.setdefault((source, subrange.family), []).extend(subrange.ranges)
@@ -196,11 +217,12 @@ class AddressTable:
             self._update(ip)
 
     def is_kept_out(self, ip: AddressRange) -> bool:
-        """Whether a Service that names no address must pass over this one."""
+        """Returns whether an address must be skipped for a Service that does not request it explicitly."""
         kept = (self.blocked, self.in_use, self._only_on_request, self.requested.by_address)
         return any(ip in addresses for addresses in kept)
 
     def _count(self, service: Service, ips: Iterable[AddressRange], step: int) -> None:
+        """Adds a Service to the users of some addresses if `step` is 1, or removes it if `step` is -1."""
         sharing_key = service.sharing_key
         for ip in ips:
             if step > 0:
@@ -218,7 +240,7 @@ class AddressTable:
                     del self._shared[sharing_key]
 
     def _update(self, ip: AddressRange) -> None:
-        """Updates the free lists after a change of an address."""
+        """Updates the free lists and usage counts after the state of an address has changed."""
         is_used = ip in self._users
         if not is_used and ip in self.allocated:
             self._unused(ip)
@@ -238,11 +260,11 @@ class AddressTable:
 
 
 def _ips(service: Service) -> tuple[AddressRange, ...]:
-    """The addresses of a Service, and those that another controller has written in their place."""
+    """Returns the addresses of a Service, including any that another controller wrote in their place."""
     return (*service.addresses, *service.written) if service.is_replaced else service.addresses
 
 
 def _sharing(service: Service) -> object:
-    """The fields that decide whether others can share an address with a Service."""
+    """Returns the fields that determine whether other Services can share an address with this one."""
     traffic = map(service.spec.get, ("selector", "externalTrafficPolicy"))
     return service.sharing_key, service.sharing_namespaces, service.ports, *traffic

@@ -1,4 +1,11 @@
-"""Keeps the allocations at the daemons equal to the addresses of Services."""
+"""
+Keeps the daemons' allocations in sync with the addresses of Services.
+
+The reconciler calls `ServiceAllocator.allocate` before it writes a new address to a status. Background tasks
+release the addresses that no Service uses, periodically reload all allocations, and add the ranges of
+ServiceGroups to the cluster's pools. While the daemon that owns an address is down, the address is entered
+into the ledger instead (see `ledger`).
+"""
 
 from __future__ import annotations
 
@@ -26,19 +33,23 @@ from weaveipam.kube.informer import Key
 from weaveipam.kube.workqueue import DONE, Result, RetryError, WorkQueue
 
 WORKERS = 4
-"""How many addresses are released at the same time."""
+"""The number of addresses that are released concurrently."""
 RETRY_S = 2.0
-"""Seconds until something that has failed is tried again."""
+"""Seconds before a failed operation is retried."""
 MEMBERS_S = 10.0
-"""Seconds from a sign that the allocations of a member have appeared, moved or vanished, until a resync."""
+"""Seconds before a resync, after an operation had to bypass an unreachable daemon."""
 POOLS_S = 0.5
-"""Seconds from a change of a pool until all pools are read again. So many changes need few readings."""
+"""Seconds between a pool change and the reload of all pools, so that one reload covers many changes."""
 BLOCKED_S = 0.05
-"""Seconds for each blocked address, until Services try all of them again."""
+"""Seconds that each blocked address adds to the delay before all blocked addresses are tried again."""
 
 
 class ServiceAllocator:
-    """Allocates and releases, one step at a time for each address. `services` is the queue of Services."""
+    """
+    Allocates and releases Service addresses in the daemons, one operation at a time per address.
+
+    `services` is the work queue of Services, which are requeued when a change here affects them.
+    """
 
     def __init__(self, controller: Controller, services: WorkQueue[Key]) -> None:
         self._manager = manager = controller.manager
@@ -51,11 +62,12 @@ class ServiceAllocator:
         )
         self._locks: WeakValueDictionary[AddressRange, asyncio.Lock] = WeakValueDictionary()
         self._silent: set[str] = set()
-        """Daemons at which a release has failed. They get no other one until the next retry."""
+        """The daemons on which a release has failed. They are sent no more releases until the next retry."""
         self._unpooled = UnavailableAddresses({})
+        """The group addresses that are not in any pool yet."""
         self._blocked_at = 0.0
         self._members: set[object] = set()
-        """The identities and their states, at the last `note_members`."""
+        """The members' identities and states at the last call of `note_members`."""
         self._ledger = ServiceLedger(controller)
         self._leader = LeaderCheck(manager)
         self._fence: Fence | None = None
@@ -70,29 +82,36 @@ class ServiceAllocator:
 
     @property
     def away(self) -> UnavailableAddresses:
-        """The addresses that wait for an unreachable owner, and those that are in no pool yet."""
+        """
+        The addresses that cannot be assigned now, because their owner is unreachable or no pool has them.
+
+        An unreachable owner is no obstacle for addresses that can be entered into the ledger.
+        """
         away = self._allocations.away()
         if away.ranges and (waiting := without(away.ranges, self._ledger.exclusive())):
             return away._replace(ranges=joined(waiting, self._unpooled.ranges))
         return self._unpooled
 
     async def begin(self, fence: Fence) -> None:
-        """Call this before the first allocation. Raises as `Fence.close`."""
+        """Prepares for the first allocation, and must be called before it. Raises as `Fence.close` does."""
         self._fence = fence
-        if self._ledger.unrecorded:  # no daemon would reject the address that an earlier leader has chosen
+        # No daemon knows these addresses, so none would reject an earlier leader's choice of one.
+        if self._ledger.unrecorded:
             await fence.close()
 
     def is_allocated(self, ip: AddressRange) -> bool:
-        """Whether a daemon has allocated an address for one of its Services."""
+        """Returns whether a daemon has allocated an address for one of the Services that use it."""
         key = self.table.allocated.get(ip)
         return any(key == key_for(user, ip) for user in self.table.users(ip).values())
 
     async def allocate(self, service: Service, ip: AddressRange, source: AddressSource | None) -> None:
         """
-        Secures an address that the table has for a Service: at the daemons, or else in the ledger.
+        Allocates a Service's address in the daemons, or enters it into the ledger if its owner is down.
+
+        The table must already list the Service as a user of the address.
 
         Raises:
-            TakenError, RefusedError: as `DaemonAllocations.allocate`.
+            TakenError, RefusedError: see `DaemonAllocations.allocate`.
             RetryError: another leader has interfered, so the Service must be planned again.
         """
         async with self._locks.setdefault(ip, asyncio.Lock()):
@@ -107,7 +126,7 @@ class ServiceAllocator:
             raise RetryError
 
     async def _record(self, service: Service, ip: AddressRange, source: AddressSource | None) -> None:
-        """Allocates an address at the daemons."""
+        """Allocates an address in the daemons. If a new address turns out to be taken, it is blocked."""
         if self.is_allocated(ip):
             return
         await self._release(ip)  # an earlier Service had it, or the sharing key has changed
@@ -120,21 +139,21 @@ class ServiceAllocator:
                 self._blocked_at = self._manager.clock.now()
                 self.table.block(ip, str(error))
                 raise
-            with suppress(RefusedError):  # another leader may have allocated it, at its own daemon
+            with suppress(RefusedError):  # another leader may have allocated it through its own daemon
                 await self._allocations.find(key)
             if not self._allocations.has_only(key, ip):
                 raise
         self.table.note_allocation(ip, key)
 
     async def _defer(self, ip: AddressRange) -> bool:
-        """Enters an address into the ledger until its owner returns. Returns whether that is safe."""
+        """Enters an address into the ledger until its owner returns. Returns False if that is unsafe."""
         assert self._fence is not None, "`begin` comes first"
         if ip not in self._ledger.unrecorded and not await self._ledger.is_exclusive(ip):
             return False
         await self._fence.close()
         if not await self._ledger.add(ip):
             return False
-        self._resyncs.add_after(None, MEMBERS_S)  # a short outage causes no change of the members
+        self._resyncs.add_after(None, MEMBERS_S)  # a short outage does not change the member list
         return True
 
     async def _release(self, ip: AddressRange) -> None:
@@ -143,6 +162,7 @@ class ServiceAllocator:
             self.table.note_allocation(ip, None)
 
     async def _release_unused(self, ip: AddressRange) -> Result:
+        """Releases an address unless a Service uses it again. A failed release is retried later."""
         if self.table.users(ip) or ip not in self.table.allocated:
             return DONE
         key = self.table.allocated[ip]
@@ -167,7 +187,11 @@ class ServiceAllocator:
         return Result(wait_for=[topics.RETRY])
 
     async def _retry(self) -> None:
-        """Repeats failed releases, and lets Services try again what the daemons or managers have refused."""
+        """
+        Retries failed releases, and the requests that the daemons or external IPAMs have rejected.
+
+        Also removes the ledger entries that are no longer needed.
+        """
         blocked, awaited = self.table.blocked, self._services.topics
         is_needed = any(topic.name == "free" for topic in awaited)
         is_needed = is_needed or any(topics.address(ip) in awaited for ip in blocked)
@@ -184,7 +208,7 @@ class ServiceAllocator:
         )
 
     async def refresh(self) -> None:
-        """Reads all allocations into the table. Those that no Service has are then released."""
+        """Loads all allocations into the table, which queues those that no Service uses for release."""
         await self._allocations.refresh_pools()
         await self._allocations.refresh()
         found = {held[0].ip: key for key, held in self._allocations.by_key.items()}
@@ -194,23 +218,24 @@ class ServiceAllocator:
 
     async def _resync(self, _key: None) -> Result:
         await self.refresh()
-        self._pool_syncs.add(None)  # the pool can lose addresses that were in use before
+        self._pool_syncs.add(None)  # addresses that were in use before can now leave the pool
         self._enqueue_unallocated()
         return Result(RESYNC_S)
 
     def note_members(self, members: Iterable[Member]) -> None:
-        """Has the allocations read again if an identity has joined, failed, returned or been removed."""
+        """Schedules a resync if a member has joined, failed, returned or been removed."""
         before = self._members
         self._members = {(it["name"], it["incarnation"], it["state"], it["removed"]) for it in members}
         if before and before != self._members:
             self._resyncs.add_after(None, RETRY_S)
 
     def _enqueue_unallocated(self) -> None:
+        """Requeues the Services that have an address which no daemon has allocated."""
         services = self.table.services.values()
         self._services.add_all(it.key for it in services if not all(map(self.is_allocated, it.addresses)))
 
     def groups_changed(self, ranges: AddressSet) -> None:
-        """Has the addresses of all groups added to the pools of the cluster."""
+        """Records the ranges of all groups, and schedules their addition to the cluster's pools."""
         self._ranges = ranges
         self._note_unpooled("")
         self._pool_syncs.add(None)
@@ -232,6 +257,7 @@ class ServiceAllocator:
         return DONE
 
     def _note_unpooled(self, why: str) -> None:
+        """Records which group addresses are in no pool yet and why, and requeues Services if that changed."""
         before, self._unpooled = self._unpooled, UnavailableAddresses(self._allocations.unpooled(), why)
         if before != self._unpooled:
             self._services.wake(topics.CATALOG)

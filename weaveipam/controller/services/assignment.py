@@ -1,4 +1,12 @@
-"""Decides which addresses a Service should have.  Without I/O, and without changing anything."""
+"""
+Decides which addresses a Service should have.
+
+`decide` takes a Service and the `ClusterState`, and returns a `ServicePlan` for the reconciler to apply.
+Addresses come from a *source*, which is a ServiceGroup or a pool. If a group has a `manager` (an external
+IPAM such as NetBox), the plan contains a request to that IPAM instead of a new address.
+
+This module performs no I/O and modifies no state.
+"""
 
 from __future__ import annotations
 
@@ -28,68 +36,70 @@ from weaveipam.kube.objects import Condition
 from weaveipam.kube.workqueue import Topic
 
 DRAINING = "AddressDraining"
-"""The reason of the event for a Service whose address is being removed from its pool."""
+"""The event reason for a Service whose address is being removed from its pool."""
 
 
 @dataclass(slots=True, kw_only=True)
 class ClusterState:
-    """The input of `decide`, beside the Service."""
+    """Everything that `decide` needs to know besides the Service itself."""
 
     table: AddressTable
     catalog: Catalog = field(default_factory=Catalog)
     namespaces: dict[str, Mapping[str, str]] = field(default_factory=dict)
-    """The labels of each."""
+    """The labels of each namespace."""
     nodes: dict[str, Collection[AddressRange]] = field(default_factory=dict)
-    """The addresses of each node that is ready."""
+    """The addresses of each ready node."""
     away: UnavailableAddresses = field(default=UnavailableAddresses({}))
+    """The addresses that the daemons cannot allocate at the moment."""
 
     def is_away(self, ip: AddressRange) -> bool:
-        """Whether the daemons cannot allocate an address now."""
+        """Returns whether the daemons are currently unable to allocate an address."""
         return bool(meeting(self.away.ranges.get(ip.family, ()), ip.addresses))
 
 
 @dataclass(slots=True, kw_only=True)
 class ServicePlan:
-    """The addresses that a Service should have now, or the reason to wait."""
+    """The addresses that a Service should have now, and the reason if it must wait for others."""
 
     addresses: dict[AddressRange, AddressSource | None]
-    """In their order. Without a source, an address is in no group or pool any more."""
+    """The addresses in status order, each with its source, or None if no group or pool has it any more."""
     ask: tuple[AddressSource, Wanted] | None = None
-    """A request to the manager of a group. If it fails, the Service keeps the addresses that it has."""
+    """A request to a group's external IPAM. If it fails, the Service keeps its current addresses."""
     is_optional: bool = False
-    """Whether the Service can do without `ask`."""
+    """Whether the Service counts as served even if the request to the external IPAM fails."""
     wait: Event | None = None
-    """Why it does not get all that it asks for."""
+    """The reason why the Service does not get everything that it requests, or None if it does."""
     topics: list[Topic] = field(default_factory=list)
-    """These can change the decision."""
+    """The topics whose changes could lead to a different plan."""
     notes: list[Event] = field(default_factory=list)
-    """For events."""
+    """The events to record on the Service."""
     conditions: list[Condition] = field(default_factory=list)
-    """For the status, beside those about the addresses."""
+    """Status conditions to write in addition to those that describe the addresses."""
 
     def has(self, ip: AddressRange, group: str) -> bool:
-        """Whether the Service keeps an address, and no other manager than that of this group has given it."""
+        """Returns whether the plan includes an address, unless it is from another group's external IPAM."""
         source = self.addresses.get(ip)
         return ip in self.addresses and not (source and source.manager and source.name != group)
 
     def fail(self, error: WaitError, has: dict[AddressRange, AddressSource | None]) -> None:
-        """Notes that the new addresses cannot be had, so that the Service keeps those that it has."""
+        """Records that the new addresses are unavailable, and falls back to the Service's current ones."""
         self.addresses = has
         if self.is_optional:
             self.ask = None
         else:
             self.wait = error.event
-        # A manager without the second family is not asked again every few seconds.
+        # An IPAM that merely lacks the optional second family must not be asked again every few seconds.
         if not self.is_optional or error.event.reason == "ManagerFailed":
             self.topics += error.topics
 
 
 def homes(service: Service, catalog: Catalog) -> dict[AddressRange, AddressSource | None]:
-    """The addresses in the status of a Service, each with its source."""
+    """Returns the addresses in a Service's status, each with its source, or None if that is unknown."""
     managed = {ip: catalog.groups.get(name) for ip, name in service.managers.items()}
-    earlier = catalog.groups.get(service.annotations.get(ALLOCATED_FROM, ""))  # PureLB has asked a manager
+    # If PureLB got the addresses from an external IPAM, only this annotation identifies the group.
+    earlier = catalog.groups.get(service.annotations.get(ALLOCATED_FROM, ""))
     if earlier and service.has_home_record:
-        earlier = None  # users can write the annotation
+        earlier = None  # the status takes precedence, because users can write the annotation
     found: dict[AddressRange, AddressSource | None] = {}
     for ip in service.addresses:
         group = managed.get(ip)
@@ -99,10 +109,10 @@ def homes(service: Service, catalog: Catalog) -> dict[AddressRange, AddressSourc
 
 
 def decide(service: Service, state: ClusterState) -> ServicePlan:
-    """The plan for a Service of type LoadBalancer."""
+    """Returns the plan for a Service of type LoadBalancer."""
     plan = _Decision(service, state).make()
     if plan.wait and plan.addresses and service.asked and _is_deadlocked(service, state):
-        # The table holds the released addresses for the Services that request them.
+        # Break the cycle. The table holds the released addresses for the Services that request them.
         wanted = parse_ips(service.asked)
         plan.addresses = {ip: source for ip, source in plan.addresses.items() if ip in wanted}
     return plan
@@ -110,10 +120,10 @@ def decide(service: Service, state: ClusterState) -> ServicePlan:
 
 def _is_deadlocked(service: Service, state: ClusterState) -> bool:
     """
-    Whether a Service is part of a cycle of Services that wait only for each other's addresses.
+    Returns whether a Service is in a cycle of Services that wait only for each other's addresses.
 
-    A Service keeps its old address while it waits, so one of them must release first. That is safe only if
-    all of them can then move.
+    A Service keeps its old address while it waits, so one Service in the cycle must release its address
+    first. That is safe only if all of them can then move.
     """
     moves: dict[Key, ServicePlan] = {}
     awaited: list[tuple[Key, AddressRange]] = []
@@ -136,7 +146,7 @@ def _is_deadlocked(service: Service, state: ClusterState) -> bool:
 
 
 def _drain_warnings(service: Service, plan: ServicePlan) -> Iterator[Event]:
-    """A warning for each planned address that keeps a removed range in its pool."""
+    """Yields a warning for each planned address that prevents a draining range from leaving its pool."""
     namespace, name = service.key
     for ip, source in plan.addresses.items():
         if source and meeting(source.draining.get(ip.family, ()), ip.addresses):
@@ -150,8 +160,10 @@ def _drain_warnings(service: Service, plan: ServicePlan) -> Iterator[Event]:
 
 
 class _Decision:
+    """Builds the plan for one Service. The steps raise `WaitError` if the Service cannot be served now."""
+
     def __init__(self, service: Service, state: ClusterState, *, ignores_holders: bool = False) -> None:
-        """With `ignores_holders`, it plans as if other Services had released the requested addresses."""
+        """With `ignores_holders`, plans as if other Services had released the requested addresses."""
         self._ignores_holders = ignores_holders
         self._service = service
         self._state = state
@@ -181,7 +193,7 @@ class _Decision:
         return plan
 
     def _exactly(self, has: Mapping[AddressRange, AddressSource | None]) -> None:
-        """For a Service that names its addresses."""
+        """Plans for a Service that requests specific addresses."""
         service, plan = self._service, self._plan
         keeps = bool(has) and not service.asks_anew
         if keeps and set(self._families) <= {ip.family for ip in has}:
@@ -207,7 +219,7 @@ class _Decision:
             plan.notes.append(Event("ConfigurationWarning", message, is_warning=False))
 
     def _asked(self) -> list[AddressRange]:
-        """The addresses that it names, of its families."""
+        """Returns the addresses that the Service requests, omitting those of other IP families."""
         try:
             ips = [*dict.fromkeys(map(AddressRange.of, self._service.asked))]
         except ValueError as error:
@@ -219,7 +231,7 @@ class _Decision:
         raise WaitError("WrongFamily", message)
 
     def _manager_for(self, ip: AddressRange) -> AddressSource:
-        """The group to ask for an address that is in no range."""
+        """Returns the group whose external IPAM is asked for an address that is in no known range."""
         try:
             first = self._candidates()[0]
         except WaitError:
@@ -232,7 +244,7 @@ class _Decision:
         raise WaitError("AddressNotInPool", message)
 
     def _check(self, ip: AddressRange, source: AddressSource) -> None:
-        """Raises WaitError unless the Service can have an address."""
+        """Raises `WaitError` unless the Service can get an address from this source now."""
         self._state.catalog.check_address(ip, self._service)
         unrestricted([source], self._service, self._state.namespaces.get(self._service.key[0]))
         if source.is_disabled:
@@ -252,7 +264,7 @@ class _Decision:
             raise self._not_ready(topics.RETRY)
 
     def _check_sharing_key(self, ip: AddressRange, source: AddressSource) -> None:
-        """Raises WaitError if the Service requests an address, although its sharing key has another one."""
+        """Raises `WaitError` if the Service requests an unused address, but its sharing key has another."""
         bound = [
             shared
             for shared in shared_addresses.bound(self._service, ip.family, [source], self._table)
@@ -267,12 +279,12 @@ class _Decision:
             raise WaitError("SharingConflict", message, topics.sharing(key))
 
     def _any(self, has: Mapping[AddressRange, AddressSource | None]) -> None:
-        """For a Service that names no address."""
+        """Plans for a Service that does not request specific addresses."""
         service, plan = self._service, self._plan
         home = next(iter(has.values()), None)
         if has and not service.asks_anew and not self._lacking() and not (home and self._is_multi(home)):
             return
-        # A Service that has addresses stays in its group, also if that is no longer the default.
+        # A Service that has addresses stays in its group, even if that group is no longer the default.
         stays = home and home.kind == "group" and not service.asks_anew
         sources = [self._state.catalog.permitted(home, service)] if home and stays else self._candidates()
         is_multi = self._is_multi(sources[0])
@@ -295,14 +307,16 @@ class _Decision:
         return self._state.catalog.candidates(self._service, labels, self._plan.notes)
 
     def _is_multi(self, source: AddressSource) -> bool:
+        """Returns whether the Service gets an address from every range. Its annotation takes priority."""
         wanted = self._service.switch(MULTI_POOL)
         return source.is_multi if wanted is None else wanted
 
     def _is_optional(self, family: Family) -> bool:
+        """Returns whether a family is the second one of a `PreferDualStack` Service."""
         return family in self._families[1:] and self._service.spec.get("ipFamilyPolicy") == "PreferDualStack"
 
     def _lacking(self) -> list[Family]:
-        """The families that still need an address."""
+        """Returns the IP families for which the plan has no address yet."""
         present = {ip.family for ip in self._plan.addresses}
         if not self._families:
             return [] if present else [self._service.any_family[0]]
@@ -315,7 +329,7 @@ class _Decision:
         *,
         is_multi: bool,
     ) -> dict[AddressRange, AddressSource | None]:
-        """The addresses that the Service could also get with its present annotations."""
+        """Returns those of the Service's current addresses that still match its annotations."""
         kept: dict[AddressRange, AddressSource | None] = {}
         for ip, source in has.items():
             is_first = is_multi or all(other.family is not ip.family for other in kept)
@@ -325,15 +339,16 @@ class _Decision:
         return kept
 
     def _shared(self, family: Family, sources: Sequence[AddressSource]) -> list[AddressRange]:
-        """The addresses that the Service can share through its sharing key."""
+        """Returns the addresses that the Service can share through its sharing key."""
         bound = shared_addresses.bound(self._service, family, sources, self._table)
         return [ip for ip in bound if not self._is_retired(ip)]
 
     def _is_retired(self, ip: AddressRange) -> bool:
         """
-        Whether a re-evaluated Service must leave an address, because its pool no longer assigns it.
+        Returns whether a re-evaluated Service must give up an address that its pool has reserved.
 
-        A draining range is reserved. A reserved address stays if one of its Services has a claim to it.
+        This moves Services out of a draining range, because draining reserves the range. The address stays if
+        one of its Services requests it explicitly, or if it is preallocated for one of them.
         """
         if not self._service.switch(RE_EVALUATE):
             return False
@@ -348,6 +363,7 @@ class _Decision:
     def _ask(
         self, source: AddressSource, addresses: Sequence[AddressRange] = (), families: Sequence[Family] = ()
     ) -> None:
+        """Adds a request to the plan that asks an external IPAM for specific addresses or IP families."""
         service = self._service
         if shared := shared_addresses.bound_by_manager(service, families, source, self._table):
             addresses, families = shared, ()  # the next plan asks for the other family
@@ -360,6 +376,7 @@ class _Decision:
         self._plan.ask = (source, wanted)
 
     def _add_family(self, family: Family, sources: Sequence[AddressSource]) -> None:
+        """Adds an address of one IP family. If the family is optional, a failure is not an error."""
         try:
             self._add_one([family], sources)
         except WaitError as error:
@@ -368,7 +385,7 @@ class _Decision:
             self._plan.topics += error.topics
 
     def _add_one(self, families: Sequence[Family], sources: Sequence[AddressSource]) -> None:
-        """Adds one address, of the first family that has one."""
+        """Adds one address, from the first of the IP families in which one is available."""
         for family in families:
             if any(
                 self._take_own(it, [each for each in it.subranges if each.family is family]) for it in sources
@@ -389,7 +406,7 @@ class _Decision:
         raise self._no_address(families, sources)
 
     def _from_each(self, sources: Sequence[AddressSource]) -> None:
-        """Adds an address of each range that has one."""
+        """Adds one address from each range that has one available, as `multiPool` specifies."""
         families = self._families or self._service.any_family[:1]
         for source in sources:
             problem = "a sharing key" if self._service.sharing_key else "balancePools" * source.is_balanced
@@ -409,6 +426,7 @@ class _Decision:
             raise self._no_address(families, sources)
 
     def _has_node(self, subrange: Subrange) -> bool:
+        """Returns whether a ready node has an address in the range's subnet, or the subnet is unknown."""
         if not subrange.subnet:
             return True
         family, subnet, _ = parse_cidr(subrange.subnet)
@@ -417,9 +435,13 @@ class _Decision:
 
     def _take_own(self, source: AddressSource, subranges: Sequence[Subrange]) -> bool:
         """
-        Adds the Service's preallocated address in some ranges, or else its previous one if that is free.
+        Adds the Service's preallocated address in the ranges, or else its previous address if it is free.
 
-        Returns whether there is one. Raises WaitError if the Service has to wait for it.
+        Returns:
+            Whether an address was added.
+
+        Raises:
+            WaitError: there is such an address, but the Service has to wait for it.
         """
         if source.is_disabled:
             return False
@@ -439,7 +461,7 @@ class _Decision:
         return not shared_addresses.blockers(service, ip, self._table)
 
     def _take(self, source: AddressSource, subranges: Sequence[Subrange]) -> bool:
-        """Adds the next address of some ranges. Returns whether they have one."""
+        """Adds an address already offered to the Service, or the next free one. Returns False if none."""
         if source.is_disabled:
             return False
         key = self._service.key
@@ -456,6 +478,7 @@ class _Decision:
         return ip is not None
 
     def _no_address(self, families: Sequence[Family], sources: Sequence[AddressSource]) -> WaitError:
+        """Returns the error that explains why the sources have no address for the Service."""
         names = ", ".join(map(str, sources))
         what = " or ".join(f"IPv{family:d}" for family in families)
         subranges = [
@@ -501,7 +524,7 @@ class _Decision:
 def in_order(
     addresses: Mapping[AddressRange, AddressSource | None], service: Service
 ) -> dict[AddressRange, AddressSource | None]:
-    """Sorted by the families of a Service. If it has these addresses already, their order stays."""
+    """Returns the addresses sorted by the Service's IP families, or in their status order if unchanged."""
     ips: Iterable[AddressRange] = service.addresses
     if addresses.keys() != set(ips):
         families = (*service.families, *Family)

@@ -1,4 +1,12 @@
-"""The groups and pools for Services, and the choice among them.  Without I/O."""
+"""
+The ServiceGroups and pools from which Services get addresses, and the rules for choosing among them.
+
+Groups and pools are both represented as an `AddressSource`. A Service uses the sources that its annotations
+specify. Without such an annotation, it uses the first of these that exists: the group for its namespace, the
+pools whose selectors match it, the group `default`, and the pools without selectors.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -27,17 +35,17 @@ _parsed = lru_cache(4096)(parse_selector)
 
 
 class WaitError(Exception):
-    """A Service cannot get what it asks for now."""
+    """Raised when a Service cannot currently get what it requests."""
 
     def __init__(self, reason: str, message: str, *wait_for: Topic, is_warning: bool = True) -> None:
         """
-        The Service is tried again when it changes, or when groups or pools change.
+        The Service is retried whenever it changes, or a group or pool changes.
 
         Args:
-            reason: As in `Event`.
-            message: As in `Event`.
-            wait_for: Other changes that can help.
-            is_warning: False if it usually takes only a moment.
+            reason: The reason for the Service's condition.
+            message: The explanation for the user.
+            wait_for: Additional topics whose changes trigger a retry.
+            is_warning: False if the wait is usually brief.
         """
         super().__init__(message)
         self.event = Event(reason, message, is_warning)
@@ -45,7 +53,7 @@ class WaitError(Exception):
 
 
 class Catalog:
-    """All sources at one moment."""
+    """A snapshot of all groups and pools that can serve Services."""
 
     def __init__(
         self,
@@ -54,21 +62,21 @@ class Catalog:
         announcers: tuple[Announcers, ...] = (),
     ) -> None:
         """
-        Reads the groups. Of two with the same name or address, the older one counts.
+        Parses the groups. If two have the same name or overlapping ranges, the older one wins.
 
         Args:
-            groups: ServiceGroups.
-            pools: Those that serve Services.
-            announcers: Of all groups.
+            groups: The ServiceGroup objects.
+            pools: The pools that are configured for Services.
+            announcers: The nodes and interfaces that may announce the addresses of any group.
         """
         self.groups: dict[str, AddressSource] = {}
         self.outcomes: dict[Key, AddressSource | str] = {}
-        """For each ServiceGroup its source, or what is wrong with it."""
+        """For each ServiceGroup, its source, or an error message if the group is invalid."""
         self.pools = {pool.name: pool for pool in pools}
         self.named: dict[str, AddressSource] = {}
-        """Other pools. They only serve Services that name them."""
+        """The pools that are not configured for Services. They serve only Services that specify them."""
         self._bound: dict[str, list[AddressSource]] = {}
-        """The groups that list a namespace."""
+        """For each namespace, the groups that list it in `spec.namespaces`."""
         for item in sorted(groups, key=lambda item: (item["metadata"]["creationTimestamp"], key_of(item))):
             try:
                 self.outcomes[key_of(item)] = self._add(of_group(item))
@@ -77,7 +85,11 @@ class Catalog:
         for group in self.groups.values():
             group.announcers = announcers
         self._fenced = {name for name, bound in self._bound.items() if any(it.enforces for it in bound)}
+        """
+        The namespaces that may use only their own groups, because one of those sets `enforceNamespaces`.
+        """
         self._confined = {group.name for name in self._fenced for group in self._bound[name]}
+        """The groups of those namespaces. Each serves only the namespaces that it lists."""
 
     def _add(self, group: AddressSource) -> AddressSource:
         if group.name in self.groups:
@@ -94,11 +106,11 @@ class Catalog:
         return group
 
     def sources(self) -> list[AddressSource]:
-        """All of them, groups first."""
+        """Returns all sources, with the groups first."""
         return [*self.groups.values(), *self.pools.values(), *self.named.values()]
 
     def group_ranges(self) -> AddressSet:
-        """The addresses of all groups."""
+        """Returns the combined ranges of all groups."""
         subranges = [subrange for group in self.groups.values() for subrange in group.subranges]
         return {
             family: union(subrange.ranges[0] for subrange in subranges if subrange.family is family)
@@ -106,13 +118,17 @@ class Catalog:
         }
 
     def home_of(self, ip: AddressRange, service: Service) -> AddressSource | None:
-        """The source that has an address, among those that a Service names or that serve Services."""
+        """
+        Returns the source that contains an address, or None.
+
+        The sources that the Service specifies are searched first, then the groups and the pools for Services.
+        """
         named = [source for name in service.names if (source := self._find(name, service))]
         sources = (*named, *self.groups.values(), *self.pools.values())
         return next((source for source in sources if source.subrange_of(ip)), None)
 
     def is_requested_by(self, service: Service) -> bool:
-        """Whether a Service explicitly requests one of these groups or pools, or one of their addresses."""
+        """Returns whether a Service explicitly requests one of our groups, pools or addresses."""
         if any(self._find(name, service) for name in service.names):
             return True
         return any(self.home_of(ip, service) for ip in parse_ips(service.asked))
@@ -121,15 +137,15 @@ class Catalog:
         self, service: Service, namespace: Mapping[str, str] | None, notes: list[Event]
     ) -> Sequence[AddressSource]:
         """
-        The sources for a Service, in the order in which they are tried: one group, or some pools.
+        Returns the sources to try for a Service, in order: either one group, or one or more pools.
 
         Args:
-            service: It asks for no particular address.
-            namespace: The labels of its namespace. None: not known yet.
-            notes: Gets warnings.
+            service: The Service. Any specific addresses that it requests are not considered.
+            namespace: The labels of its namespace, or None if they are not known yet.
+            notes: A list to which warnings are appended.
 
         Raises:
-            WaitError: there is none.
+            WaitError: no source can serve the Service.
         """
         if service.names:
             named = [self.permitted(self._named(name, service), service) for name in service.names]
@@ -151,7 +167,7 @@ class Catalog:
         return sorted(pools, key=lambda pool: (not any(pool.selectors), pool.name))
 
     def permitted(self, source: AddressSource, service: Service) -> AddressSource:
-        """Returns the source. Raises WaitError if `enforceNamespaces` keeps the Service from it."""
+        """Returns the source, or raises `WaitError` if `enforceNamespaces` forbids the Service to use it."""
         namespace = service.key[0]
         if namespace in source.namespaces:
             return source
@@ -164,7 +180,11 @@ class Catalog:
         return source
 
     def check_address(self, ip: AddressRange, service: Service) -> None:
-        """As `permitted`, for the group that has an address, which a pool may have too."""
+        """
+        Raises `WaitError` if an address is in a group that `enforceNamespaces` forbids to the Service.
+
+        A pool can contain the same address, so it is not enough to check the source.
+        """
         for name in self._confined:
             if self.groups[name].subrange_of(ip):
                 self.permitted(self.groups[name], service)
@@ -191,11 +211,12 @@ class Catalog:
         raise WaitError("NoPool", message)
 
     def _why(self, name: str) -> str:
-        """Why a group of this name does not count, as the end of a sentence."""
+        """Returns a clause for a message that explains why a group is invalid, or an empty string."""
         whys = [why for key, why in self.outcomes.items() if key[1] == name and isinstance(why, str)]
         return f" that can be used ({whys[0]})" if whys else ""
 
     def _of_namespace(self, namespace: str, notes: list[Event]) -> AddressSource | None:
+        """Returns the default group of a namespace, or None if it has none or the choice is ambiguous."""
         bound = self._bound.get(namespace, [])
         chosen = bound if len(bound) == 1 else [group for group in bound if group.is_namespace_default]
         if len(chosen) == 1:
@@ -212,7 +233,12 @@ class Catalog:
 def unrestricted(
     requested: Sequence[AddressSource], service: Service, namespace: Mapping[str, str] | None
 ) -> Sequence[AddressSource]:
-    """Removes the restricted pools that do not select a Service. Raises WaitError if no source remains."""
+    """
+    Returns the sources without the restricted pools whose selectors do not match the Service.
+
+    Raises:
+        WaitError: no source remains.
+    """
     allowed = [
         source
         for source in requested
@@ -229,6 +255,12 @@ def unrestricted(
 def _selects(
     pool: AddressSource, service: Service, namespace: Mapping[str, str] | None, implied: Mapping[str, str]
 ) -> bool:
+    """
+    Returns whether a pool's selectors match a Service and the labels of its namespace.
+
+    `implied` adds default labels to the Service. Raises `WaitError` if the namespace's labels are needed but
+    not known yet.
+    """
     of_namespace, of_service = pool.selectors
     if not _parsed(of_service).matches({**implied, **service.about.get("labels", {})}):
         return False

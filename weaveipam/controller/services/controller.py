@@ -1,4 +1,9 @@
-"""The controller of Services. It runs while the cluster has the ConfigMap of `deploy/services`."""
+"""
+Sets up the controller for Services of type LoadBalancer, and connects its components.
+
+The controller runs only while the cluster has the `weaveipam-services` ConfigMap from `deploy/services`, and
+restarts when the settings change.
+"""
 
 from __future__ import annotations
 
@@ -24,13 +29,13 @@ from weaveipam.kube.workqueue import Result
 
 WORKERS = 16
 SETTINGS_S = 15.0
-"""Most seconds between two readings of the settings."""
+"""The maximum number of seconds between two checks for changed settings."""
 ANNOUNCEMENTS_S = 6.0
-"""Seconds between two requests for the announcements and members of the cluster."""
+"""Seconds between two polls of the daemon for the cluster's announcements and members."""
 
 
 def register(manager: Manager) -> None:
-    """Adds the controller."""
+    """Registers the Service controller with the manager."""
     find = partial(read_settings, manager.client, manager.namespace)
     manager.add_while("services", find, _setup, SETTINGS_S)
 
@@ -43,7 +48,8 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
 
     async def read_announcements() -> None:
         response = await manager.daemon.announcements()
-        # In IPVS mode, kube-proxy would put the address of a gateway on all nodes, and cut them off.
+        # No Service may get a gateway's address. In IPVS mode, kube-proxy would add that address to every
+        # node, which would disconnect the nodes from the gateway.
         roles = response["in_use"]
         allocator.table.note_in_use({AddressRange.of(text): role for text, role in roles.items()})
         outages.note(response["addresses"] if response["known"] else None, manager.clock.now())
@@ -81,13 +87,17 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
 
 
 def _why_group_unserved(item: Object) -> str:
-    """Why a group is not ready. Ignored groups are omitted, because any tenant could create one."""
+    """Returns why a group is not ready. Ignored groups are omitted, because any tenant can create one."""
     why = why_not_ready(item)
     return "" if why.startswith(IGNORED) else why
 
 
 def _why_partly_served(settings: ServiceSettings, item: Object) -> str:
-    """Why a Service has only some of its addresses. Daemons report those without any as `service-pending`."""
+    """
+    Returns why a Service has only some of its addresses, or an empty string.
+
+    Services without any address are omitted, because the daemons report them as `service-pending`.
+    """
     why = why_not_ready(item, ASSIGNED)
     if not why or why.startswith(FOREIGN_STATUS):
         return ""
@@ -96,7 +106,7 @@ def _why_partly_served(settings: ServiceSettings, item: Object) -> str:
 
 
 def _may_get_address(settings: ServiceSettings, inventory: Inventory, item: Object) -> bool:
-    """Whether a Service lacks an address that it asks for, or may have to leave a shared one."""
+    """Returns whether a Service lacks an address that it requests, or may have to give up a shared one."""
     service = Service(item)
     if not service.is_balancer or service.class_name not in settings.classes:
         return False

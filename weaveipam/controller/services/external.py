@@ -1,8 +1,9 @@
 """
-Talks to the address managers of NetBox groups and external groups.
+Allocates and releases the addresses of ServiceGroups that are backed by an external IPAM.
 
-Each manager gets one request at a time. A Service waits for its turn in the work queue, so a manager that
-hangs occupies one worker at most.
+The IPAM is NetBox or a gRPC server, and the code calls it the group's *manager*. It gets one request at a
+time. Other Services wait in the work queue in the meantime, so an IPAM that hangs occupies at most one
+worker. Releases are collected in a backlog and sent in the background.
 """
 
 from __future__ import annotations
@@ -34,19 +35,19 @@ from weaveipam.kube.informer import Informer, Key
 from weaveipam.kube.workqueue import Result, Topic, WorkQueue
 
 RETRY_S = 2.0
-"""Seconds until a manager that has failed is asked again."""
+"""Seconds before an IPAM that has failed is tried again."""
 TURN_S = 0.01
-"""Seconds between two releases. A Service that waits can ask the manager meanwhile."""
+"""Seconds between two releases, which give a waiting Service the chance to send its request."""
 CHANGED_S, FAILED_S, COUNT_S = 2.0, 10.0, 60.0
-"""Seconds until its addresses are counted again: after a change, after a failure, and otherwise."""
+"""Seconds until an IPAM's usage is fetched again: after a change, after a failure, and otherwise."""
 
 
 class BusyError(Exception):
-    """The manager is answering another request. The arguments are the topics to wait for."""
+    """Raised when the IPAM is busy with another request. The arguments are the topics to wait for."""
 
 
 class ExternalGroup:
-    """A group whose addresses come from another address manager. `queue` is that of the Services."""
+    """A ServiceGroup whose addresses come from an external IPAM. `queue` is the work queue of Services."""
 
     def __init__(
         self,
@@ -61,14 +62,14 @@ class ExternalGroup:
         self.name = name
         self.settings = settings
         self.outage = ""
-        """Why the manager cannot be used."""
+        """The reason why the IPAM is unavailable, or an empty string."""
         self.failure = ""
-        """Why the last release or comparison has failed, for example because of a wrong token."""
+        """The error of the last background request, such as an invalid token, or an empty string."""
         self.usage: Usage | None = None
         self.backlog: dict[Key, set[AddressRange]] = {}
-        """Services that may have too many addresses at the manager, each with those that are known."""
+        """The Services with pending releases, each with the addresses that are known to need releasing."""
         self.cleared: set[Key] = set()
-        """Services with a finalizer whose part of the backlog is done."""
+        """The Services with our finalizer whose pending releases have completed."""
         self._manager, self._clock = controller.manager, controller.manager.clock
         self._clients = clients
         self._services = services
@@ -82,11 +83,15 @@ class ExternalGroup:
 
     @property
     def can_list(self) -> bool:
-        """Whether a release that was missed can be made up for. Otherwise Services need a finalizer."""
+        """
+        Whether the IPAM can list its addresses, so that a missed release is detected later.
+
+        If it cannot, Services need a finalizer.
+        """
         return isinstance(self.settings, NetBoxTenant)
 
     def use(self, settings: NetBoxTenant | GrpcPool | None) -> None:
-        """Takes the present settings of the group. None: it is gone, and only releases are sent."""
+        """Applies the group's current settings. None means that it was deleted, so only releases are sent."""
         self._is_deleted = settings is None
         if settings and settings != self.settings:
             self.settings, self.usage = settings, None
@@ -95,9 +100,12 @@ class ExternalGroup:
 
     def release_later(self, key: Key, ips: Iterable[AddressRange] = ()) -> tuple[Topic, ...]:
         """
-        Releases these addresses of a Service soon. If it has none of this group left, releases all.
+        Schedules the release of some addresses of a Service.
 
-        Returns the topics for the success and for an outage.
+        If the Service has no address of this group left, everything that the IPAM holds for it is released.
+
+        Returns:
+            The topics that are woken when the release succeeds, and when the IPAM becomes unavailable.
         """
         self.backlog.setdefault(key, set()).update(ips)
         self.cleared.discard(key)
@@ -109,22 +117,23 @@ class ExternalGroup:
         self, key: Key, wanted: Wanted, prepare: Callable[[], Awaitable[object]]
     ) -> list[AddressRange]:
         """
-        Asks for addresses. The caller must note them in the table before it waits for anything.
+        Requests addresses from the IPAM. The caller must record them in the table before its next `await`.
 
         Args:
-            key: Of the Service.
-            wanted: The request.
-            prepare: Is called just before the manager is asked.
+            key: The Service's namespace and name.
+            wanted: The addresses or IP families to request.
+            prepare: Called immediately before the request is sent.
 
         Raises:
-            BusyError: another request has the turn.
-            WaitError: the manager has refused, or does not work.
+            BusyError: another request is in progress.
+            WaitError: the IPAM has rejected the request, or is unavailable.
         """
         full = Topic(f"full {self.name}", (*wanted.addresses, *wanted.families), in_turn=True)
         if self.outage and (self._turn.locked() or self._clock.now() < self._retry_at):
             raise WaitError("ManagerFailed", self.outage, self._idle, self._failing)
         if self._turn.locked():
-            raise BusyError(self._idle, self._failing, full)  # it keeps its position among those that wait
+            # Including `full` preserves the Service's position among those that wait for a free address.
+            raise BusyError(self._idle, self._failing, full)
         try:
             async with self._asking() as manager:
                 await prepare()
@@ -140,7 +149,7 @@ class ExternalGroup:
 
     @asynccontextmanager
     async def _asking(self) -> AsyncIterator[Manager]:
-        """One turn at the manager."""
+        """Provides exclusive use of the IPAM's client, and records whether the IPAM was reachable."""
         try:
             async with self._turn:
                 yield await self._clients.connect(self.settings)
@@ -162,7 +171,7 @@ class ExternalGroup:
         self._count_at = min(self._count_at, self._clock.now() + in_s)
 
     async def _work(self) -> Result | None:
-        """Sends one release of the backlog. Compares and counts the addresses if this is due."""
+        """Sends one release from the backlog, then resyncs and fetches the usage if those are due."""
         try:
             if self.backlog:
                 await self._release(next(iter(self.backlog)))
@@ -182,7 +191,7 @@ class ExternalGroup:
         return None
 
     async def _resync(self) -> None:
-        """Finds the addresses of Services that were deleted while no controller ran."""
+        """Schedules the release of leaked addresses, as of Services deleted while no controller ran."""
         async with self._asking() as manager:
             for name, texts in (await manager.holders()).items():
                 key = name.partition("/")[::2]
@@ -195,6 +204,7 @@ class ExternalGroup:
         return Service(item) if item else None
 
     def _has(self, key: Key) -> Collection[AddressRange]:
+        """Returns the addresses that a Service has in its status or as offers."""
         service = self._find(key)
         return (*service.addresses, *self._table.offers(key)) if service else ()
 
@@ -204,7 +214,7 @@ class ExternalGroup:
             async with self._asking() as manager:
                 await self._send(manager, key, ips)
         except (ManagerError, ApiError, ConfigError):
-            self.backlog.setdefault(key, set()).update(ips)  # at the end, so that it stops no others
+            self.backlog.setdefault(key, set()).update(ips)  # requeue it last, so that it blocks no others
             raise
         self._count_soon()
         for topic in self._queue.topics:
@@ -218,12 +228,14 @@ class ExternalGroup:
             self._queue.wake(Topic("cleared", key))
 
     async def _send(self, manager: Manager, key: Key, ips: Collection[AddressRange]) -> None:
+        """Releases the addresses that the IPAM holds for a Service, but that the Service no longer has."""
         if not await self._manager.still_leads():
             raise ApiError("another controller leads")
         name, table, service = "/".join(key), self._table, self._find(key)
         if self.can_list:
-            # Never all at once: the Service may now have the address from another group of the same tenant.
-            # NetBox does not know which Services have an address that PureLB gave.
+            # Release each address individually, because the Service may now have one of them from another
+            # group of the same tenant. NetBox does not know which Services have the addresses that PureLB
+            # assigned, so the table is checked for those.
             listed = parse_ips((await manager.holders()).get(name, ()))
             ips = {*listed, *(ip for ip in ips if not table.users(ip))}
         elif not table.offers(key) and not (service and self.given(service)):
@@ -234,8 +246,8 @@ class ExternalGroup:
                 await manager.release(name, ip.address)
 
     def given(self, service: Service) -> list[AddressRange]:
-        """The addresses in the status of a Service that come from this manager."""
+        """Returns the addresses in a Service's status that came from this IPAM."""
         managed = service.managed
         if not managed and service.annotations.get(ALLOCATED_FROM) == self.name:
-            return list(service.addresses)  # PureLB has asked for them
+            return list(service.addresses)  # PureLB requested them
         return [ip for ip in service.addresses if ip in managed.get(self.name, ())]

@@ -1,4 +1,4 @@
-"""Creates the clients of other address managers, and reads the tokens for NetBox."""
+"""Creates the clients for external IPAMs (NetBox and gRPC servers), and reads the NetBox API tokens."""
 
 from __future__ import annotations
 
@@ -17,18 +17,23 @@ VARIABLE = "NETBOX_USER_TOKEN"
 
 
 class ManagerClients:
-    """One client for each manager."""
+    """A cache with one client for each external IPAM."""
 
     def __init__(self, client: Client, namespace: str) -> None:
-        """`namespace` is that of the controller."""
+        """`namespace` is the namespace in which the controller runs."""
         self._client = client
         self._namespace = namespace
         self._managers: dict[NetBoxTenant | GrpcPool, Manager] = {}
         self._tokens: dict[str, str] = {}
-        """By namespace."""
+        """The NetBox API token for each namespace."""
 
     async def connect(self, settings: NetBoxTenant | GrpcPool) -> Manager:
-        """The client for a manager, with the present token. Raises AbsentError if there can be none."""
+        """
+        Returns the client for an IPAM. For NetBox, it first reloads the API token.
+
+        Raises:
+            AbsentError: the token is missing, or the client cannot be created.
+        """
         if isinstance(settings, NetBoxTenant):
             self._tokens[settings.namespace] = await self._token(settings.namespace)
         if settings not in self._managers:
@@ -51,7 +56,7 @@ class ManagerClients:
     async def _netbox(self, settings: NetBoxTenant) -> Manager:
         from weaveipam.integrations.netbox.reserved import ReservedAddresses  # noqa: PLC0415 - few clusters need it
 
-        # It differs between clusters that use one tenant, and stays if weaveipam is installed again.
+        # This UID distinguishes clusters that share a tenant, and survives a reinstallation of weaveipam.
         cluster = (await self._client.get(NAMESPACES, "kube-system"))["metadata"]["uid"]
         return ReservedAddresses(
             settings.url,
@@ -63,7 +68,11 @@ class ManagerClients:
         )
 
     async def _token(self, namespace: str) -> str:
-        """A group chooses the URL that gets the token. So it only gets a token of its own namespace."""
+        """
+        Returns the NetBox API token for the groups in a namespace.
+
+        A group specifies the URL to which the token is sent, so it must not get another namespace's token.
+        """
         token = ""
         with suppress(NotFoundError):
             data = (await self._client.get(SECRETS, SECRET, namespace)).get("data") or {}

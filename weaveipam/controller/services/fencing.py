@@ -1,11 +1,12 @@
 """
-Keeps a deposed leader from writing an address that the current leader assigns too.
+Prevents a deposed leader from writing an address that the current leader also assigns.
 
-Normally the daemons reject the second allocation of an address. They cannot while its owner is down, so:
+Normally the daemons reject the second allocation of an address. They cannot do so while the address's owner
+is down, so two more rules apply:
 
-- every leader confirms that it still leads after it has chosen an address, and before it writes the status;
-- a new leader changes the resourceVersion of each Service that an earlier one may have confirmed, but not yet
-  written. That write then fails.
+- After choosing an address and before writing the status, a leader confirms that it still leads.
+- A new leader changes the resourceVersion of each Service for which an earlier leader may have passed that
+  check without having written the status yet. The late write then fails with a conflict.
 """
 
 from __future__ import annotations
@@ -18,22 +19,22 @@ from weaveipam.kube.client import Object
 from weaveipam.kube.informer import Informer
 
 FENCE = "weaveipam.io/fence"
-"""An annotation that is added and removed again, because only a real change raises the resourceVersion."""
+"""An annotation that is added and then removed, because only a real change updates the resourceVersion."""
 
 
 class LeaderCheck:
-    """Asks whether this process still leads. Concurrent callers share a request."""
+    """Checks whether this process is still the leader. Concurrent callers share one API request."""
 
     def __init__(self, manager: Manager) -> None:
         self._manager = manager
         self._turn = asyncio.Lock()
         self._started = 0
-        """The number of requests so far."""
+        """The number of requests that have been started."""
         self._confirmed = 0
-        """The number of the last request that confirmed the leadership."""
+        """The sequence number of the last request that confirmed the leadership."""
 
     async def still_leads(self) -> bool:
-        """As `Manager.still_leads`. The result comes from a request that started after this call."""
+        """Returns whether this process still leads, according to a request that started after this call."""
         before = self._started
         async with self._turn:
             if self._confirmed <= before:
@@ -48,9 +49,9 @@ class Fence:
     Invalidates the pending writes of earlier leaders. Create it before the first reconciliation.
 
     Args:
-        manager: Has the client.
-        services: The synced informer of Services.
-        may_get_address: Whether a leader might assign a new address to a Service.
+        manager: Provides the API client.
+        services: The Service informer, which must be synced.
+        may_get_address: Returns whether a leader might assign a new address to a Service.
     """
 
     def __init__(
@@ -61,14 +62,14 @@ class Fence:
         self._may_get_address = may_get_address
         self._turn = asyncio.Lock()
         self._open = {key: item["metadata"]["resourceVersion"] for key, item in services.objects.items()}
-        """The resourceVersion that each Service had when this leader started."""
+        """For each Service that is not fenced yet, its resourceVersion when this leader started."""
 
     async def close(self) -> None:
         """
-        Changes each Service that is as it was at the start, and may still get an address.
+        Modifies each Service that may still get an address and is unchanged since this leader started.
 
         Raises:
-            ApiError: a Service has changed, and the informer has not seen that yet. Call it again.
+            ApiError: a Service has changed, and the informer has not seen the change yet. Call it again.
         """
         async with self._turn:
             for key, version in [*self._open.items()]:

@@ -1,4 +1,4 @@
-"""Writes the status of ServiceGroups."""
+"""Writes the status of ServiceGroups: their Ready condition, and their used and free address counts."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ from weaveipam.kube.service_status import SETTINGS
 from weaveipam.kube.workqueue import DONE, Result
 
 IGNORED = "Ignored"
-"""The reason in the condition of a group whose namespace may not define groups."""
+"""The condition reason for a group in a namespace that is not allowed to define groups."""
 COUNT_S = 0.5
-"""Seconds between two counts of a group's addresses. So many new Services need few writes."""
+"""Seconds between two counts of a group's addresses, so that one write covers many new Services."""
 
 
 class GroupReconciler:
@@ -36,10 +36,14 @@ class GroupReconciler:
         self._groups = groups
         self._inventory = inventory
         self._written: dict[Key, object] = {}
-        """The last version and status of each. An older definition may not store all fields."""
+        """
+        The resourceVersion and status that were last written for each group.
+
+        The object itself cannot be used for comparison, because an older CRD may not store all fields.
+        """
 
     async def reconcile(self, key: Key) -> Result:
-        """Writes the status of a group, if the group or its numbers have changed."""
+        """Writes the status of a group if the group or its address counts have changed."""
         if (item := self._groups.objects.get(key)) is None:
             self._written.pop(key, None)
             return DONE
@@ -48,7 +52,7 @@ class GroupReconciler:
             if not condition.is_true:
                 event = Event(condition.reason, condition.message)
                 await self._recorder.record(self._groups.source.kind, item, event)
-            with suppress(NotFoundError):  # it is gone, or its definition has no status
+            with suppress(NotFoundError):  # the group was deleted, or its CRD has no status
                 status = {**fields, "conditions": with_conditions(item, condition)}
                 item = await self._groups.write_status(item, status)
             self._written[key] = (item["metadata"]["resourceVersion"], fields, condition)
@@ -78,6 +82,7 @@ class GroupReconciler:
 
 
 def _counts(source: AddressSource) -> dict[str, Any]:
+    """Returns the status fields for a group that has its own ranges."""
     fields: dict[str, Any] = {
         "ipam": "Cluster",
         "addresses": [subrange.text for subrange in source.subranges],
@@ -92,6 +97,7 @@ def _counts(source: AddressSource) -> dict[str, Any]:
 
 
 def _managed_counts(external: ExternalGroup) -> dict[str, Any]:
+    """Returns the status fields for a group whose addresses come from an external IPAM."""
     name = external.settings.provider or "External" if isinstance(external.settings, GrpcPool) else "NetBox"
     fields: dict[str, Any] = {"ipam": name, "pendingReleases": len(external.backlog)}
     if usage := external.usage:

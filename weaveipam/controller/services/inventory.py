@@ -1,4 +1,4 @@
-"""Follows the groups, pools, namespaces and nodes, and keeps the `ClusterState` for decisions current."""
+"""Watches groups, pools, namespaces and Nodes, and maintains the `ClusterState` that `assignment` uses."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ from weaveipam.kube.service_status import SERVICES
 from weaveipam.kube.workqueue import WorkQueue
 
 MORE_ADDRESSES = "weaveipam.io/more-addresses"
-"""An annotation of Nodes: their addresses on other interfaces, separated by commas."""
+"""A Node annotation that lists the node's addresses on other interfaces, separated by commas."""
 
 
 class Inventory:
-    """The informers of the controller. Each change wakes the Services in `queue` that wait for it."""
+    """The Service controller's view of the cluster. A change wakes the Services in `queue` that await it."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class Inventory:
         self.groups = controller.informer(Source(settings.groups)) if settings.groups else None
         self.state = ClusterState(table=allocator.table)
         self.externals: dict[str, ExternalGroup] = {}
-        """By name. Those of deleted groups stay, for releases."""
+        """The groups with an external IPAM, by name. Deleted groups stay, so that releases can finish."""
         self._namespaces = controller.informer(ALL_NAMESPACES, optional=True)
         self._nodes = controller.informer(ALL_NODES, optional=True)
         self._controller = controller
@@ -53,14 +53,14 @@ class Inventory:
         self._clients = ManagerClients(controller.manager.client, controller.manager.namespace)
         controller.cleanup.push_async_callback(self._clients.close)
         self._sources: dict[str, AddressSource | None] = {}
-        """Of the pools that were needed so far. None: it cannot serve Services."""
+        """The source for each pool that has been needed so far, or None if it cannot serve Services."""
         self._owners: dict[str, str] = {}
-        """The node of each address, as texts."""
+        """The node name for each node address, with the addresses as strings."""
         self._specs: object = None
-        """Of the groups in the catalog."""
+        """The specs from which the catalog's groups were built, by UID."""
 
     def subscribe(self) -> None:
-        """Fills `state`, and keeps it current. Call it when the informers are synced."""
+        """Fills `state` and keeps it up to date. Call it once the informers have synced."""
         self._controller.watch(self._namespaces, self._namespace_changed)
         self._controller.watch(self._nodes, self._node_changed)
         self._controller.watch_pools(self._pools_changed)
@@ -68,7 +68,11 @@ class Inventory:
             self._controller.watch(self.groups, self._group_changed)
 
     def state_for(self, service: Service) -> ClusterState:
-        """The state for a decision now. Pools that are not for Services join it when a Service names them."""
+        """
+        Returns the current state for planning a Service.
+
+        Pools that are not configured for Services are added to the catalog when a Service specifies them.
+        """
         catalog = self.state.catalog
         if not service.names_group:
             for name in service.names:
@@ -79,7 +83,11 @@ class Inventory:
         return self.state
 
     def note_members(self, members: Iterable[Mapping[str, Any]]) -> None:
-        """Tells the table the addresses of these members and of all Nodes. A Node lists only some of them."""
+        """
+        Updates the table's node addresses from all Nodes and from the daemons' member list.
+
+        The member list is needed because a Node object shows only some of its host's addresses.
+        """
         owners = {text: key[1] for key, item in self._nodes.objects.items() for text in _addresses_of(item)}
         for member in members:
             if not member.get("removed") and member["state"] != "left":
@@ -119,7 +127,7 @@ class Inventory:
             self._allocator.groups_changed(self.state.catalog.group_ranges())
 
     def _group_items(self) -> list[Object]:
-        """The groups in the namespaces that count."""
+        """Returns the ServiceGroups in the namespaces that are allowed to define groups."""
         items = self.groups.objects.items() if self.groups else ()
         return [item for key, item in items if key[0] in self._settings.namespaces]
 
@@ -134,7 +142,7 @@ class Inventory:
         return self._sources.get(name)
 
     def _rebuild(self) -> None:
-        """Makes a new catalog, and has all Services reconciled. Those that have waited longest come first."""
+        """Rebuilds the catalog and requeues all Services, starting with those that have waited longest."""
         table = self.state.table
         names = sorted(name for name, pool in self._pools.tables.items() if pool.get("services"))
         pools = filter(None, map(self._source_of, names))
@@ -153,6 +161,6 @@ class Inventory:
 
 
 def _addresses_of(node: Object) -> list[str]:
-    """The addresses and host names of a Node."""
+    """Returns the addresses and hostnames of a Node."""
     more = node["metadata"]["annotations"].get(MORE_ADDRESSES, "").split(",")
     return [*(entry["address"] for entry in node["status"]["addresses"]), *map(str.strip, more)]

@@ -1,8 +1,12 @@
 """
-Lets the controller assign an address alone while the daemon that owns it is down.
+Lets the controller assign an address to a Service while the daemon that owns the address is down.
 
-The address is written to a ledger in the API server, where daemons look before they serve any other client
-from a pool for Services. See `weaveipam.kube.service_ledger`, and `docs/design/safety.md` for the argument.
+The address is written to the *ledger*, a ConfigMap that daemons check before they serve any other client from
+a pool for Services. Each daemon promises to do so by writing a *pledge* with the ranges of those pools. An
+address is *exclusive* to the controller if every daemon has pledged it and its pool is not shared with other
+clients. Only exclusive addresses are entered, and they stay *unrecorded* until a daemon allocates them.
+
+`weaveipam.kube.service_ledger` defines the format, and `docs/design/safety.md` explains why this is safe.
 """
 
 from __future__ import annotations
@@ -30,13 +34,13 @@ from weaveipam.kube.informer import Source
 from weaveipam.kube.service_ledger import NAME, PLEDGE, RANGES, UNRECORDED, Ledger, pledge_data, pledge_key
 
 UNRECORDED_MAX = 10_000
-"""Addresses in the ledger. They take at most 400 kB of the 1 MiB that a ConfigMap can hold."""
+"""The maximum number of addresses in the ledger. They take at most 400 kB of a ConfigMap's 1 MiB."""
 MEMBERS_S = 2.0
-"""Seconds for which a list of the members is reused, so that many Services need only one request."""
+"""Seconds for which the member list is cached, so that one request serves many Services."""
 
 
 class ServiceLedger:
-    """Reads and writes the ledger. A write raises `ConflictError` if anybody has changed it meanwhile."""
+    """Reads and writes the ledger. A write raises `ConflictError` if the ledger was changed concurrently."""
 
     def __init__(self, controller: Controller) -> None:
         self._manager = manager = controller.manager
@@ -44,10 +48,10 @@ class ServiceLedger:
         self._objects = controller.informer(source, optional=True)
         self._writing = asyncio.Lock()
         self._required: Collection[str] = ()
-        """The keys of the pledges that are needed: those of all members and owners, when last read."""
+        """The keys of the required pledges: one for each member and address owner, as last read."""
         self._required_at = -math.inf
         self._unknown: set[str] = set()
-        """The keys that `forget_members` found unneeded at its last call."""
+        """The pledge keys that belonged to no known identity at the last call of `forget_members`."""
 
     @property
     def _item(self) -> Object:
@@ -55,28 +59,32 @@ class ServiceLedger:
 
     @property
     def unrecorded(self) -> list[AddressRange]:
-        """The addresses that Services have without an allocation at a daemon."""
+        """The addresses that Services use although no daemon has allocated them."""
         return [*map(AddressRange.of, Ledger.of(self._item).unrecorded)]
 
     def exclusive(self) -> AddressSet:
-        """Returns the addresses that no daemon gives to another client, as far as the members are known."""
+        """
+        Returns the addresses that no daemon allocates to other clients, based on the cached members.
+
+        The result is empty if the ledger is full.
+        """
         ledger = Ledger.of(self._item)
         pledges = {ledger.pledged_by(key) for key in self._required}
         if not pledges or ledger.data.get(UNRECORDED, "").count(" ") + 1 >= UNRECORDED_MAX:
             return {}
         shared = (table for name, table in self._manager.pools.tables.items() if ledger.is_shared(name))
         pledged = reduce(common, (address_set(text.split()) for text in pledges))
-        # A pledge can be outdated, and daemons keep other clients only out of the pools for Services.
+        # A pledge can be outdated, and daemons withhold only the pools for Services from other clients.
         pledged = common(pledged, addresses_in(filter(_holds_services, self._tables())))
         return without(pledged, joined(addresses_in(shared), self._manager.pools.held(DEFAULT_NETWORK)))
 
     async def is_exclusive(self, ip: AddressRange) -> bool:
-        """Whether an address is among the `exclusive` ones, with the current members."""
+        """Returns whether an address is exclusive, after refreshing the member list if it is stale."""
         await self._read_members()
         return self._covers(ip)
 
     async def add(self, ip: AddressRange) -> bool:
-        """Enters an address as unrecorded. Returns False if another client might get it."""
+        """Enters an address as unrecorded. Returns False instead if another client might get the address."""
         async with self._writing:
             await self._read_members()
             texts = Ledger.of(self._item).unrecorded
@@ -91,7 +99,11 @@ class ServiceLedger:
     async def prune(
         self, is_done: Callable[[AddressRange], bool], still_leads: Callable[[], Awaitable[bool]]
     ) -> None:
-        """Removes the addresses that are recorded or unused, unless a later leader may have entered them."""
+        """
+        Removes the entries for which `is_done` is true, because the address is now allocated or unused.
+
+        A deposed leader removes nothing, because its successor may have added those entries.
+        """
         async with self._writing:
             item, before = self._item, self.unrecorded
             left = [ip.address for ip in before if not is_done(ip)]
@@ -99,7 +111,7 @@ class ServiceLedger:
                 await self._objects.patch(item, {"data": {UNRECORDED: " ".join(left) or None}})
 
     async def forget_members(self) -> None:
-        """Removes the pledges of identities that were unknown at this call and the last one."""
+        """Removes the pledges of identities that were unknown in both this call and the previous one."""
         async with self._writing:
             if not (data := Ledger.of(self._item).data):
                 return
@@ -117,8 +129,8 @@ class ServiceLedger:
         """
         Removes the addresses of pools that are not for Services from all pledges.
 
-        A daemon may allocate such an address and fail before it has withdrawn its pledge. That pledge must
-        not count again if the pool becomes a pool for Services later.
+        A daemon may allocate such an address and then fail before it has withdrawn its pledge. That stale
+        pledge must not become valid again if the pool is later configured for Services.
         """
         if not self._narrowed(self._item):
             return
@@ -129,7 +141,7 @@ class ServiceLedger:
                 await self._objects.patch(item, {"data": data})
 
     def _narrowed(self, item: Object) -> dict[str, str]:
-        """The entries that replace the pledges with addresses of pools that are not for Services."""
+        """Returns replacement entries for the pledges that cover pools which are not for Services."""
         ledger = Ledger.of(item)
         pledges = {key: ledger.pledged_by(key) for key in ledger.data if key.startswith(PLEDGE)}
         if not any(pledges.values()):
@@ -148,7 +160,7 @@ class ServiceLedger:
         return data
 
     def _tables(self) -> list[Table]:
-        """The pools of the network from which Services get their addresses."""
+        """Returns the pool definitions of the default network, from which Services get their addresses."""
         tables = self._manager.pools.tables.values()
         return [table for table in tables if table.get("network", DEFAULT_NETWORK) == DEFAULT_NETWORK]
 
@@ -160,7 +172,7 @@ class ServiceLedger:
         if now < self._required_at + MEMBERS_S:
             return
         members = [it for it in await daemon.members() if not it["removed"] and it["state"] != "left"]
-        # Only the ring names an earlier identity of a daemon, or a member that gossip has forgotten.
+        # Only the ring lists a daemon's earlier identities, and members that gossip has forgotten.
         runs = await daemon.ring(DEFAULT_NETWORK)
         identities = {(it["name"], it["incarnation"]) for it in members}
         identities.update((run["owner"], run["owner_incarnation"]) for run in runs)
@@ -168,6 +180,6 @@ class ServiceLedger:
 
 
 def _holds_services(table: Table) -> bool:
-    """`Pool.holds_services`, by which the daemons choose the pools that they pledge, for a table."""
+    """Returns whether daemons pledge a pool. This mirrors `Pool.holds_services` for a pool definition."""
     labels = table.get("labels") or {}
     return bool(table.get("services") or labels.get(SERVICES_LABEL)) or OF_SERVICES in labels.items()

@@ -1,4 +1,4 @@
-"""Reads from PureLB's `LBNodeAgent`s which nodes and interfaces announce the addresses of groups."""
+"""Reads PureLB's `LBNodeAgent` resources, which select the nodes and interfaces that announce addresses."""
 
 from __future__ import annotations
 
@@ -16,9 +16,10 @@ AGENTS = Kind("lbnodeagents", "purelb.io", "v2", "LBNodeAgent")
 
 def announcers_of(agents: Iterable[Object]) -> tuple[Announcers, ...]:
     """
-    The announcers in the order in which PureLB tries the agents: those with a selector first, then by name.
+    Returns the announcers for ServiceGroup addresses, or an empty tuple if there are no restrictions.
 
-    Like PureLB, it skips an agent without `local`, or with an invalid selector. Empty: nothing is limited.
+    As in PureLB, agents with a node selector come first, and ties are broken by namespace and name. Agents
+    without a `local` section or with an invalid selector are skipped.
     """
     found = []
     for agent in sorted(agents, key=key_of):
@@ -33,7 +34,12 @@ def announcers_of(agents: Iterable[Object]) -> tuple[Announcers, ...]:
 
 
 def _interfaces(local: Object) -> tuple[str, ...]:
-    """Expressions for whole names. PureLB's matches anywhere in a name. For `default`, all are allowed."""
+    """
+    Returns regular expressions that match whole interface names, or none if any interface is allowed.
+
+    PureLB's pattern matches anywhere in a name, so it is wrapped in `.*`. The value `default` allows all
+    interfaces.
+    """
     pattern = local.get("localInterface") or local.get("localint") or "default"
     if pattern == "default":
         return ()

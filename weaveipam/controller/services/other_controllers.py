@@ -1,8 +1,11 @@
 """
-Services whose status another controller writes too, such as ServiceLB of K3s.  Without I/O.
+Handles Services whose status is also written by another controller, such as ServiceLB in K3s.
 
-The controller writes its addresses back after a growing pause. So two controllers never fight in a tight
-loop, and the Service is right soon after the other one has ended.
+When the other controller replaces our addresses, the Service is *contested*, and this controller restores
+them with exponential backoff. That way the two never fight in a hot loop, and the status is correct again
+soon after the other controller has stopped. The module also builds the events that explain such conflicts.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -21,48 +24,51 @@ from weaveipam.kube.service_status import FOREIGN_STATUS
 REASON = "TwoControllers"
 FIRST_S = 2.0
 LONGEST_S = 300.0
-"""Seconds between two writes of the addresses: the first time, and at most."""
+"""The initial and the maximum backoff between two writes of the addresses, in seconds."""
 CALM_S = 600.0
-"""Seconds for which the addresses must stay, until the other controller counts as gone."""
+"""Seconds for which our addresses must stay in the status before the other controller counts as gone."""
 SHOWN_MAX = 3
-"""How many of the other controller's addresses a message names. K3s writes those of all nodes."""
+"""The maximum number of foreign addresses in a message. K3s writes the addresses of all nodes."""
 _CLEAR = """--subresource status --type merge -p '{"status":{"loadBalancer":null}}'"""
 _ADVICE = "start all K3s servers with --disable=servicelb, or remove MetalLB or kube-vip"
 
 
 class Verdict(NamedTuple):
-    """The next step for a Service with two controllers."""
+    """What to do next about a Service that may be contested."""
 
     message: str = ""
-    """Says that two controllers serve it. Empty: they do not."""
+    """The warning that two controllers serve the Service, or an empty string if it is not contested."""
     pauses: bool = False
-    """Whether the status keeps the addresses of the other controller for now."""
+    """Whether to back off, and leave the other controller's addresses in the status for now."""
     after_s: float | None = None
-    """Seconds until the verdict changes by itself."""
+    """Seconds after which the Service must be judged again even if nothing changes, or None."""
 
 
 @dataclass(slots=True)
 class _Contest:
+    """The backoff state of one contested Service."""
+
     written_at: float
     pause_s: float
     message: str = ""
 
 
 class Contests:
-    """The Services whose addresses were replaced lately."""
+    """Tracks the Services whose addresses another controller has recently replaced."""
 
     def __init__(self) -> None:
         self._contests: dict[Key, _Contest] = {}
 
     def forget(self, key: Key) -> None:
-        """Forgets a Service that is gone, or no longer served."""
+        """Forgets a Service that was deleted or is no longer served."""
         self._contests.pop(key, None)
 
     def accepts(self, service: Service, catalog: Catalog) -> bool:
         """
-        Whether the replaced addresses of a Service are right, because our groups or pools have them.
+        Returns whether to adopt the addresses that another controller has written over ours.
 
-        PureLB or MetalLB has then served it in the meantime. This is accepted unless it keeps happening.
+        If our groups or pools contain them, PureLB or MetalLB has served the Service in the meantime. Its
+        addresses are adopted unless the Service is already contested.
         """
         written = service.without_record()
         new = [ip for ip in written.addresses if ip not in service.addresses]
@@ -73,17 +79,18 @@ class Contests:
         )
 
     def wrote(self, key: Key, now: float) -> None:
-        """Notes that the controller has answered a replacement, by restoring or by accepting."""
+        """Records that our addresses were restored or the new ones adopted, and doubles the backoff."""
         contest = self._contests.setdefault(key, _Contest(now, 0.0))
         contest.written_at, contest.pause_s = now, min(max(2 * contest.pause_s, FIRST_S), LONGEST_S)
 
     def judge(self, service: Service, now: float) -> Verdict:
-        """The verdict for a Service that is served. The time is in seconds."""
+        """Returns the verdict for a Service that this controller serves. `now` is in seconds."""
         contest = self._contests.get(service.key)
-        if contest is None and (said := condition_of(service.item, CONTESTED)):  # by an earlier leader
+        if contest is None and (said := condition_of(service.item, CONTESTED)):  # set by an earlier leader
             contest = self._contests[service.key] = _Contest(now, 0.0, said["message"])
         if service.is_replaced:
-            # A status that is emptied once proves nothing: the API server does so if the type changes.
+            # A status that is cleared once proves nothing, because the API server does that when the
+            # Service's type changes.
             if contest is None and not _foreign(service):
                 return Verdict(after_s=CALM_S)
             contest = self._contests.setdefault(service.key, _Contest(now, 0.0))
@@ -98,7 +105,7 @@ class Contests:
 
 
 def overtaken(service: Service) -> Event:
-    """The event for a Service to which another controller has given addresses while it waited for ours."""
+    """Returns the event for a Service that another controller served while it awaited our addresses."""
     other = f"another controller ({service.writer})" if service.writer else "another controller"
     message = (
         f"{other} has served this Service first, so weaveipam leaves it alone. To change that, {_ADVICE}. "
@@ -109,9 +116,9 @@ def overtaken(service: Service) -> Event:
 
 def foreign_status(service: Service, obstacle: Event | None) -> Event:
     """
-    Explains why a Service keeps addresses that another controller wrote, and how to change that.
+    Returns the event that explains why a Service keeps another controller's addresses, and what to do.
 
-    `obstacle` says why the Service cannot get the addresses that it requests from us, if it requests any.
+    `obstacle` is the reason why the Service cannot get the addresses that it requests from us, or None.
     """
     other = f"another controller ({service.writer})" if service.writer else "another controller"
     cause = f"{other} wrote {_shown(_ingress_texts(service))} into the status"
@@ -127,7 +134,11 @@ def foreign_status(service: Service, obstacle: Event | None) -> Event:
 
 
 def unserved_class(service: Service, catalog: Catalog) -> Event | None:
-    """The event for a Service of another class. None unless it has or asks for one of our addresses."""
+    """
+    Returns the warning for a Service whose load balancer class this controller does not serve.
+
+    The result is None unless the Service has or requests one of our addresses, groups or pools.
+    """
     if service.ingress or service.asked:
         is_ours = any(catalog.home_of(ip, service) for ip in service.addresses or parse_ips(service.asked))
     else:
@@ -140,7 +151,7 @@ def unserved_class(service: Service, catalog: Catalog) -> Event | None:
 
 
 def _foreign(service: Service) -> list[str]:
-    """The addresses and host names in the status that this controller has not given."""
+    """Returns the addresses and hostnames in the status that this controller did not assign."""
     own = {ip.address for ip in service.addresses}
     return [text for text in _ingress_texts(service) if text not in own]
 

@@ -1,8 +1,9 @@
 """
-Finds the Services whose addresses no node announces, although they have a ready endpoint.
+Reports Services that have a ready endpoint, but an address that no node announces.
 
-The daemon on this host knows the choice for the whole cluster, so one request covers all Services. Only
-Services with an outage get a condition: each write to a Service is sent to all nodes.
+The local daemon knows the announcing node of every address in the cluster, so one request covers all
+Services. Only a Service with an outage gets the `NotAnnounced` condition, because every write to a Service is
+sent to all nodes.
 """
 
 from __future__ import annotations
@@ -18,24 +19,26 @@ from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import Condition, condition_of
 
 Entry = Mapping[str, Any]
-"""One of the `addresses` in the daemon's announcements."""
+"""One item of `addresses` in the daemon's list of announcements."""
 
 
 class Outages:
-    """The addresses without a node, as the daemon last reported them."""
+    """Tracks the addresses that no node announces, as last reported by the daemon."""
 
     def __init__(self, changed: Callable[[Key], None]) -> None:
-        """`changed` gets each Service whose condition may have to change."""
+        """`changed` is called with each Service whose condition may need an update."""
         self._changed = changed
         self._entries: dict[str, Entry] | None = None
-        """By address. None: the daemon has not answered yet."""
+        """The entry of each unannounced address, or None if the daemon has not responded yet."""
         self._since: dict[str, float] = {}
+        """The time at which each unannounced address was first reported."""
         self._lasting: set[str] = set()
+        """The addresses that have been unannounced for at least `OUTAGE_S`."""
         self._marked: set[Key] = set()
-        """The Services that have the condition."""
+        """The Services that have the `NotAnnounced` condition."""
 
     def note(self, entries: Sequence[Entry] | None, now: float) -> None:
-        """Takes an answer of the daemon. None: it knows nothing, so all conditions stay as they are."""
+        """Records the daemon's announcements. If they are unknown (None), all conditions stay unchanged."""
         if entries is None:
             self._since = {address: at for address, at in self._since.items() if address in self._lasting}
             return
@@ -49,11 +52,11 @@ class Outages:
                 self._changed(key)
 
     def forget(self, key: Key) -> None:
-        """Forgets a Service that is gone, or no longer served."""
+        """Forgets a Service that was deleted or is no longer served."""
         self._marked.discard(key)
 
     def complete(self, service: Service, plan: ServicePlan) -> None:
-        """Adds the condition and the events of a Service to its plan."""
+        """Adds the outage condition and its events to a Service's plan."""
         said = condition_of(service.item, NOT_ANNOUNCED)
         event = self._event(plan, said)
         if event:
@@ -65,6 +68,7 @@ class Outages:
             plan.notes.append(Event("OutageEnded", f"no longer true: {said['message']}", is_warning=False))
 
     def _event(self, plan: ServicePlan, said: Mapping[str, Any]) -> Event | None:
+        """Returns the event that describes an outage of the planned addresses, or None if there is none."""
         if self._entries is None:  # an earlier leader may have written the condition
             return Event(said["reason"], said["message"]) if said and plan.addresses else None
         entries = list(self._of(plan, self._entries))

@@ -1,4 +1,9 @@
-"""The fields that the controller writes into a Service.  Without I/O."""
+"""
+Builds the merge patches and events that apply a `ServicePlan` to a Service.
+
+The status conditions are authoritative, because users cannot write them. The labels and annotations repeat
+the same facts for PureLB, earlier releases and backups. This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -42,14 +47,14 @@ from weaveipam.kube.service_status import (
 CONDITION = ASSIGNED
 _CONDITIONS = (CONDITION, RECORD, REQUEST_RECORD, ANNOUNCERS, MANAGED_RECORD, CONTESTED, NOT_ANNOUNCED)
 BRAND = "PureLB"
-"""PureLB only recognises addresses with this value, so users can switch back."""
+"""The value of `ALLOCATED_BY`. PureLB recognizes no other value, and users must be able to switch back."""
 _OF_ADDRESSES = (ALLOCATED_BY, ALLOCATED_FROM, ALLOCATED_FOR, POOL_TYPE, SKIP_DAD, ANNOTATION)
 _OF_PURELB_NODES = "purelb.io/announcing"
-"""These annotations name the node of PureLB that announced an address. Nobody updates them any more."""
+"""The prefix of the annotations in which PureLB recorded the announcing node. Nothing updates them now."""
 
 
 def metadata_change(service: Service, plan: ServicePlan) -> Object:
-    """The merge patch for the labels and annotations. It is empty if they are right."""
+    """Returns the merge patch for a Service's labels and annotations. It is empty if they are correct."""
     notes = {
         key: text
         for key, text in service.annotations.items()
@@ -83,11 +88,12 @@ def _annotations(service: Service, plan: ServicePlan) -> dict[str, str]:
 
 
 def _served_request(service: Service, plan: ServicePlan) -> str:
+    """Returns the request digest to store. A waiting Service keeps the old one, so it is planned again."""
     return service.served_request if plan.wait else service.request
 
 
 def _announced(service: Service, plan: ServicePlan) -> list[Announced]:
-    """An address whose group is gone is announced as before."""
+    """Returns how nodes announce each address. An address whose source was deleted keeps its old entry."""
     before = (
         {entry.address: entry for entry in announced_by(service.item)}
         if not all(plan.addresses.values())
@@ -101,9 +107,9 @@ def _announced(service: Service, plan: ServicePlan) -> list[Announced]:
 
 def status_change(service: Service, plan: ServicePlan, *, is_served: bool) -> Object:
     """
-    The merge patch for the status. It is empty if that is right.
+    Returns the merge patch for a Service's status, which is empty if the status is up to date.
 
-    A Service that is no longer served loses our conditions.
+    If the Service is no longer served, the patch removes our conditions.
     """
     change: Object = {}
     texts = [ip.address for ip in plan.addresses]
@@ -123,7 +129,7 @@ def status_change(service: Service, plan: ServicePlan, *, is_served: bool) -> Ob
 
 
 def unannounced_change(service: Service) -> Object:
-    """The merge patch for the status that makes nodes stop announcing a Service. It keeps its addresses."""
+    """Returns the status patch that makes nodes stop announcing a Service, which keeps its addresses."""
     record = condition_of(service.item, RECORD)
     if record.get("status") != "True":
         return {}
@@ -132,7 +138,7 @@ def unannounced_change(service: Service) -> Object:
 
 
 def _conditions(service: Service, plan: ServicePlan) -> Iterator[Condition]:
-    """The conditions of a Service. Users can read them, but cannot change them."""
+    """Yields our conditions for a Service. Users can read conditions, but cannot change them."""
     texts = ", ".join(ip.address for ip in plan.addresses)
     reason, message = plan.wait[:2] if plan.wait else ("Assigned", f"the Service has {texts}")
     yield Condition(CONDITION, plan.wait is None, reason, message)
@@ -159,7 +165,11 @@ def _managed_text(managed: Mapping[str, Sequence[AddressRange]]) -> str | None:
 def managed_change(
     service: Service, managed: Mapping[str, Sequence[AddressRange]], *, finalizer: bool
 ) -> Object:
-    """The merge patch for the metadata that says which managers have addresses for a Service."""
+    """
+    Returns the metadata patch that records which external IPAMs hold addresses for a Service.
+
+    `managed` has the addresses by group name, and `finalizer` is whether the Service needs our finalizer.
+    """
     change: Object = {}
     text = _managed_text(managed)
     if text != service.annotations.get(MANAGED):
@@ -172,17 +182,17 @@ def managed_change(
 
 
 def has_condition(service: Service) -> bool:
-    """Whether the status has our condition."""
+    """Returns whether a Service has our `AddressAssigned` condition, whatever its status."""
     return bool(condition_of(service.item, CONDITION))
 
 
 def was_assigned(service: Service) -> bool:
-    """Whether our condition says that the Service has its addresses. Users cannot remove it."""
+    """Returns whether a Service's `AddressAssigned` condition is true. Users cannot remove this condition."""
     return condition_of(service.item, CONDITION).get("status") == "True"
 
 
 def events(before: Service, plan: ServicePlan) -> Iterator[Event]:
-    """The events for a plan that was carried out. Most reasons are those of PureLB."""
+    """Yields the events for a plan that has been applied. Most reasons are the same as in PureLB."""
     lost = [str(ip) for ip in before.addresses if ip not in plan.addresses]
     if lost and condition_of(before.item, CONDITION).get("reason") != FOREIGN_STATUS:
         yield Event("AddressReleased", f"released {', '.join(lost)}", is_warning=False)
@@ -197,7 +207,7 @@ def events(before: Service, plan: ServicePlan) -> Iterator[Event]:
 
 
 def _warnings(service: Service, plan: ServicePlan) -> Iterator[Event]:
-    """The warnings about settings for other programs."""
+    """Yields warnings about annotations and labels that are meant for other load balancers or proxies."""
     for key in service.unused_annotations(plan.addresses):
         message = (
             f"the Service has {', '.join(map(str, plan.addresses))}, but {key} is "

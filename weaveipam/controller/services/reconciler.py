@@ -72,7 +72,7 @@ class ServiceReconciler:
         self._contests = other_controllers.Contests()
 
     def _latest(self, key: Key) -> Service | None:
-        """The Service in the informer's cache, or None if it was deleted."""
+        """Returns the Service from the informer's cache, or None if it was deleted."""
         item = self._services.objects.get(key)
         if item is None:
             return None
@@ -140,13 +140,13 @@ class ServiceReconciler:
             return DONE
 
     def _is_served(self, service: Service) -> bool:
-        """Whether this controller is responsible for the Service's addresses."""
+        """Returns whether this controller is responsible for the Service's addresses."""
         if not service.is_balancer or "deletionTimestamp" in service.about:
             return False
         return service.class_name in self._classes
 
     def _has_foreign_status(self, service: Service) -> bool:
-        """Whether another controller assigned the Service's addresses, and we cannot adopt them."""
+        """Returns whether another controller assigned the Service's addresses, and we cannot adopt them."""
         if service.is_marked or service.is_replaced or not service.ingress or patches.was_assigned(service):
             return False
         found = homes(service, self._inventory.state_for(service).catalog)
@@ -183,7 +183,7 @@ class ServiceReconciler:
 
     @staticmethod
     def _needs_cleanup(service: Service) -> bool:
-        """Whether a Service that we no longer serve still has our addresses, conditions or finalizer."""
+        """Returns whether a Service that we no longer serve has our addresses, conditions or finalizer."""
         if service.is_balancer:
             is_ending = service.has_finalizer and "deletionTimestamp" in service.about
             return is_ending or service.is_replaced or _is_overtaken(service)
@@ -289,7 +289,7 @@ class ServiceReconciler:
             plan.fail(WaitError("Restoring", message, topics.RETRY, is_warning=False), {})
 
     def _refreshed(self, service: Service) -> Service:
-        """The Service with our own recent patches. If its user has changed it, the outdated one stays."""
+        """Returns the Service with our own recent patches, or the outdated one if a user has changed it."""
         latest = self._latest(service.key)
         if latest and (latest.spec, latest.request) == (service.spec, service.request):
             return latest
@@ -314,7 +314,7 @@ class ServiceReconciler:
     async def _request_from_manager(
         self, service: Service, plan: ServicePlan, offers: Sequence[AddressRange]
     ) -> Service:
-        """Adds addresses from the group's manager to the plan. Raises as `ExternalGroup.allocate`."""
+        """Adds addresses from the group's manager to the plan. Raises as `ExternalGroup.allocate` does."""
         assert plan.ask is not None, "the caller has checked it"
         source, wanted = plan.ask
         external = self._externals[source.name]
@@ -424,7 +424,8 @@ class ServiceReconciler:
     async def _warn_of_sharing_conflicts(self, service: Service, plan: ServicePlan) -> None:
         """Records an event for each conflict with the Services that share an address with this one."""
         events = list(shared_addresses.conflicts(service, self._table))
-        # Only these wait for changes to the address. Waking every sharer would take quadratic time.
+        # Only these Services wait for changes to the address, because waking every Service that shares it
+        # would take quadratic time.
         if events or shared_addresses.wants_local(service):
             plan.topics += [topics.address(ip) for ip in service.addresses]
         events += shared_addresses.local_conflicts(service, self._table)
@@ -461,13 +462,13 @@ class ServiceReconciler:
 
 
 def _result(plan: ServicePlan, after_s: float | None = None) -> Result:
-    """When to reconcile again: after the delay, or on a change that can affect an incomplete plan."""
+    """Returns when to reconcile again: after the delay, or on a change that can affect an incomplete plan."""
     if plan.wait or plan.topics:
         return Result(after_s, [*plan.topics, topics.CATALOG])
     return Result(after_s, ())
 
 
 def _is_overtaken(service: Service) -> bool:
-    """Whether a Service that we no longer serve still has our condition that it awaits an address."""
+    """Returns whether a Service that we no longer serve still has our condition that it awaits an address."""
     waits = patches.has_condition(service) and not patches.was_assigned(service)
     return service.is_balancer and waits and not (service.is_marked or service.has_finalizer)

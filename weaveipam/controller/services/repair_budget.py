@@ -1,8 +1,11 @@
 """
-Limits how often the controller restores its labels, annotations and finalizer on a Service. No I/O.
+Limits how often the controller restores its labels, annotations and finalizer on a Service.
 
-Many operators remove all metadata that they did not write. Nothing depends on ours, because the status has
-the same facts, so the controller gives in instead of fighting.
+Many Kubernetes operators remove all metadata that they did not write. Nothing depends on our metadata,
+because the status contains the same facts, so the controller gives up after a few repairs instead of
+fighting.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ from weaveipam.kube.informer import Key
 
 REPAIRS_MAX = 6
 CALM_S = 3600.0
-"""Seconds after the last repair at which a Service gets a new budget."""
+"""Seconds after its last repair at which a Service's budget is reset."""
 
 
 class RepairBudget:
@@ -19,6 +22,7 @@ class RepairBudget:
 
     def __init__(self) -> None:
         self._repairs: dict[Key, tuple[int, float]] = {}
+        """For each Service, the number of repairs and the time of the last one."""
 
     def spend(self, key: Key, now: float) -> bool:
         """Returns whether one more repair is allowed, and counts it if so."""

@@ -1,4 +1,10 @@
-"""The request and the addresses of a Service.  Only these parts of the object stay in memory."""
+"""
+Reads from a Service object which addresses it requests, and which it has.
+
+A Service requests addresses through our own annotations, or through those of PureLB, MetalLB, Cilium or
+kube-vip. The controller records each assignment in status conditions, which users cannot write, and copies it
+to annotations. `reduced` discards all other fields, so that the informer's cache stays small.
+"""
 
 from __future__ import annotations
 
@@ -19,17 +25,17 @@ _METALLB = ("metallb.io/", "metallb.universe.tf/")
 ADDRESSES = ("weaveipam.io/addresses", "purelb.io/addresses", *(f"{at}loadBalancerIPs" for at in _METALLB))
 GROUP = ("purelb.io/service-group", *(f"{at}address-pool" for at in _METALLB))
 SHARING = tuple(f"{at}allow-shared-ip" for at in ("weaveipam.io/", "purelb.io/", *_METALLB))
-"""Annotations with the same meaning. The first one that a Service has counts."""
+"""Each of these three tuples lists equivalent annotations. The first one that a Service has is used."""
 FOREIGN_ADDRESSES = ("kube-vip.io/loadbalancerIPs", "lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips")
 """
-The annotations of kube-vip and Cilium, which have the lowest priority.
+The address annotations of kube-vip and Cilium, which have the lowest priority.
 
-COMPAT(0.2.0, stored): it ignored them, so they never move a Service that already has an address.
+COMPAT(0.2.0, stored): that release ignored them, so they never move a Service that already has an address.
 """
 _CILIUM = ("lbipam.cilium.io/", "io.cilium/lb-ipam-")
 _CILIUM_SHARING = tuple(f"{at}sharing-key" for at in _CILIUM)
 CROSS_NAMESPACE = tuple(f"{at}sharing-cross-namespace" for at in _CILIUM)
-"""Cilium's sharing key applies only in the Service's namespace, and in those that this annotation lists."""
+"""Cilium's sharing key applies only in the Service's namespace, and in those that these annotations list."""
 POOLS = "weaveipam.io/pools"
 MULTI_POOL = "purelb.io/multi-pool"
 ALLOW_LOCAL = "purelb.io/allow-local"
@@ -40,22 +46,26 @@ ALLOCATED_FROM = "purelb.io/allocated-from"
 POOL_TYPE = "purelb.io/pool-type"
 SKIP_DAD = "purelb.io/skip-ipv6-dad"
 ALLOCATED_FOR = "weaveipam.io/allocated-for"
-"""`Service.request` at the time when the addresses were chosen."""
+"""The annotation that stores the digest `Service.request` from when the addresses were chosen."""
 REQUEST_RECORD = "weaveipam.io/AssignedFor"
-"""A condition with the same digest, because other programs may remove the annotation."""
+"""The condition that stores the same digest, because other controllers may remove the annotation."""
 MANAGED = "weaveipam.io/managed"
-"""JSON: the groups whose managers may have addresses for the Service, each with those that are known."""
+"""
+The annotation that lists the groups whose external IPAMs may hold addresses for the Service.
+
+Its value is a JSON object that maps each group name to the addresses that are known so far.
+"""
 MANAGED_RECORD = "weaveipam.io/Managed"
-"""A condition with the same JSON, for the addresses in the status. Users cannot change or remove it."""
+"""The condition with the same JSON, for the addresses in the status. Users cannot change or remove it."""
 CONTESTED = "weaveipam.io/Contested"
-"""The condition of a Service whose status another controller writes too."""
+"""The condition on a Service whose status is also written by another controller."""
 NOT_ANNOUNCED = "weaveipam.io/NotAnnounced"
-"""The condition of a Service with an address that no node announces."""
+"""The condition on a Service that has an address which no node announces."""
 FINALIZER = "weaveipam.io/release-addresses"
 
 _PREFIXES = ("weaveipam.io/", "purelb.io/", *_METALLB, *_CILIUM, *FOREIGN_ADDRESSES)
 _BY_DHCP = ("0.0.0.0", "::")  # noqa: S104 - no socket
-"""With these, kube-vip takes any address that a DHCP server gives."""
+"""The placeholder addresses that make kube-vip obtain an address through DHCP."""
 _ABOUT = ("namespace", "name", "uid", "resourceVersion")
 _MORE_ABOUT = ("creationTimestamp", "deletionTimestamp", "labels", "finalizers")
 _SPEC = (
@@ -63,12 +73,17 @@ _SPEC = (
     *("externalTrafficPolicy", "selector", "externalIPs"),
 )
 DENIED = "NamespaceDenied", "PoolRestricted"
-"""The reasons for which a Service waits if it may not use a group or pool."""
+"""The condition reasons that mean a Service is not allowed to use a group or pool."""
 _FAMILIES = {"IPv4": Family.V4, "IPv6": Family.V6}
 
 
 def reduced(item: Object) -> Object:
-    """A Service without everything that `Service` does not read. Of other types only the name is left."""
+    """
+    Returns a Service object with only the fields that `Service` reads.
+
+    A Service of another type than LoadBalancer keeps only its identity, unless it has external IPs,
+    conditions, or annotations or a finalizer that concern this controller.
+    """
     about, spec = item["metadata"], item.get("spec") or {}
     notes = {key: text for key, text in (about.get("annotations") or {}).items() if key.startswith(_PREFIXES)}
     traces = notes or (item.get("status") or {}).get("conditions") or FINALIZER in about.get("finalizers", ())
@@ -83,7 +98,7 @@ def reduced(item: Object) -> Object:
 
 
 def _writer(about: Object) -> str:
-    """The program that has written the addresses in the status, as the API server has noted it."""
+    """Returns the field manager that wrote the addresses in the status, according to `managedFields`."""
     for entry in about.get("managedFields") or ():
         if "f:ingress" in (entry.get("fieldsV1") or {}).get("f:status", {}).get("f:loadBalancer", {}):
             return str(entry.get("manager", ""))
@@ -95,12 +110,12 @@ def _only(fields: Mapping[str, Any], keys: Iterable[str]) -> Object:
 
 
 class Service:
-    """One state of a Service."""
+    """A read-only view of one version of a Service object."""
 
     __slots__ = ("about", "addresses", "annotations", "is_replaced", "item", "key", "spec")
 
     def __init__(self, item: Object) -> None:
-        """`item` is a result of `reduced`."""
+        """`item` must be a result of `reduced`."""
         self.item = item
         self.key: Key = key_of(item)
         self.about: Object = item["metadata"]
@@ -111,86 +126,86 @@ class Service:
             parse_ips(entry.address for entry in service_status.recorded(item)) if self.is_balancer else ()
         )
         self.is_replaced = bool(given) and (set(given) != set(written) or len(written) != len(self.ingress))
-        """Whether the status has other addresses than this controller has given."""
+        """Whether the addresses in the status differ from those that this controller assigned."""
         self.addresses = given if self.is_replaced else written
-        """Those that this controller has given, or else those in the status."""
+        """The addresses that this controller assigned, or those in the status if it has assigned none."""
 
     @property
     def written(self) -> tuple[AddressRange, ...]:
-        """The addresses in the status."""
+        """The addresses in `status.loadBalancer`, regardless of which controller wrote them."""
         return parse_ips(entry.get("ip", "") for entry in self.ingress)
 
     @property
     def writer(self) -> str:
-        """The name of the program that has written them. Empty: not known."""
+        """The field manager that wrote `status.loadBalancer`, or an empty string if it is unknown."""
         return str(self.item.get("writer", ""))
 
     def without_record(self) -> Service:
-        """The same Service, as if the addresses in its status had come from another controller."""
+        """Returns a copy without our `AnnounceAs` condition, as if another controller had served it."""
         status = self.item["status"]
         conditions = [each for each in status["conditions"] if each["type"] != service_status.RECORD]
         return Service({**self.item, "status": {**status, "conditions": conditions}})
 
     def without_addresses(self) -> Service:
-        """The same Service with an empty `status.loadBalancer`."""
+        """Returns a copy with an empty `status.loadBalancer`."""
         return Service({**self.item, "status": {**self.item["status"], "loadBalancer": {}}})
 
     @property
     def name(self) -> str:
-        """`NAMESPACE/NAME`."""
+        """The qualified name, `NAMESPACE/NAME`."""
         return "/".join(self.key)
 
     @property
     def ingress(self) -> Sequence[Mapping[str, Any]]:
-        """`status.loadBalancer.ingress`."""
+        """The entries of `status.loadBalancer.ingress`."""
         return ((self.item.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ()
 
     @property
     def is_balancer(self) -> bool:
-        """Whether it has the type LoadBalancer."""
+        """Whether the Service is of type LoadBalancer."""
         return self.spec.get("type") == "LoadBalancer"
 
     @property
     def class_name(self) -> str:
-        """Its `loadBalancerClass`. Empty: it has none."""
+        """The `loadBalancerClass`, or an empty string if the Service has none."""
         return str(self.spec.get("loadBalancerClass", ""))
 
     @property
     def is_marked(self) -> bool:
-        """Whether a controller of weaveipam or PureLB has given it addresses."""
+        """Whether a condition or annotation shows that weaveipam or PureLB has assigned addresses."""
         if condition_of(self.item, service_status.RECORD):
             return True
         return any(key in self.annotations for key in (ALLOCATED_BY, service_status.ANNOTATION, MANAGED))
 
     @property
     def is_announced(self) -> bool:
-        """Whether this controller has given it addresses, and still serves its class."""
+        """Whether this controller has assigned the Service's addresses, and still serves its class."""
         return condition_of(self.item, service_status.RECORD).get("status") == "True"
 
     @property
     def has_finalizer(self) -> bool:
-        """Whether its deletion waits for this controller."""
+        """Whether the Service has our finalizer, so that its deletion waits for this controller."""
         return FINALIZER in self.about.get("finalizers", ())
 
     @property
     def families(self) -> tuple[Family, ...]:
-        """In their order. Old API servers name none."""
+        """The IP families in `spec.ipFamilies`, in order. Old API servers leave the field empty."""
         return tuple(_FAMILIES[name] for name in self.spec.get("ipFamilies", ()) if name in _FAMILIES)
 
     @property
     def any_family(self) -> tuple[Family, Family]:
-        """The order in which families are tried without `families`: that of the cluster IP, or IPv6 first."""
+        """The order in which to try IP families if `families` is empty: the cluster IP's, or IPv6, first."""
         return (Family.V4, Family.V6) if "." in self.spec.get("clusterIP", "") else (Family.V6, Family.V4)
 
     @property
     def ports(self) -> Sequence[str]:
-        """Such as `80/TCP`."""
+        """The ports with their protocols, such as `80/TCP`."""
         ports: Sequence[str] = self.spec.get("ports", ())
         return ports
 
     @property
     def asked(self) -> list[str]:
-        """The addresses that it asks for, as the user wrote them."""
+        """The specific addresses that the Service requests, as the user wrote them."""
         foreign = _separated(self._first(FOREIGN_ADDRESSES))
         return self._asked_of_us or [text for text in foreign if text not in _BY_DHCP]
 
@@ -200,13 +215,17 @@ class Service:
 
     @property
     def requested(self) -> tuple[AddressRange, ...]:
-        """The addresses that no Service may get automatically: its `externalIPs`, and those it asks for."""
+        """The addresses that other Services must not get automatically: `externalIPs` and requested ones."""
         asked = self.asked if self._may_hold else ()
         return parse_ips([*self.spec.get("externalIPs", ()), *asked])
 
     @property
     def previous(self) -> tuple[AddressRange, ...]:
-        """The addresses that it had before it was restored without its status. Users can forge them."""
+        """
+        The addresses that the Service had before it was restored from a backup without its status.
+
+        They come from an annotation, so users can forge them.
+        """
         if self.addresses or self.asked or not self.is_balancer:
             return ()
         try:
@@ -217,18 +236,18 @@ class Service:
 
     @property
     def remembered(self) -> tuple[AddressRange, ...]:
-        """Those of `previous` that are held for it."""
+        """The `previous` addresses that are held for the Service, so that it can get them back."""
         return self.previous if self._may_hold else ()
 
     @property
     def _may_hold(self) -> bool:
-        """A Service must not block the addresses of a pool that has rejected it."""
+        """Whether addresses are held for the Service. One that a pool has rejected must not block any."""
         return (
             self.is_balancer and condition_of(self.item, service_status.ASSIGNED).get("reason") not in DENIED
         )
 
     def unused_annotations(self, ips: Collection[AddressRange]) -> list[str]:
-        """Those of `FOREIGN_ADDRESSES` that name something other than these addresses."""
+        """Returns the kube-vip and Cilium annotations that request anything other than these addresses."""
         return [
             key
             for key in FOREIGN_ADDRESSES
@@ -239,39 +258,39 @@ class Service:
 
     @property
     def asks_in_spec(self) -> bool:
-        """Whether `asked` comes from the deprecated field."""
+        """Whether the requested address comes from the deprecated field `spec.loadBalancerIP`."""
         return "loadBalancerIP" in self.spec and not self._first(ADDRESSES)
 
     @property
     def names(self) -> list[str]:
-        """The group, or the pools, that it names."""
+        """The name of the group, or the names of the pools, that the Service's annotations specify."""
         return [group] if (group := self._first(GROUP)) else _separated(self.annotations.get(POOLS, ""))
 
     @property
     def names_group(self) -> bool:
-        """Whether `names` has the name of a group."""
+        """Whether `names` comes from a group annotation rather than the pools annotation."""
         return bool(self._first(GROUP))
 
     @property
     def sharing_key(self) -> str:
-        """Empty: it shares no address."""
+        """The key that lets Services share an address, or an empty string if the Service has none."""
         return self._first(SHARING) or self._first(_CILIUM_SHARING)
 
     @property
     def sharing_namespaces(self) -> list[str]:
-        """The namespaces whose Services may share its address. `*` stands for all."""
+        """The namespaces whose Services may share this Service's address. `*` means all namespaces."""
         if self._first(SHARING):
             return ["*"]
         return [self.key[0], *_separated(self._first(CROSS_NAMESPACE))]
 
     def switch(self, annotation: str) -> bool | None:
-        """Whether an annotation is `true`. None: it is not there."""
+        """Returns whether a Boolean annotation is `true`, or None if it is not set."""
         text = self.annotations.get(annotation, "").strip().lower()
         return text == "true" if text else None
 
     @property
     def request(self) -> str:
-        """A digest of the annotations that choose addresses."""
+        """A digest of the annotations that determine the addresses, used to detect changes to them."""
         return self._digest(self.sharing_key)
 
     def _digest(self, sharing_key: str) -> str:
@@ -280,23 +299,28 @@ class Service:
 
     @property
     def served_request(self) -> str:
-        """`request` at the time when its addresses were chosen; the present one if that is unknown."""
+        """The value of `request` when the addresses were chosen, or the current value if that is unknown."""
         if recorded := condition_of(self.item, REQUEST_RECORD):
             return str(recorded["message"])
         annotated = self.annotations.get(ALLOCATED_FOR)
-        # COMPAT(0.3.0, stored): its digest lacks Cilium's sharing key, and an upgrade must move no Service.
+        # COMPAT(0.3.0, stored): that release's digest omits Cilium's sharing key, and an upgrade must not
+        # move any Service.
         if annotated is None or annotated == self._digest(self._first(SHARING)):
             return self.request
         return annotated
 
     @property
     def asks_anew(self) -> bool:
-        """Whether its user has asked for something else since it got its addresses."""
+        """Whether the request has changed since the addresses were assigned, or re-evaluation is forced."""
         return bool(self.switch(RE_EVALUATE)) or self.served_request != self.request
 
     @property
     def managed(self) -> dict[str, tuple[AddressRange, ...]]:
-        """The managers that may have addresses for it, by `MANAGED` and by its record in the status."""
+        """
+        The addresses that external IPAMs may hold for the Service, by group name.
+
+        This combines the `MANAGED` annotation with the corresponding condition.
+        """
         groups = _groups_in(self.annotations.get(MANAGED, "{}"))
         for name, ips in self._recorded_managers.items():
             groups[name] = tuple(dict.fromkeys((*groups.get(name, ()), *ips)))
@@ -304,15 +328,16 @@ class Service:
 
     @property
     def has_lost_managed(self) -> bool:
-        """Whether `MANAGED` lacks something that the status has, as after `kubectl replace`."""
+        """Whether the `MANAGED` annotation lacks entries of the condition, as after `kubectl replace`."""
         return self.managed != _groups_in(self.annotations.get(MANAGED, "{}"))
 
     @property
     def managers(self) -> dict[AddressRange, str]:
         """
-        For the addresses in the status that come from a manager, the name of its group.
+        For each of the Service's addresses that came from an external IPAM, the name of its group.
 
-        COMPAT(0.1.0, stored): users can write `MANAGED`, so it only counts for addresses without a record.
+        COMPAT(0.1.0, stored): users can write the `MANAGED` annotation, so it is trusted only for addresses
+        that the `AnnounceAs` condition does not record.
         """
         found = {ip: name for name, ips in self._recorded_managers.items() for ip in ips}
         if marks := _groups_in(self.annotations.get(MANAGED, "{}")):
@@ -322,7 +347,7 @@ class Service:
 
     @property
     def has_home_record(self) -> bool:
-        """Whether the status says that a group or pool has given its addresses."""
+        """Whether the `AnnounceAs` condition shows that the addresses came from a known group or pool."""
         return any(entry.subnet or entry.mode != "auto" for entry in service_status.recorded(self.item))
 
     @property
@@ -330,11 +355,12 @@ class Service:
         return _groups_in(condition_of(self.item, MANAGED_RECORD).get("message", "{}"))
 
     def _first(self, keys: Iterable[str]) -> str:
+        """Returns the value of the first of these annotations that is set, or an empty string."""
         return next((text for key in keys if (text := self.annotations.get(key, "").strip())), "")
 
 
 def parse_ips(texts: Iterable[str]) -> tuple[AddressRange, ...]:
-    """The texts that are addresses, each once."""
+    """Parses addresses, and drops duplicates and strings that are not valid addresses."""
     found: dict[AddressRange, None] = {}
     for text in texts:
         with suppress(ValueError):
@@ -343,10 +369,11 @@ def parse_ips(texts: Iterable[str]) -> tuple[AddressRange, ...]:
 
 
 def _groups_in(text: str) -> dict[str, tuple[AddressRange, ...]]:
+    """Parses the JSON format of `MANAGED` into the addresses of each group."""
     try:
         return {group: parse_ips(texts) for group, texts in json.loads(text).items()}
     except (ValueError, TypeError, AttributeError, RecursionError):
-        return {}  # somebody has changed it
+        return {}  # a user has corrupted the annotation
 
 
 def _separated(text: str) -> list[str]:

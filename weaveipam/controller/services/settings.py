@@ -1,4 +1,4 @@
-"""Reads the ConfigMap of `deploy/services`, and finds the kinds of PureLB that are installed."""
+"""Reads the Service controller's settings from its ConfigMap, and detects which PureLB CRDs are installed."""
 
 from __future__ import annotations
 
@@ -20,20 +20,24 @@ VERSIONS = ("v2", "v1")
 
 
 class ServiceSettings(NamedTuple):
-    """The controller of Services starts anew when one of these changes."""
+    """The settings of the Service controller, which restarts whenever one of them changes."""
 
     groups: Kind | None
-    """In the version to use. None: the definition is not installed."""
+    """The ServiceGroup kind in the API version to use, or None if its CRD is not installed."""
     namespaces: tuple[str, ...]
-    """Those whose groups count."""
+    """The namespaces that are allowed to define ServiceGroups."""
     classes: frozenset[str]
-    """As `served_classes` returns them."""
+    """The load balancer classes to serve. An empty string stands for Services without a class."""
     announcers: tuple[Announcers, ...]
-    """Of the groups."""
+    """The nodes and interfaces that may announce the addresses of ServiceGroups."""
 
 
 async def read_settings(client: Client, namespace: str) -> ServiceSettings | None:
-    """The settings in the controller's namespace. None: the ConfigMap is missing, or may not be read."""
+    """
+    Returns the settings from the controller's namespace.
+
+    The result is None if the ConfigMap does not exist, or the controller has no permission to read it.
+    """
     try:
         data = (await client.get(CONFIG_MAPS, SETTINGS, namespace)).get("data") or {}
     except (ForbiddenError, NotFoundError):
@@ -48,7 +52,7 @@ async def read_settings(client: Client, namespace: str) -> ServiceSettings | Non
     found = await installed_kinds(client, {GROUPS: VERSIONS, AGENTS: VERSIONS})
     agents: Sequence[Object] = ()
     if GROUPS in found and AGENTS in found:
-        with suppress(ForbiddenError, NotFoundError):  # Services are served without them
+        with suppress(ForbiddenError, NotFoundError):  # Services can be served without LBNodeAgents
             agents = (await client.listing(found[AGENTS])).items
     announcers = announcers_of(agent for agent in agents if agent["metadata"].get("namespace") in namespaces)
     return ServiceSettings(found.get(GROUPS), namespaces, served_classes(data), announcers)

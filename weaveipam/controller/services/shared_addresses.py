@@ -1,4 +1,12 @@
-"""The rules for Services that have the same address.  Without I/O."""
+"""
+The rules under which several Services can share one address.
+
+Services can share an address if they have the same *sharing key* (the `allow-shared-ip` annotation), use
+different ports, and allow each other's namespaces. Services that have the same address without a common
+sharing key are a duplicate IP, and all but one of them must give the address up.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -15,14 +23,14 @@ from weaveipam.kube.events import Event
 
 
 def others(service: Service, ip: AddressRange, table: AddressTable) -> Iterator[Service]:
-    """The other Services that have an address."""
+    """Returns the other Services that use an address."""
     return (other for other in table.users(ip).values() if other.key != service.key)
 
 
 def bound(
     service: Service, family: Family, sources: Sequence[AddressSource], table: AddressTable
 ) -> list[AddressRange]:
-    """The addresses in some sources that other Services have with this sharing key and other ports."""
+    """Returns the addresses in these sources that a Service can share through its sharing key, sorted."""
     key = service.sharing_key
     return sorted(
         ip
@@ -38,9 +46,10 @@ def bound_by_manager(
     service: Service, families: Sequence[Family], group: AddressSource, table: AddressTable
 ) -> list[AddressRange]:
     """
-    As `bound`, for a group with a manager: at most one address of each family.
+    Returns the addresses from an external IPAM that a Service should share, at most one per IP family.
 
-    A gRPC server knows no ports. It would give the address of the key again, so that address always counts.
+    A gRPC server does not know about ports, and would return the sharing key's address again. For such a
+    group, that address is therefore included even if the Service's ports conflict.
     """
     found = {
         ip.family: ip
@@ -52,7 +61,7 @@ def bound_by_manager(
 
 
 def _can_join(service: Service, ip: AddressRange, table: AddressTable) -> bool:
-    """Whether the ports and namespaces of the Services with an address leave room for this one."""
+    """Returns whether a Service's ports and namespace are compatible with all other users of an address."""
     ports = set(service.ports)
     return all(
         ports.isdisjoint(other.ports) and _may_cross(service, other) for other in others(service, ip, table)
@@ -60,6 +69,7 @@ def _can_join(service: Service, ip: AddressRange, table: AddressTable) -> bool:
 
 
 def _may_cross(first: Service, second: Service) -> bool:
+    """Returns whether each of two Services allows sharing with the other's namespace."""
     return all(
         {"*", guest.key[0]}.intersection(host.sharing_namespaces)
         for host, guest in ((first, second), (second, first))
@@ -67,14 +77,14 @@ def _may_cross(first: Service, second: Service) -> bool:
 
 
 def check(service: Service, ip: AddressRange, table: AddressTable) -> None:
-    """Raises WaitError if another Service has an address, and this one cannot have it, too."""
+    """Raises `WaitError` if another Service uses an address and cannot share it with this Service."""
     for other in others(service, ip, table):
         if error := _obstacle(service, other, ip):
             raise error
 
 
 def _obstacle(service: Service, other: Service, ip: AddressRange) -> WaitError | None:
-    """Why a Service cannot share the address of another one; None if it can."""
+    """Returns the reason why a Service cannot share another Service's address, or None if it can."""
     if not service.sharing_key or other.sharing_key != service.sharing_key:
         message = (
             f"Service {other.name} has {ip}. Ask for another address, "
@@ -93,27 +103,28 @@ def _obstacle(service: Service, other: Service, ip: AddressRange) -> WaitError |
 
 
 def blockers(service: Service, ip: AddressRange, table: AddressTable) -> list[Service]:
-    """The other Services that have an address, and cannot share it with this one."""
+    """Returns the other Services that use an address and cannot share it with this Service."""
     return [other for other in others(service, ip, table) if _obstacle(service, other, ip)]
 
 
 def must_leave(service: Service, ip: AddressRange, table: AddressTable) -> bool:
-    """Whether a Service must give up an address in its status, because it is a duplicate IP."""
+    """Returns whether a Service must give up an address in its status because it is a duplicate IP."""
     return any(_yields_to(service, other, ip, table) for other in others(service, ip, table))
 
 
 def displaced_by(service: Service, table: AddressTable) -> Iterator[Service]:
-    """The other Services that must give up an address because this Service has it."""
+    """Yields the other Services that must give up an address because this Service has it."""
     for ip in service.addresses:
         yield from (other for other in others(service, ip, table) if _yields_to(other, service, ip, table))
 
 
 def _yields_to(service: Service, other: Service, ip: AddressRange, table: AddressTable) -> bool:
     """
-    Whether both Services have an address without a common sharing key, and `other` is the one that keeps it.
+    Returns whether both Services have an address without a common sharing key, and `other` keeps it.
 
-    This depends only on their present state, not on who changed last. So it also resolves duplicates that
-    come from a race, such as a key that changes while another Service joins, or a former leader's late write.
+    The result depends only on their current state, not on which of them changed last. It therefore also
+    resolves duplicates that come from a race, such as a sharing key that changes while another Service joins,
+    or a former leader's late write.
     """
     if not other.is_marked or ip not in other.addresses or ip not in service.addresses:
         return False
@@ -128,7 +139,7 @@ def _yields_to(service: Service, other: Service, ip: AddressRange, table: Addres
 
 
 def conflicts(service: Service, table: AddressTable) -> Iterator[Event]:
-    """A warning for each address that a Service keeps, although it may not share it."""
+    """Yields a warning for each address that a Service keeps even though it violates the sharing rules."""
     for ip in service.addresses:
         try:
             check(service, ip, table)
@@ -137,12 +148,16 @@ def conflicts(service: Service, table: AddressTable) -> Iterator[Event]:
 
 
 def wants_local(service: Service) -> bool:
-    """Whether a Service has `externalTrafficPolicy: Local`, and is warned if sharing endangers it."""
+    """Returns whether a Service shares with `externalTrafficPolicy: Local` and has not muted the warning."""
     return _is_local(service) and bool(service.sharing_key) and ALLOW_LOCAL not in service.annotations
 
 
 def local_conflicts(service: Service, table: AddressTable) -> Iterator[Event]:
-    """A warning if the node that answers for a shared address may have no pod of a Service that needs one."""
+    """
+    Yields a warning if Services with `externalTrafficPolicy: Local` and different pods share an address.
+
+    Only one node announces the address, and that node may have no pod of one of the Services.
+    """
     competing = (
         other
         for ip in (service.addresses if wants_local(service) else ())

@@ -1,4 +1,9 @@
-"""The sources of addresses for Services: ServiceGroups, and the pools of the cluster."""
+"""
+Converts ServiceGroups and the cluster's pools into one representation, the `AddressSource`.
+
+A ServiceGroup (a *group*) is a PureLB resource that either lists address ranges or refers to an external
+IPAM. Each range of a source has its own list of free addresses, which `address_table` keeps up to date.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +21,13 @@ from weaveipam.kube.client import Object
 from weaveipam.kube.service_status import Announced, Announcers, Mode
 
 KINDS = ("local", "remote", "external", "netbox")
-"""A group is exactly one of these."""
+"""The types of ServiceGroup. A group's spec must have exactly one of these fields."""
 SOCKET = "/var/run/purelb/ipam.sock"
+"""The default Unix socket of an external IPAM's gRPC server."""
 
 
 class Subrange:
-    """One range of a source."""
+    """One address range of a source, with its free list."""
 
     def __init__(
         self,
@@ -34,15 +40,16 @@ class Subrange:
         kept: tuple[Range, ...] = (),
     ) -> None:
         """
-        All addresses are free.
+        Initially all addresses are free.
 
         Args:
-            family: Of the addresses.
-            ranges: Sorted and disjoint.
-            text: For people.
-            subnet: As in `Announced`.
-            length: As in `Announced`.
-            kept: Addresses that a Service only gets if it asks for them.
+            family: The IP family of the addresses.
+            ranges: The usable parts of the range, sorted and disjoint.
+            text: The range as it appears in messages and in the group's status.
+            subnet: The CIDR of the network that the range belongs to, or an empty string if it is unknown.
+            length: The prefix length with which nodes add an address to an interface, or None for the
+                default.
+            kept: The reserved addresses, which are never chosen automatically.
         """
         self.family = family
         self.ranges = ranges
@@ -53,27 +60,27 @@ class Subrange:
             [Span(family, ranges, family.bits)], kept=[AddressRange(family, each) for each in kept]
         )
         self.used = 0
-        """How many addresses Services have."""
+        """The number of addresses in the range that Services use."""
 
     def __contains__(self, ip: AddressRange) -> bool:
         return ip.family is self.family and bool(meeting(self.ranges, ip.addresses))
 
 
 class NetBoxTenant(NamedTuple):
-    """The reserved addresses of a tenant in NetBox."""
+    """The settings of a group that allocates from the reserved addresses of a NetBox tenant."""
 
     url: str
     tenant: str
     namespace: str
-    """Of the group, and of the Secret with the token."""
+    """The namespace of the group, which also contains the Secret with the API token."""
     vrf: str | None = None
-    """Its name. Empty: the global table. None: all."""
+    """The name of the VRF. An empty string means the global table, and None means all VRFs."""
     custom_fields: str = "{}"
-    """As JSON, so that the settings can be a key."""
+    """The NetBox custom fields, encoded as JSON so that the settings are hashable."""
 
 
 class GrpcPool(NamedTuple):
-    """A pool of a gRPC server."""
+    """The settings of a group that allocates from a pool of an external gRPC server."""
 
     socket: str
     pool: str
@@ -82,43 +89,48 @@ class GrpcPool(NamedTuple):
 
 @dataclass(eq=False, slots=True, kw_only=True)
 class AddressSource:
-    """A group or a pool."""
+    """A ServiceGroup or a pool from which Services get addresses."""
 
     kind: Literal["group", "pool"]
     name: str
     mode: Mode
     subranges: tuple[Subrange, ...] = ()
-    """In the order in which they are used up. It is empty if a manager decides."""
+    """The ranges in the order in which they are used. Empty if the group has an external IPAM."""
     manager: NetBoxTenant | GrpcPool | None = None
+    """The external IPAM that supplies the addresses, if any."""
     length: int | None = None
-    """As in `Announced`, for the addresses of a manager."""
+    """The prefix length with which nodes add an external IPAM's address, or None for the default."""
     skips_dad: bool = False
+    """Whether nodes skip IPv6 duplicate address detection."""
     is_multi: bool = False
-    """Whether a Service gets one address of each range."""
+    """Whether a Service gets one address from each range (`multiPool`)."""
     is_balanced: bool = False
+    """Whether the range with the fewest used addresses is tried first (`balancePools`)."""
     is_disabled: bool = False
     is_restricted: bool = False
+    """Whether the selectors also apply to Services that request the pool explicitly."""
     namespaces: tuple[str, ...] = ()
     enforces: bool = False
+    """Whether the group sets `enforceNamespaces`."""
     is_namespace_default: bool = False
     selectors: tuple[str, str] = field(default=("", ""))
-    """For the labels of namespaces, and for those of Services."""
+    """A pool's label selectors: the first for namespaces, and the second for Services."""
     announcers: tuple[Announcers, ...] = ()
-    """Of a group. The daemons know those of pools."""
+    """The nodes and interfaces that may announce a group's addresses. For pools, the daemons know them."""
     preallocated: Mapping[AddressRange, str] = field(default_factory=dict)
-    """The Service for which each of these addresses is kept, as `NAMESPACE/NAME`."""
+    """The Service for which each preallocated address is reserved, as `NAMESPACE/NAME`."""
     draining: AddressSet = field(default_factory=dict)
-    """The addresses that leave the pool as soon as they are all free."""
+    """The addresses that will be removed from the pool as soon as all of them are free."""
 
     def __str__(self) -> str:
         return f"{self.kind} {self.name}"
 
     def subrange_of(self, ip: AddressRange) -> Subrange | None:
-        """The first range that has an address."""
+        """Returns the first range that contains an address, or None."""
         return next((subrange for subrange in self.subranges if ip in subrange), None)
 
     def announced(self, ip: AddressRange) -> Announced:
-        """How nodes announce one of its addresses."""
+        """Returns the entry that tells nodes how to announce one of this source's addresses."""
         subrange = self.subrange_of(ip)
         length = subrange.length if subrange else self.length
         return Announced(
@@ -131,7 +143,7 @@ class AddressSource:
 
 
 def of_pool(pool: Pool, draining: AddressSet | None = None) -> AddressSource:
-    """The source of a pool of the cluster. `draining` is as in `AddressSource`."""
+    """Converts a pool into a source. `draining` has the addresses that are being removed from the pool."""
     subranges = []
     for entry in pool.ranges:
         family, text = entry.family, format_range(entry.family, entry.range)
@@ -140,7 +152,7 @@ def of_pool(pool: Pool, draining: AddressSet | None = None) -> AddressSource:
         if entry.gateway is not None:
             usable = subtract(usable, (Range(entry.gateway, entry.gateway + 1),))
         first = AddressRange(family, entry.range).address
-        # The length of a CIDR only says how large the pool is.
+        # If the range is a whole CIDR, its prefix length gives only the pool's size, not the subnet.
         is_known = 1 << (family.bits - entry.prefix_length) > entry.range.size
         subnet = str(ipaddress.ip_network(f"{first}/{entry.prefix_length}", strict=False)) if is_known else ""
         subranges.append(Subrange(family, usable, text=text, subnet=subnet, kept=(*entry.reserved, *named)))
@@ -161,10 +173,10 @@ def of_pool(pool: Pool, draining: AddressSet | None = None) -> AddressSource:
 
 def of_group(item: Object) -> AddressSource:
     """
-    The source of a ServiceGroup of either version.
+    Converts a ServiceGroup of either API version into a source.
 
     Raises:
-        ValueError: says what is wrong with it.
+        ValueError: the group is invalid. The message explains why.
     """
     spec, about = item.get("spec") or {}, item["metadata"]
     kinds = [kind for kind in KINDS if spec.get(kind) is not None]
@@ -201,7 +213,7 @@ def of_group(item: Object) -> AddressSource:
 
 
 def _subranges(kind: str, settings: Mapping[str, Any], mode: Mode) -> Iterator[Subrange]:
-    """For each family the list, and then the single pool. The oldest form comes last."""
+    """Yields a group's ranges: `v4pools`, `v4pool`, `v6pools`, `v6pool`, and last the legacy `pool` field."""
     entries = [
         (f"{kind}.v{family:d}pool", family, entry)
         for family in Family
@@ -235,7 +247,7 @@ def _subrange(entry: Mapping[str, Any], expected: Family | None, mode: Mode) -> 
 
 
 def _range(text: str) -> tuple[Family, Range]:
-    """As `parse_range`. A CIDR with host bits begins at the address that is written."""
+    """Parses a range as `parse_range` does, but a CIDR with host bits starts at the address as written."""
     if "/" not in text:
         return parse_range(text.replace(" ", ""))
     family, start = parse_address(text.partition("/")[0])
@@ -243,6 +255,7 @@ def _range(text: str) -> tuple[Family, Range]:
 
 
 def _length(aggregation: str | None, bits: int) -> int | None:
+    """Parses a group's `aggregation` into a prefix length, or None for the default."""
     text = (aggregation or "").strip()
     if text.lower() in {"", "default"}:
         return None

@@ -1,4 +1,9 @@
-"""The topics that Services wait for."""
+"""
+The work queue topics that a Service can wait for.
+
+A Service that cannot be served now does not poll. Its reconciliation returns the topics that could change the
+outcome, and the queue reconciles it again when one of them is woken.
+"""
 
 from __future__ import annotations
 
@@ -8,28 +13,28 @@ from weaveipam.controller.services.sources import AddressSource, Subrange
 from weaveipam.kube.workqueue import Topic
 
 CATALOG = Topic("catalog")
-"""A group or pool has changed. Every Service that waits has this topic too."""
+"""Woken when a group or pool changes. Every waiting Service also waits for this topic."""
 NODES = Topic("nodes")
-"""The addresses of the ready nodes have changed."""
+"""Woken when the addresses of the ready nodes change."""
 RETRY = Topic("retry")
-"""Some seconds have passed. The first Service of each topic with `in_turn` is woken at the same time."""
+"""Woken every few seconds. The first Service that waits for each `in_turn` topic is woken with it."""
 
 
 def free(source: AddressSource, family: Family, subrange: Subrange | None = None) -> Topic:
-    """An address of a source is free, or of one of its ranges."""
+    """Returns the topic that is woken when an address becomes free in a source, or in one of its ranges."""
     return Topic("free", (str(source), family, subrange and subrange.text), in_turn=True)
 
 
 def address(ip: AddressRange) -> Topic:
-    """The Services with an address have changed, or their ports."""
+    """Returns the topic that is woken when the users of an address, or their ports, change."""
     return Topic("address", ip)
 
 
 def sharing(key: str) -> Topic:
-    """The Services with a sharing key have changed."""
+    """Returns the topic that is woken when the Services with a sharing key change."""
     return Topic("sharing", key)
 
 
 def namespace(name: str) -> Topic:
-    """The labels of a namespace have changed."""
+    """Returns the topic that is woken when the labels of a namespace change."""
     return Topic("namespace", name)

@@ -1,7 +1,11 @@
 """
-Messages for operators about daemons that do not answer: which node it is, and each way out.
+Builds the events that tell operators which daemons are unreachable, and what they can do about it.
 
-This module has no I/O.  Commands work as they are printed, from any machine with `kubectl`.
+The advice depends on the daemon's Node. If its kubelet is running, the daemon needs repair. Otherwise the
+operator must check the host, and then either restart it or confirm that it is down. The suggested commands
+work as printed on any machine with `kubectl`.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -24,27 +28,29 @@ from weaveipam.kube.events import MESSAGE_MAX, Event
 from weaveipam.kube.node import OUT_OF_SERVICE
 
 NAMED_MAX = 5
-"""Nodes or pods for which one message has commands."""
+"""
+The maximum number of nodes or pods that a command lists, and of per-node events in the cluster's status.
+"""
 
 
 def identities(rows: Collection[Mapping[str, Any]]) -> list[str]:
-    """The identities in a list of the HTTP API."""
+    """Converts a list of members from the HTTP API into identities of the form `NAME#INCARNATION`."""
     return [f"{row['name']}#{row['incarnation']}" for row in rows]
 
 
 @dataclass(frozen=True, slots=True)
 class Advice:
-    """The messages for one plan."""
+    """Builds the events for operators that result from one `RemovalPlan`."""
 
     plan: RemovalPlan
     members: Collection[MemberInfo]
     view: Mapping[str, Any]
-    """The daemon's last answer, a *roll call* of the HTTP API."""
+    """The daemon's latest report on the progress of decisions (a `RollCall`)."""
     namespace: str
-    """Of the DaemonSet."""
+    """The namespace of the weaveipam DaemonSet."""
 
     def away(self) -> dict[str, Event]:
-        """Advice for each Node whose daemon has long been silent, by its name."""
+        """Returns an event for each Node whose daemon has been unreachable for the grace period, by name."""
         return {
             name_of(identity): Event(
                 "NodeAway",
@@ -56,7 +62,7 @@ class Advice:
         }
 
     def unknown(self) -> list[Event]:
-        """Advice about silent daemons that were never seen with a Node object."""
+        """Returns the event about unreachable daemons that were never seen with a Node object, if any."""
         lost = [identity for identity in self.plan.unknown if identity not in self._fenced]
         if not lost:
             return []
@@ -68,7 +74,11 @@ class Advice:
         return [Event("UnknownNode", message)]
 
     def pods_in_the_way(self, identity: str, pods: Sequence[str]) -> Event:
-        """The event that an earlier identity stays while some pods (`NAMESPACE/NAME`) have its addresses."""
+        """
+        Returns the event that an earlier identity cannot be removed while pods still use its addresses.
+
+        The pods are given as `NAMESPACE/NAME`.
+        """
         namespace = pods[0].partition("/")[0]
         first = [pod.partition("/")[2] for pod in pods if pod.startswith(f"{namespace}/")][:NAMED_MAX]
         return Event(
@@ -81,9 +91,11 @@ class Advice:
 
     def progress(self, asked: Collection[str], survivors: Survivors | None = None) -> list[Event]:
         """
-        The progress of the removal of some identities: what it waits for, and what an operator can do.
+        Returns events that report what a removal is waiting for, and what an operator can do about it.
 
-        `survivors` is None if the removal needs none.
+        Args:
+            asked: The identities whose removal the controller has requested.
+            survivors: The remaining daemons after quorum loss, or None if the quorum is intact.
         """
         removed = set(identities(self.view["removed"]))
         done = removed_events(sorted(removed.intersection(asked)))
@@ -102,7 +114,7 @@ class Advice:
         return [*done, Event("RemovalWaits", message)]
 
     def shortened(self, event: Event) -> Event:
-        """An event that fits into the API server. If its command is too long, it says where that is."""
+        """Truncates an event that exceeds the API server's limit, and points to the complete command."""
         if len(event.message) <= MESSAGE_MAX:
             return event
         where = f"kubectl -n {self.namespace} get configmap {bindings.NAME} -o jsonpath='{{.data.status}}'"
@@ -111,7 +123,11 @@ class Advice:
         return event._replace(message=start[: MESSAGE_MAX - len(rest)] + rest)
 
     def _about_survivors(self, gone: Collection[str], survivors: Survivors) -> list[Event]:
-        """Why the members lack the survivors; empty if that ends by itself, or has another event."""
+        """
+        Returns the event that explains why a removal after quorum loss cannot proceed.
+
+        There is none if the obstacle resolves automatically, or if another event reports it.
+        """
         start = "half of the electors or more are gone, so no new node can join"
         if survivors.idle:
             message = f"{start} until a daemon answers on each Node. That waits for {listed(survivors.idle)}."
@@ -130,7 +146,7 @@ class Advice:
         return [Event("RemovalWaits", f"{start} yet: {self.view['detail']}")]
 
     def _wake(self, names: Sequence[str]) -> str:
-        """Advice about Nodes on which no daemon answers."""
+        """Returns advice for Nodes on which no daemon responds."""
         running = [name for name in names if name in self.plan.running]
         off = [name for name in names if name not in running]
         ways = [self._repair(running)] if running else []
@@ -140,10 +156,11 @@ class Advice:
 
     @property
     def _fenced(self) -> list[str]:
+        """The identities whose removal is already in progress."""
         return identities(self.view["fenced"])
 
     def _silent(self, awaited: Collection[str]) -> list[str]:
-        """The identities among the awaited members that need an operator. Others answer or go soon."""
+        """Returns the awaited identities that need an operator. The rest will respond or be removed soon."""
         there = {member.name for member in self.members if member.is_there}
         return [
             identity
@@ -155,7 +172,12 @@ class Advice:
         return name_of(identity) if identity in self.plan.away else identity
 
     def _ways_out(self, silent: Sequence[str]) -> str:
-        """Advice about some silent daemons. The controller only removes those that it has seen running."""
+        """
+        Returns the possible remedies for unreachable daemons.
+
+        Deleting a Node is suggested only for a daemon with a binding, because the controller removes only
+        daemons that are known to have run on that Node.
+        """
         with_node = [identity for identity in silent if identity in self.plan.away]
         running = [identity for identity in with_node if name_of(identity) in self.plan.running]
         off = [identity for identity in silent if identity not in running]
@@ -172,7 +194,7 @@ class Advice:
         return " ".join(ways)
 
     def _repair(self, names: Sequence[str]) -> str:
-        """Advice about Nodes that run. Their pods run too, so their daemons must not be removed."""
+        """Returns advice for running Nodes. Their pods still run, so their daemons must not be removed."""
         return (
             f"The kubelet runs on {listed(names)}. Repair the daemon's pod there, or the way to its gossip "
             f"port. To see the pod, run `kubectl -n {self.namespace} get pods "
@@ -180,11 +202,16 @@ class Advice:
         )
 
     def _by_hand(self, gone: Collection[str]) -> str:
-        """The command also names all others that will not answer, or it would wait for them."""
+        """
+        Returns instructions for removing daemons manually.
+
+        The command also lists all other daemons that will never respond, because it would otherwise wait for
+        them.
+        """
         named = sorted({*gone, *self.plan.unknown, *self.plan.remove})
         needs_survivors = not self._electors_suffice(named)
         if needs_survivors and (others := sorted(set(self.plan.silent).difference(named, self._fenced))):
-            # A list of survivors may neither leave these out, nor name a daemon that does not answer.
+            # The list of survivors may neither omit these daemons nor include one that is unreachable.
             awaited = listed([*map(self._shown, others)])
             return f"To remove {listed(named)}, first see what weaveipam check says about {awaited}"
         command = self._command(named, needs_survivors=needs_survivors)
@@ -204,7 +231,7 @@ class Advice:
 
 
 def _look_at(nodes: Sequence[str]) -> str:
-    """A host that is cut off from daemons and API server looks like one that is off."""
+    """Returns the advice to check the hosts first, because an isolated host looks like a powered-off one."""
     return (
         f"First look at the console of {listed(nodes)}. If the host runs, repair its daemon or its network. "
         "If not, start it."
@@ -212,6 +239,7 @@ def _look_at(nodes: Sequence[str]) -> str:
 
 
 def _confirm_off(nodes: Sequence[str]) -> str:
+    """Returns the commands with which an operator confirms that hosts are powered off."""
     names = " ".join(nodes[:NAMED_MAX])
     return (
         f"If the host is permanently down, run `kubectl delete node {names}`. If it is down, and you want "

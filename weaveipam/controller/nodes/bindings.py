@@ -1,8 +1,9 @@
 """
-Stores on which Node object each daemon runs, in a ConfigMap.
+Stores the *bindings*, which record the Node object on which each daemon runs, in a ConfigMap.
 
-It is in the same API server as the Node objects. So if the server is restored from a backup, or created
-again, both match.  The ConfigMap also shows the events to operators.
+The ConfigMap is in the same API server as the Node objects, so the two stay consistent if that server is
+restored from a backup or recreated. It also shows operators the full text of the node controller's current
+events.
 """
 
 from __future__ import annotations
@@ -21,23 +22,23 @@ NAME = NODE_BINDINGS
 
 @dataclass(slots=True)
 class NodesConfigMap:
-    """The content of the ConfigMap."""
+    """The parsed content of the `weaveipam-nodes` ConfigMap."""
 
     cluster: str = ""
-    """Id of the daemons' cluster; empty if unknown."""
+    """The ID of the daemons' cluster, or an empty string if it is unknown."""
     bindings: Bindings = field(default_factory=dict)
     status: str = ""
-    """One line for each event."""
+    """The current events, one per line."""
     unbound: tuple[str, ...] = ()
-    """Identities of members that may run on hosts outside Kubernetes, sorted."""
+    """The sorted identities of members without a binding, which may run on hosts outside Kubernetes."""
     source: Object = field(default_factory=dict)
-    """The object itself, if this was read from one."""
+    """The ConfigMap object from which this content was parsed, if any."""
     registered: Bindings = field(default_factory=dict)
-    """What new daemons have written about themselves; see `weaveipam.controller.nodes.registrations`."""
+    """The Node UIDs that new daemons have recorded for themselves, by identity. See `registrations`."""
 
     @classmethod
     def of(cls, source: Object) -> NodesConfigMap:
-        """Reads an object. Lines that are not bindings are ignored."""
+        """Parses a ConfigMap object, and ignores malformed binding lines."""
         data = source.get("data") or {}
         pairs = (line.split() for line in data.get("bindings", "").splitlines())
         bindings = {pair[0]: pair[1] for pair in pairs if len(pair) == 2 and pair[0].find("#") > 0}  # noqa: PLR2004 - a pair
@@ -50,7 +51,7 @@ class NodesConfigMap:
         return cls(data.get("cluster", ""), bindings, data.get("status", ""), unbound, source, registered)
 
     def data(self) -> dict[str, str]:
-        """The `data` of the object."""
+        """Returns the ConfigMap's `data` field."""
         lines = "".join(f"{identity} {uid}\n" for identity, uid in sorted(self.bindings.items()))
         unbound = "".join(f"{identity}\n" for identity in self.unbound)
         own = {"cluster": self.cluster, "bindings": lines, "unbound": unbound, "status": self.status}
@@ -58,20 +59,21 @@ class NodesConfigMap:
 
 
 async def read(client: Client, namespace: str) -> NodesConfigMap:
-    """Reads the ConfigMap. Creates an empty one if it is missing."""
+    """Reads the ConfigMap, and creates an empty one if it does not exist."""
     return NodesConfigMap.of(await client.ensure(CONFIG_MAPS, NAME, namespace, OWN_LABELS))
 
 
 def status_of(events: Iterable[Event]) -> str:
-    """The field `status` of the ConfigMap."""
+    """Formats events for the ConfigMap's `status` entry."""
     return "".join(f"{event.reason}: {event.message}\n" for event in events)
 
 
 async def write(client: Client, before: NodesConfigMap, after: NodesConfigMap) -> NodesConfigMap:
     """
-    Writes the ConfigMap if it has changed, and returns its content.
+    Writes the ConfigMap if `after` differs from `before`, and returns the stored content.
 
-    Raises `ConflictError` if another program has changed it since `before` was read.
+    Raises:
+        ConflictError: another process has changed the ConfigMap since `before` was read.
     """
     if after.data() == before.data():
         return before

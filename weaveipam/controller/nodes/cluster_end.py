@@ -1,20 +1,22 @@
 """
-Detects that a cluster of daemons has ended because all its Kubernetes nodes were deleted.
+Detects that a cluster of daemons has ended because all its Kubernetes Nodes were deleted.
 
-This happens after a hibernation, or when a node pool is scaled to zero and back: no host has the data of a
-member, and new daemons wait for a member in vain.  This module has no I/O.
+This happens when a Kubernetes cluster hibernates, or a node pool is scaled to zero and back. No host has a
+member's data any more, so the new daemons would wait forever to join the old cluster.
 
-By deleting a Node, an operator confirms that its host is off.  A cluster has ended only if that is true for
-every member.  So all of this must hold for the whole grace time:
+By deleting a Node, an operator confirms that its host is powered off. The cluster has ended only if that is
+confirmed for every member, so all of the following must hold for the whole grace period:
 
-- The ConfigMaps `weaveipam-cluster` and `weaveipam-nodes` are about the same cluster.
-- At least one member was bound to a Node, and none of these Nodes exists, by UID.
-- Every member that a controller has seen was bound.  Others may run on hosts outside Kubernetes.
+- The ConfigMaps `weaveipam-cluster` and `weaveipam-nodes` describe the same cluster.
+- At least one member was bound to a Node (see `bindings`), and no Node with any of those UIDs exists.
+- Every member that a controller has seen was bound, because others may run on hosts outside Kubernetes.
 
-A controller may have missed a member that joined while no controller was running.  Therefore the object is
-not just emptied: it names the ended cluster. Then the next one is formed only after *every* daemon that the
-DaemonSet wants has said that it belongs to none (`weaveipam.daemon.kubernetes.formation`).  If one of them
-is a member, it writes its cluster into the object again.
+A member that joined while no controller was running may have been missed. So the controller does not just
+clear `weaveipam-cluster`, but records the ID of the ended cluster in it. The next cluster then forms only
+after *every* daemon that the DaemonSet should run has reported that it belongs to no cluster
+(`weaveipam.daemon.kubernetes.formation`). A daemon that is still a member writes its cluster ID back.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -31,12 +33,12 @@ def unbound(
     members: Collection[MemberInfo], bindings: Bindings, before: Collection[str] = ()
 ) -> tuple[str, ...]:
     """
-    Members without a binding of any daemon of their name, sorted. They may run on hosts outside Kubernetes.
+    Returns the sorted identities of members whose name has no binding. They may run outside Kubernetes.
 
     Args:
-        members: As a daemon sees them. A daemon that has just joined does not know all.
-        bindings: Of all members.
-        before: The last result.
+        members: One daemon's membership view, which is incomplete if that daemon has just joined.
+        bindings: The bindings of all members.
+        before: The previous result, which supplies the members that are missing from the view.
     """
     names = {identity.partition("#")[0] for identity in bindings}
     over = {member.identity for member in members if member.state == "left" or member.is_removed}
@@ -45,7 +47,7 @@ def unbound(
 
 
 class ClusterEndDetector:
-    """Checks whether the previous cluster has ended, and since when all conditions hold."""
+    """Tracks whether the conditions for the end of a cluster hold, and since when."""
 
     def __init__(self, grace_s: float = GRACE_S) -> None:
         self._grace_s = grace_s
@@ -60,13 +62,13 @@ class ClusterEndDetector:
         now: float,
     ) -> bool:
         """
-        Whether all conditions hold. `is_due` says whether they held for long enough.
+        Returns whether all conditions hold now. `is_due` reports whether they have held long enough.
 
         Args:
-            cluster: The id of the cluster in the API server; empty if there is none.
-            stored: The Nodes of members, as last stored.
-            nodes: All nodes, listed after the others were read.
-            now: Monotonic, in seconds.
+            cluster: The cluster ID in the `weaveipam-cluster` ConfigMap, or an empty string if it has none.
+            stored: The content of the `weaveipam-nodes` ConfigMap.
+            nodes: All Nodes, listed after the two ConfigMaps were read.
+            now: The monotonic time, in seconds.
         """
         uids = {node.uid for node in nodes}
         is_over = bool(cluster and cluster == stored.cluster and stored.bindings and not stored.unbound)
@@ -78,12 +80,12 @@ class ClusterEndDetector:
         return True
 
     def is_due(self, now: float) -> bool:
-        """Whether the grace time is over too."""
+        """Returns whether the conditions have held for the whole grace period."""
         return now >= self._since + self._grace_s
 
 
 def ended_event(cluster: str) -> Event:
-    """The message for operators that a cluster has ended."""
+    """Returns the event that informs operators that a cluster has ended."""
     return Event(
         "ClusterOver",
         f"all nodes of the cluster {cluster} were deleted, so the daemons of new nodes begin a new one",

@@ -1,11 +1,12 @@
 """
-Removes the daemons of deleted nodes, and those that lost their disk.
+The node controller, which removes the daemons of deleted Nodes and daemons that have lost their disk.
 
-If all nodes were deleted, it allows another cluster to form.
+It reads the Nodes from the API server and the members from the local daemon. `removal` turns them into a
+plan, and the cluster of daemons makes the final decision. While the API server or the daemon is unreachable,
+the controller does nothing. If all Nodes were deleted, it allows a new cluster to form (see `cluster_end`).
 
-The evidence comes from the API server and from the daemon on the same host. `removal` plans, and the
-daemon's cluster decides.  If the API server or the daemon does not answer, nothing happens until they do.
-A plan covers all nodes, so changes are only noted, and the next check plans for all of them together.
+A plan covers all Nodes, so there is no work queue. Watches only record that something has changed, and the
+next periodic check handles all changes together.
 """
 
 from __future__ import annotations
@@ -46,24 +47,24 @@ from weaveipam.kube.objects import condition_of, only_identity
 CHECK_S = 5.0
 """Seconds between two checks."""
 SOON_S = 0.5
-"""The same while nodes are being cordoned. An elector on such a node may be gone within seconds."""
+"""Seconds between two checks while Nodes are being deleted. An elector there may be gone within seconds."""
 RESYNC_S = 30.0
-"""Seconds for which checks are skipped after a steady plan, unless the daemon or a Node has news."""
+"""Seconds for which checks are skipped after a steady plan, unless the daemon or a Node reports a change."""
 RESIGN_S = 30.0
-"""Seconds without an answer of its daemon after which a leader lets another controller lead."""
+"""Seconds without a response from its daemon after which the leader resigns in favour of another replica."""
 
 
 def register(manager: Manager, grace_s: float = GRACE_S, outside: Sequence[str] = ()) -> None:
-    """Adds the controller. The arguments are those of `RemovalPlanner`."""
+    """Registers the node controller. See `RemovalPlanner` for `grace_s` and `outside`."""
 
     async def setup(controller: Controller) -> None:
-        NodeController(controller, RemovalPlanner(grace_s, outside))  # grace times begin with each run
+        NodeController(controller, RemovalPlanner(grace_s, outside))  # grace periods restart with each run
 
     manager.add("nodes", setup)
 
 
 class NodeController:
-    """Compares the members with the Nodes, until the run of the controller ends."""
+    """Periodically compares the members with the Nodes, and removes daemons that are permanently gone."""
 
     def __init__(self, controller: Controller, planner: RemovalPlanner) -> None:
         self._manager = manager = controller.manager
@@ -75,12 +76,12 @@ class NodeController:
         self._discovery = Discovery(manager.client, manager.namespace)
         self._nodes: dict[Key, NodeInfo] = {}
         self._has_news = True
-        """Whether a Node has changed, or the daemon had an event, since the last check began."""
+        """Whether a Node has changed, or the daemon has reported an event, since the last check began."""
         self._steady_until = 0.0
         self._heard_at = self._clock.now()
-        """When the daemon last served as a member, or its cluster seemed to have ended."""
+        """When the daemon last responded as a member, or its cluster last appeared to have ended."""
         self._unknown: set[str] = set()
-        """Identities that the daemon does not know, although another controller's daemon may."""
+        """The identities that the local daemon does not know, although another replica's daemon may."""
         self._informer = controller.informer(ALL_NODES, optional=True)
         self._check_soon = controller.every(CHECK_S, self._check_or_resign, at_start=True, pause_s=SOON_S)
         controller.watch(self._informer, self._note_node)
@@ -100,7 +101,7 @@ class NodeController:
     async def _check_or_resign(self) -> None:
         now = self._clock.now()
         if now < self._steady_until and not self._has_news:
-            self._heard_at = now  # the loss of the connection would be news
+            self._heard_at = now  # a lost connection would have been reported as an event
             return
         self._has_news, self._steady_until = False, now
         try:
@@ -122,7 +123,7 @@ class NodeController:
         if stored.cluster not in {"", cluster}:
             entry = await self._discovery.read_entry() or Entry("")
             if entry.cluster != cluster:
-                if entry.cluster or not entry.founder:  # otherwise the founder is about to write the id
+                if entry.cluster or not entry.founder:  # otherwise the founder is about to write the ID
                     await self._manager.recorder.record_for_nodes(_foreign(stored.cluster, cluster))
                 return
             # The bindings belong to the previous cluster.
@@ -130,11 +131,11 @@ class NodeController:
         await self._reconcile(cluster, members, stored)
 
     async def _reconcile(self, cluster: str, members: Collection[MemberInfo], stored: NodesConfigMap) -> None:
-        """Plans, stores the bindings, removes daemons, and tells operators."""
+        """Plans the removals, stores the bindings, removes daemons, and records events for operators."""
         nodes, view = tuple(self._nodes.values()), await self._daemon.decisions()
         plan = self._plan(members, nodes, stored, view)
         if plan.remove or plan.earlier:
-            nodes = await self._list_nodes()  # a node may have registered again
+            nodes = await self._list_nodes()  # a Node may have registered again
             plan = self._plan(members, nodes, stored, view)
         others = unbound(members, plan.bindings, stored.unbound)
         pending = self._registrations.pending(stored.registered, plan.bindings, nodes, self._clock.now())
@@ -165,7 +166,7 @@ class NodeController:
             self._steady_until += RESYNC_S
 
     async def _check_cluster_end(self) -> None:
-        """If the daemon waits for a cluster, and the previous one has ended, allows the next one."""
+        """Allows a new cluster to form if the previous one has ended. The local daemon is waiting to join."""
         entry = await self._discovery.read_entry()
         if entry is None or not self._informer.synced.is_set():
             return
@@ -180,7 +181,7 @@ class NodeController:
                 await self._manager.recorder.record_for_nodes(ended_event(entry.cluster))
 
     async def _list_nodes(self) -> tuple[NodeInfo, ...]:
-        """Lists the nodes now, because the watch may be late."""
+        """Lists the Nodes directly from the API server, because the informer's cache may be stale."""
         return tuple(map(node_of, (await self._client.listing(NODES, keep=ALL_NODES.keep)).items))
 
     def _plan(
@@ -206,7 +207,11 @@ class NodeController:
         names: Collection[str],
         others: Collection[str],
     ) -> Survivors | None:
-        """The survivors of the removal of `names`; None if it needs none. `others` have no binding."""
+        """
+        Returns the daemons that remain after `names` are removed, or None if the quorum is intact.
+
+        `others` are the identities without a binding.
+        """
         gone = {*names, *plan.remove, *identities(view["fenced"])}
         if not view["needs_survivors"] and electors_suffice(gone, identities(view["electors"])):
             return None
@@ -220,13 +225,17 @@ class NodeController:
         return among(with_daemons(nodes, {pod["node"] for pod in pods.items}, wanted))
 
     async def _old_pods(self, earlier: Collection[str]) -> dict[str, list[str]]:
-        """The identities that must stay, each with the pods that have its addresses; none if unknown."""
+        """
+        Returns the earlier identities that must not be removed yet, with the pods using their addresses.
+
+        An identity also stays, with an empty list, if its node's pods cannot be listed.
+        """
         runs = await self._daemon.ring() if earlier else []
         found: dict[str, list[str]] = {}
         for identity in sorted(earlier):
             try:
                 listing = await self._client.listing(PODS, fields=f"spec.nodeName={name_of(identity)}")
-            except ApiError as error:  # other removals go on
+            except ApiError as error:  # this must not block other removals
                 self._manager.log.api_failed(error)
                 found[identity] = []
                 continue
@@ -235,7 +244,7 @@ class NodeController:
         return found
 
     async def _remove(self, names: Sequence[str], survivors: Survivors | None) -> RollCall:
-        """Begins or repeats the removal of some identities. Returns a *roll call* of the HTTP API."""
+        """Requests the removal of some identities, or repeats the request, and returns its progress."""
         named = survivors.names if survivors is not None and survivors.are_all else ()
         try:
             return await self._daemon.remove_members(names, named)
@@ -259,10 +268,10 @@ def _foreign(stored: str, cluster: str) -> Event:
 
 def members_of(rows: Collection[Member]) -> list[MemberInfo]:
     """
-    Converts the members from the HTTP API.
+    Converts the member list of the HTTP API.
 
     Raises:
-        RefusedError: the daemon's release does not say which members are removed.
+        RefusedError: the daemon's release is too old to report which members have been removed.
     """
     if any("removed" not in row for row in rows):
         detail = "the daemon on this host is older than this controller. Upgrade it, or wait for its upgrade"
@@ -274,7 +283,7 @@ def members_of(rows: Collection[Member]) -> list[MemberInfo]:
 
 
 def node_of(item: Object) -> NodeInfo:
-    """Converts a Node object."""
+    """Extracts the fields that removals depend on from a Node object."""
     about = item["metadata"]
     return NodeInfo(
         about["name"],

@@ -1,12 +1,13 @@
 """
-Sets the condition `NetworkUnavailable` of each Node to False while its routes are ready.
+Sets each Node's `NetworkUnavailable` condition to False once its routes are ready.
 
-Kubernetes keeps pods off a Node while the condition is True. Calico sets it when it stops, and some clouds
-do for new Nodes. Only a network plugin clears it.
+Kubernetes schedules no pods on a Node while this condition is True. Calico sets it when it stops, and some
+cloud providers set it on new Nodes, but only a network plugin clears it.
 
-The controller does this, because the right to write the status of Nodes also covers their labels and
-addresses, and so no daemon should have it. It never sets True: pods start while `weaveipam routes` restarts.
-During a live migration, the condition belongs to the old network until the Node is switched.
+The controller clears it instead of the daemons, because the RBAC permission to write a Node's status also
+covers its labels and addresses, and no daemon should have that. The controller never sets the condition to
+True, because pods can still start while `weaveipam routes` restarts. During a live migration, the old network
+owns the condition until the Node has been switched.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ from weaveipam.kube.workqueue import DONE, Result
 CONDITION = "NetworkUnavailable"
 REASON = "WeaveipamIsUp"
 _CONTAINER = "routes"
-"""Its readiness probe shows whether all routes are set. An installation for addresses only has none."""
+"""The container that is ready once all routes are installed. IPAM-only installations do not have it."""
 
 
 def register(manager: Manager) -> None:
-    """Adds the controller."""
+    """Registers the controller that clears `NetworkUnavailable`."""
     manager.add("network", _setup)
 
 
@@ -36,9 +37,9 @@ async def _setup(controller: Controller) -> None:
     manager, nodes = controller.manager, controller.informer(ALL_NODES)
     pods = controller.informer(Source(PODS, _reduced_pod, manager.namespace, labels=DAEMON_PODS))
     routed: dict[Key, tuple[str, bool]] = {}
-    """The node of each pod that has set its routes, and whether the pod is in migration mode."""
+    """For each daemon pod whose routes are ready, its node and whether the pod is in migration mode."""
     counts: Counter[tuple[str, bool]] = Counter()
-    """Of these pods, by the same pair."""
+    """The number of pods in `routed` for each combination of node and mode."""
 
     def note_pod(key: Key) -> None:
         if (entry := routed.pop(key, None)) is not None:
@@ -78,7 +79,7 @@ def _cleared(wall: str) -> Object:
 
 
 def _reduced_pod(pod: Object) -> Object:
-    # If a kubelet is silent, only the condition of its pods changes, and not the status of their containers.
+    # If a kubelet is unreachable, only the pod's Ready condition is updated, not its container statuses.
     is_ready = condition_of(pod, "Ready").get("status") == "True"
     containers = (pod.get("status") or {}).get("containerStatuses") or ()
     has_routes = is_ready and any(container["name"] == _CONTAINER for container in containers)

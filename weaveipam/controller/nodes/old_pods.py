@@ -1,8 +1,9 @@
 """
-Finds the pods that still have addresses of a daemon that has lost its disk.
+Finds the pods that still use the addresses of a daemon that has lost its disk.
 
-The disk can be lost while the host goes on running.  The new daemon knows nothing of the pods from before, so
-after a removal other pods would get their addresses.  The API server has the addresses of all pods.
+A daemon can lose its data while the host and its pods keep running. It then restarts with a new identity and
+knows nothing about those pods, so removing the old identity would let other pods get their addresses. The
+controller therefore first checks the pod addresses in the API server.
 """
 
 from __future__ import annotations
@@ -17,12 +18,12 @@ from weaveipam.kube.pod_addresses import addresses_of
 
 def pods_of(identity: str, pods: Collection[Object], runs: Collection[Mapping[str, Any]]) -> list[str]:
     """
-    The pods with an address that an identity owns in any network, as `NAMESPACE/NAME`; sorted.
+    Returns the pods that use an address which an identity owns in any network, as sorted `NAMESPACE/NAME`.
 
     Args:
-        identity: Of a daemon.
-        pods: Those of its node.
-        runs: The owners of addresses, as *runs* of the HTTP API.
+        identity: The daemon's old identity, as `NAME#INCARNATION`.
+        pods: The pods on the daemon's node.
+        runs: The ring from the HTTP API, as a list of address ranges with their owners.
     """
     owned = [
         parse_range(run["range"]) for run in runs if f"{run['owner']}#{run['owner_incarnation']}" == identity

@@ -1,9 +1,12 @@
 """
-Turns the records that new daemons write about their Nodes into bindings. This module has no I/O.
+Turns registrations, in which new daemons record their own Node, into bindings.
 
-The controller binds the daemons that it sees running. A record also covers a daemon whose node vanished
-before any controller saw it. It only becomes a binding once the members know the identity, because they
-cannot remove any other, and the binding would stay forever.
+A *binding* ties a daemon's identity to the UID of its Node, so that the daemon can be removed when that Node
+is deleted. The controller binds the daemons that it sees running, and a registration also covers a daemon
+whose node vanished before any controller saw it. A registration becomes a binding only once the members know
+the identity, because they cannot remove an unknown identity, and its binding would stay forever.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -14,21 +17,26 @@ from weaveipam.controller.nodes.removal import Bindings, NodeInfo
 
 
 def with_registered(bindings: Bindings, registered: Bindings, known: Collection[str]) -> Bindings:
-    """Returns the bindings, and the records of those `known` identities that have no binding."""
+    """Returns the bindings, extended by the registrations of `known` identities that have no binding yet."""
     return {**{identity: uid for identity, uid in registered.items() if identity in known}, **bindings}
 
 
 class Registrations:
-    """Decides which records stay in the ConfigMap."""
+    """Decides which registrations stay in the ConfigMap."""
 
     def __init__(self, grace_s: float) -> None:
         self._grace_s = grace_s
         self._gone_since: dict[str, float] = {}
+        """The time at which each registration's Node was first found missing, by identity."""
 
     def pending(
         self, registered: Bindings, bindings: Bindings, nodes: Collection[NodeInfo], now: float
     ) -> Bindings:
-        """Returns the records without a binding, except those whose Node is missing for the grace time."""
+        """
+        Returns the registrations that are not bindings yet, and should therefore be kept.
+
+        A registration is dropped once its Node has been missing for the grace period.
+        """
         uids = {node.uid for node in nodes}
         unbound = {identity: uid for identity, uid in registered.items() if identity not in bindings}
         gone = (identity for identity, uid in unbound.items() if uid not in uids)

@@ -1,20 +1,23 @@
 """
-Decides which daemons are removed because their Kubernetes nodes were deleted, or run new daemons.
+Decides which daemons to remove because their Kubernetes Nodes were deleted, or now run a new daemon.
 
-This module has no I/O: it gets evidence and returns a plan.  A daemon is removed only if all of this holds:
+A daemon is removed only if all of the following hold:
 
-- A *binding* says on which Node object the daemon's identity runs, and that object is deleted, or tainted as
-  out of service.  Names are not enough: a new Node can have the name of a deleted one.  But it may also be
-  the same host that has registered again. So the removal waits until a daemon is seen there.
-- The daemon was silent for the whole grace time.
-- At most one running daemon has no Node object, and others have one.  Otherwise this may be the wrong API
-  server, or one that was restored from a backup.
+- A *binding* records the Node object on which the daemon's identity runs, and that object is deleted or
+  tainted as out of service. Bindings use UIDs, because a new Node can have the name of a deleted one. Such a
+  Node may also be the same host that has registered again, so the removal waits until a daemon runs on it.
+- The daemon has been unreachable for the whole grace period.
+- At most one running daemon is a *stray*, without a Node object, and not all running daemons are. Otherwise
+  this may be the wrong API server, or one that was restored from a backup.
 
-A Node can also run a new identity, if its host has lost the daemon's disk.  A host runs one daemon, so the
-earlier identity is over.  But its pods may still run: the caller removes it only if none has its addresses.
+A Node can also run a new identity, because its host has lost the daemon's disk. A host runs only one daemon,
+so the earlier identity is permanently gone. Its pods may still be running, though, so the caller removes it
+only when no pod uses its addresses.
 
-After that the members decide, as if an operator had run `weaveipam peer remove`. If most electors are among
-these daemons, the members also need the list that `survivors` makes.
+The members then decide on the removal, as if an operator had run `weaveipam peer remove`. If the remaining
+electors are no quorum, the members also need the list of remaining daemons that `survivors` builds.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -30,20 +33,20 @@ from weaveipam.core.rules import RULES
 from weaveipam.kube.events import Event
 
 GRACE_S = 60.0
-"""Seconds for the pods of a deleted node to end, or for its kubelet to register it again."""
+"""The grace period: seconds for a deleted Node's pods to terminate, or for its kubelet to register again."""
 
 SETTLED_S = 120.0
 """
-Seconds after which a Node object belongs to the running daemon with its name.
+The age in seconds at which a Node object is assumed to belong to the running daemon of the same name.
 
-A younger object may be that of a new host, while the daemon ran on the old host until a moment ago.
+A younger object may represent a new host, while the daemon was running on the old host until a moment ago.
 """
 
 CLOCKS_DIFFER_S = 5.0
-"""Most seconds between the clocks of a node and the API server. A larger difference only delays a binding."""
+"""The tolerated clock skew between a node and the API server, in seconds. More only delays a binding."""
 
 STRAYS_MAX = 1
-"""Running daemons without a Node object with which the API server is still trusted."""
+"""The maximum number of running daemons without a Node object before the API server is distrusted."""
 
 _INCARNATION_RANDOM_BITS = 20
 
@@ -54,19 +57,23 @@ class NodeInfo(NamedTuple):
     name: str
     uid: str
     created_s: float
-    """Seconds since 1970."""
+    """The creation time, as a Unix timestamp."""
     is_leaving: bool = False
-    """Being deleted, or tainted for deletion by an autoscaler. A cordon alone may last for weeks."""
+    """
+    Whether the Node is being deleted, or an autoscaler has tainted it for deletion.
+
+    A cordon alone does not count, because it can last for weeks.
+    """
     is_off: bool = False
-    """Tainted as out of service, by which an operator confirms that the host is off."""
+    """Whether the Node has the out-of-service taint, by which an operator confirms that it is powered off."""
     is_reporting: bool = True
-    """Whether its kubelet is heard, so that the API server has the addresses of its pods."""
+    """Whether the Ready condition is anything but Unknown, so that the pods' addresses are up to date."""
     is_running: bool = False
-    """Whether its kubelet has reported lately, so that the host is known to run."""
+    """Whether the kubelet has reported recently, which proves that the host is running."""
 
 
 class MemberInfo(NamedTuple):
-    """A member, as another one sees it."""
+    """One member in a daemon's membership view."""
 
     name: str
     incarnation: str
@@ -75,21 +82,21 @@ class MemberInfo(NamedTuple):
     """`alive`, `suspect`, `dead` or `left`."""
     is_removed: bool = False
     in_state_s: float = 0.0
-    """For how long it has had this state."""
+    """Seconds since the member entered this state."""
 
     @property
     def identity(self) -> str:
-        """The identity in the form that `weaveipam peer remove` takes."""
+        """The identity as `NAME#INCARNATION`, the form that `weaveipam peer remove` accepts."""
         return f"{self.name}#{self.incarnation}"
 
     @property
     def is_there(self) -> bool:
-        """Whether the member was heard from lately."""
+        """Whether the member has responded recently."""
         return self.state in {"alive", "suspect"}
 
     @property
     def born_s(self) -> float:
-        """When the identity was created, in seconds since 1970 by its host's clock."""
+        """When the identity was created, as a Unix timestamp from its host's clock."""
         return (int(self.incarnation, 16) >> _INCARNATION_RANDOM_BITS) / 1000
 
 
@@ -99,45 +106,53 @@ Bindings = Mapping[str, str]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemovalPlan:
-    """The next steps, in the order of the fields."""
+    """The controller's next steps, in the order of the fields, and the state of unreachable daemons."""
 
     bindings: Bindings
-    """Must be stored before the other steps."""
+    """The updated bindings, which must be stored before the other steps."""
     remove: tuple[str, ...] = ()
-    """Identities to remove, all in one decision; sorted."""
+    """The sorted identities to remove, all in one decision."""
     earlier: tuple[str, ...] = ()
-    """Identities on whose Nodes new ones run; sorted. Remove each when no pod has its addresses."""
+    """The sorted identities whose Node runs a new identity. Remove each once no pod uses its addresses."""
     leaving: tuple[str, ...] = ()
-    """Names of daemons on cordoned nodes, which should not be electors; sorted."""
+    """The sorted names of Nodes that are about to be deleted, whose daemons should not be electors."""
     events: tuple[Event, ...] = ()
     silent: tuple[str, ...] = ()
-    """All identities that do not answer. Those in the next fields have done so for the grace time."""
+    """
+    All unreachable identities.
+
+    `away`, `unknown` and `outside` classify those that are still unreachable after the grace period, but
+    cannot be removed automatically.
+    """
     away: tuple[str, ...] = ()
-    """There is a Node of their name, on which no daemon runs."""
+    """The unreachable identities whose name is that of an existing Node on which no daemon responds."""
     running: frozenset[str] = frozenset()
-    """Names of the Nodes whose hosts are known to run."""
+    """The names of the Nodes whose hosts are known to be running."""
     unknown: tuple[str, ...] = ()
-    """They were never seen with a Node object, and none is waiting for them."""
+    """
+    The unreachable identities that were never bound, and have no Node of their name that lacks a daemon.
+    """
     outside: tuple[str, ...] = ()
-    """They are not on nodes of this Kubernetes cluster."""
+    """The unreachable identities that are declared to run outside this Kubernetes cluster."""
     is_steady: bool = False
-    """Whether nothing is to be done, however much time passes, until a member or a Node changes."""
+    """Whether nothing needs to be done until a member or a Node changes, however much time passes."""
 
 
 @dataclass(slots=True)
 class RemovalPlanner:
-    """Plans the removals. Between two plans it only keeps since when nodes are missing."""
+    """Plans removals. Between plans, it only remembers when each grace period began."""
 
     grace_s: float = GRACE_S
     outside: Sequence[str] = ()
-    """Patterns for the names of daemons on hosts outside this Kubernetes cluster."""
+    """Glob patterns for the names of daemons on hosts outside this Kubernetes cluster."""
     _gone_since: dict[str, float] = field(default_factory=dict)
-    """Start of the grace time of silent daemons, by identity."""
+    """The start of the grace period for each unreachable identity whose Node is gone."""
     _earlier_since: dict[str, float] = field(default_factory=dict)
-    """Since when a new identity runs on the Node of each of these."""
+    """For each earlier identity, when a new identity was first seen on its Node."""
     _silent_since: dict[str, float] = field(default_factory=dict)
+    """When each unreachable identity was first found to be unreachable."""
     _stray_since: dict[str, float] = field(default_factory=dict)
-    """When running daemons were first seen without a Node object, by identity."""
+    """When each running daemon was first seen without a Node object, by identity."""
     _is_first: bool = True
 
     def plan(
@@ -152,17 +167,18 @@ class RemovalPlanner:
         electors: Collection[str] = (),
     ) -> RemovalPlan:
         """
-        Plans the next steps.
+        Returns the next steps for the current members and Nodes.
 
         Args:
-            members: As the daemon on the controller's host sees them, with itself.
-            nodes: All nodes, listed after `members`.
-            bindings: From the API server that has the Node objects, so that both are lost or restored
-                together.
-            now: Monotonic, in seconds.
-            wall_s: Seconds since 1970.
-            absent: Identities that do not answer. A daemon that has restarted lists none of them as members.
-            electors: Their identities.
+            members: The local daemon's membership view, including that daemon itself.
+            nodes: All Nodes, listed after `members`.
+            bindings: The stored bindings. They must come from the API server that has the Node objects, so
+                that both are lost or restored together.
+            now: The monotonic time, in seconds.
+            wall_s: The current time, as a Unix timestamp.
+            absent: The unreachable identities that the daemon reports separately, because they are missing
+                from `members` after it has restarted.
+            electors: The identities of the electors (voting members).
         """
         by_uid = {node.uid: node for node in nodes}
         inside = [member for member in members if not self._is_outside(member.name)]
@@ -180,7 +196,8 @@ class RemovalPlanner:
         strays = [member for member in inside if member.is_there and not _has_node(member, by_uid, bound)]
         self._stray_since = _since(self._stray_since, [member.identity for member in strays], now)
         if _are_too_many(strays, there):
-            # Several hosts may just have been switched off, for example if nodes are replaced in groups.
+            # This can be temporary. Several hosts may just have been powered off, for example when nodes are
+            # replaced in batches.
             lasting = [
                 member for member in strays if now >= self._stray_since[member.identity] + self.grace_s
             ]
@@ -210,28 +227,31 @@ class RemovalPlanner:
 
     def _dead_since(self, members: Collection[MemberInfo], now: float) -> dict[str, float]:
         """
-        The start of the grace times, if most electors were gone before this controller began to lead.
+        Returns backdated starts of the grace periods, for a quorum that was lost before this leader began.
 
-        The other controllers were probably lost with them, and Kubernetes needs about a minute to start this
-        one. No new node can join meanwhile, so that time counts.
+        The other controller replicas were probably lost together with the electors, and Kubernetes needs
+        about a minute to start this one. No new node can join in the meantime, so that time counts towards
+        the grace period.
         """
         dead = (member for member in members if member.state == "dead")
         return {member.identity: now - min(member.in_state_s, self.grace_s) for member in dead}
 
     def _due(self, going: Sequence[str], now: float, *, is_blocked: bool) -> tuple[str, ...]:
         """
-        Daemons whose grace time is over. If one has waited for twice as long, all others are included.
+        Returns the identities whose grace period is over, or all of them once one has waited twice as long.
 
-        The members wait for each silent daemon that is not named. In a large cluster, nodes may be deleted
-        again and again before the grace time of the last one is over.
+        A removal waits for every unreachable daemon that it does not include. In a large cluster, Nodes may
+        be deleted so often that some grace period is always running, which would block removals forever.
 
-        `is_blocked`: the members also wait for a daemon that stays, so a shorter grace time would not help.
+        `is_blocked` means that the members also wait for a daemon that will not be removed, so shortening the
+        grace periods would not help.
         """
         longest_s = now - min((self._gone_since[identity] for identity in going), default=now)
         least_s = 0.0 if longest_s >= 2 * self.grace_s and not is_blocked else self.grace_s
         return tuple(identity for identity in going if now >= self._gone_since[identity] + least_s)
 
     def _lasting(self, since: Mapping[str, float], now: float) -> tuple[str, ...]:
+        """Returns the identities in `since` whose grace period is over."""
         return tuple(identity for identity, at in since.items() if now >= at + self.grace_s)
 
     def _is_outside(self, identity: str) -> bool:
@@ -239,12 +259,16 @@ class RemovalPlanner:
 
 
 def name_of(identity: str) -> str:
-    """The name of a daemon, and so of its node."""
+    """Returns the daemon name in an identity, which is also the name of the daemon's Node."""
     return identity.partition("#")[0]
 
 
 def electors_suffice(gone: Collection[str], electors: Collection[str]) -> bool:
-    """Whether the members can remove these identities without a list of survivors; True if unknown."""
+    """
+    Returns whether the remaining electors can remove these identities without a list of survivors.
+
+    The result is True if the electors are unknown.
+    """
     return not electors or RULES.electors_suffice([*map(_peer, gone)], [*map(_peer, electors)])
 
 
@@ -258,7 +282,7 @@ def _is_gone(uid: str, by_uid: Mapping[str, NodeInfo]) -> bool:
 
 
 def _silent(members: Collection[MemberInfo], others: Collection[str]) -> list[str]:
-    """The identities that do not answer, and have neither left nor were removed; sorted."""
+    """Returns the sorted identities that are unreachable, and have neither left nor been removed."""
     dead = {member.identity for member in members if member.state == "dead"}
     fine = (member.identity for member in members if member.state != "dead" or member.is_removed)
     return sorted(dead.union(others).difference(fine))
@@ -267,7 +291,7 @@ def _silent(members: Collection[MemberInfo], others: Collection[str]) -> list[st
 def _earlier(
     unheard: Sequence[str], there: Collection[str], by_uid: Mapping[str, NodeInfo], bound: Bindings
 ) -> list[str]:
-    """The silent identities on whose Node another one runs, while its kubelet reports the pods."""
+    """Returns the unreachable identities whose Node runs another identity and still reports its pods."""
     used = {bound[identity] for identity in there if identity in bound}
     return [
         identity
@@ -277,12 +301,12 @@ def _earlier(
 
 
 def _since(before: Mapping[str, float], identities: Collection[str], now: float) -> dict[str, float]:
-    """Since when each identity has the property. Others are dropped."""
+    """Returns a start time for each of `identities`: its time in `before`, or `now` if it is new."""
     return {identity: before.get(identity, now) for identity in identities}
 
 
 def _are_too_many(strays: Collection[MemberInfo], there: Collection[str]) -> bool:
-    """Whether so many running daemons have no Node object that the API server cannot be trusted."""
+    """Returns whether so many running daemons lack a Node object that the API server cannot be trusted."""
     return len(strays) > STRAYS_MAX or (bool(strays) and len(strays) == len(there))
 
 
@@ -293,9 +317,9 @@ def _has_node(member: MemberInfo, by_uid: Mapping[str, NodeInfo], bound: Binding
 
 def _may_be_back(identity: str, by_uid: Mapping[str, NodeInfo], bound: Bindings) -> bool:
     """
-    Whether the host may have registered again and run pods, while its daemon does not run.
+    Returns whether a daemon's host may have registered again, and be running pods without a daemon.
 
-    This is possible until a daemon is seen on a Node object with that name.
+    That is possible as long as there is a Node of the same name on which no daemon has been seen.
     """
     name, used = name_of(identity), set(bound.values())
     return any(node.name == name and node.uid not in used and not node.is_off for node in by_uid.values())
@@ -304,7 +328,7 @@ def _may_be_back(identity: str, by_uid: Mapping[str, NodeInfo], bound: Bindings)
 def _bind(
     members: Collection[MemberInfo], by_uid: Mapping[str, NodeInfo], bindings: Bindings, wall_s: float
 ) -> dict[str, str]:
-    """The bindings of running daemons, and of others that are neither removed nor have left."""
+    """Returns the bindings with running daemons added, and without members that left or were removed."""
     over = {member.identity for member in members if member.state == "left" or member.is_removed}
     bound = {identity: uid for identity, uid in bindings.items() if identity not in over}
     by_name = {node.name: node for node in by_uid.values()}
@@ -328,7 +352,7 @@ def _doubt(strays: Sequence[str]) -> Event:
 
 
 def removed_events(identities: Sequence[str]) -> tuple[Event, ...]:
-    """The event that some daemons were removed; empty if there are none."""
+    """Returns the event that reports removed daemons, or an empty tuple if there are none."""
     if not identities:
         return ()
     message = (

@@ -1,17 +1,19 @@
 """
-Names the daemons that remain after half of the electors or more are gone, as an operator would.
+Lists the daemons that remain after quorum loss, as an operator would for `peer remove --survivors`.
 
-This module has no I/O.  The lost electors may have admitted a member that no survivor knows. If the list
-leaves it out, other daemons get its addresses.  Such a member runs on a Node, or on a host outside
-Kubernetes.  So the list is complete only if all of this holds:
+The lost electors may have admitted a member that no survivor knows. If the list omits that member, other
+daemons take over its addresses. Such a member runs either on a Node or on a host outside Kubernetes, so the
+list is complete only if all of the following hold:
 
-- A daemon answers on each Node that may have one. That includes new Nodes: their daemons answer before they
-  are admitted.  Whether a Node is Ready does not matter, as its pods may run in any case.
-- Each known identity answers, or is being removed.
-- Nothing points to a host outside Kubernetes.
+- A daemon responds on every Node that may have one. That includes new Nodes, whose daemons respond even
+  before they are admitted. It does not matter whether a Node is Ready, because its pods may run regardless.
+- Every known identity either responds or is being removed.
+- There is no sign of a member on a host outside Kubernetes.
 
-A daemon that answers is a survivor even if its Node is deleted.  The members then wait for the promise of
-each survivor, so a name too many only delays them.
+A daemon that responds is a survivor even if its Node was deleted. The members wait for a promise from every
+survivor, so an extra name only delays the decision.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -23,20 +25,20 @@ from weaveipam.controller.nodes.removal import MemberInfo, NodeInfo, RemovalPlan
 
 
 class Survivors(NamedTuple):
-    """The daemons that remain, and the reasons why there may be more. All are sorted."""
+    """The remaining daemons, and the reasons why the list may be incomplete. All fields are sorted."""
 
     names: tuple[str, ...]
-    """Of the daemons that answer."""
+    """The names of the daemons that respond."""
     idle: tuple[str, ...] = ()
-    """Names of Nodes that may have a daemon, while none answers there."""
+    """The names of the Nodes that may have a daemon, but on which none responds."""
     silent: tuple[str, ...] = ()
-    """Identities that neither answer nor are being removed."""
+    """The identities that are unreachable and are not being removed."""
     outside: tuple[str, ...] = ()
-    """Names and patterns of daemons that may run on hosts outside Kubernetes."""
+    """The names and name patterns of daemons that may run on hosts outside Kubernetes."""
 
     @property
     def are_all(self) -> bool:
-        """Whether `names` leaves out no member."""
+        """Whether `names` is known to include every remaining member."""
         return not (self.idle or self.silent or self.outside)
 
 
@@ -50,15 +52,15 @@ def survivors_of(
     patterns: Collection[str] = (),
 ) -> Survivors:
     """
-    The survivors of a removal.
+    Returns the daemons that remain after a removal.
 
     Args:
-        plan: For these members and nodes.
-        members: As the daemon on the controller's host sees them, with itself.
-        nodes: All that may have a daemon, listed after `members`. Not from a cache.
-        gone: Identities that the removal names, or whose removal has begun.
-        unbound: Identities that any controller has seen, and never on a Node.
-        patterns: For the names of daemons on hosts outside Kubernetes.
+        plan: The removal plan for these members and Nodes.
+        members: The local daemon's membership view, including that daemon itself.
+        nodes: All Nodes that may have a daemon. They must be listed after `members`, and not from a cache.
+        gone: The identities that this removal includes, or whose removal has already begun.
+        unbound: The identities that some controller has seen, but never on a Node.
+        patterns: Glob patterns for the names of daemons on hosts outside Kubernetes.
     """
     there = {member.identity for member in members if member.is_there and not member.is_removed}
     names = set(map(name_of, there.difference(gone)))
@@ -75,12 +77,14 @@ def with_daemons(
     nodes: Collection[NodeInfo], with_pod: Collection[str], wanted: int | None
 ) -> list[NodeInfo]:
     """
-    The nodes without those that the DaemonSet leaves out, such as nodes with Windows.
+    Returns the Nodes that may have a daemon, omitting those that the DaemonSet skips, such as Windows nodes.
+
+    All Nodes are returned unless the DaemonSet is known to have all its pods.
 
     Args:
-        nodes: All nodes.
-        with_pod: Names of the nodes that have a pod of the DaemonSet, in any state.
-        wanted: The number of nodes that should have one; None if unknown.
+        nodes: All Nodes.
+        with_pod: The names of the Nodes that have a pod of the DaemonSet, in any state.
+        wanted: The number of Nodes that should have such a pod, or None if it is unknown.
     """
     found = [node for node in nodes if node.name in with_pod]
     return found if wanted and len(found) >= wanted else list(nodes)

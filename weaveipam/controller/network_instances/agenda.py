@@ -1,4 +1,12 @@
-"""Keeps the objects of one instance that need work, and sorts them. This module has no I/O."""
+"""
+Tracks which IPPrefixes and IPClaims of a network instance need work, and defines their order.
+
+The objects of an instance depend on each other, so they are reconciled one at a time. An object is *due* if
+it must be reconciled, and *waiting* if its claim was rejected and is retried after a relevant change. Its
+*holding* is the prefix or address that it currently has.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -14,47 +22,50 @@ from weaveipam.kube.client import Kind, Object
 from weaveipam.kube.informer import Key
 
 ObjectRef: TypeAlias = tuple[Kind, Key]
-"""An IPPrefix or an IPClaim."""
+"""A reference to an IPPrefix or an IPClaim."""
 
 QUIET_S, QUIET_MAX_S = 1.0, 5.0
-"""Seconds without a new object before a claim takes free space, and how long it waits for that at most."""
+"""The seconds without new objects before a claim may take free space, and the longest wait for that."""
 NEED_ROOM = (Reason.EXHAUSTED, Reason.TAKEN, Reason.REFERRED, Reason.NESTING)
-"""Refusals that can end when another claim gives something up."""
+"""The rejection reasons that can be resolved when another claim releases something."""
 
 
 @dataclass
 class Agenda:
-    """The objects of one instance."""
+    """The reconciliation state of the IPPrefixes and IPClaims of one network instance."""
 
     due: set[ObjectRef] = field(default_factory=set)
     held: dict[ObjectRef, Holding] = field(default_factory=dict)
+    """The prefix or address that each object currently holds."""
     waiting: dict[Reason, set[ObjectRef]] = field(default_factory=dict)
+    """The rejected objects, by the reason for the rejection."""
     failed: set[ObjectRef] = field(default_factory=set)
-    """Objects whose last try got no answer. They come last, so that they delay no others."""
+    """The objects whose last attempt got no response. They are served last, so that they delay no others."""
     exhausted: set[ObjectRef] = field(default_factory=set)
-    """Objects that found no room, and have not changed since."""
+    """The objects that found no free space, and have not changed since."""
     revision: str = ""
-    """Of the instance's prefixes, when `held` was last compared with the daemons."""
+    """The revision of the instance's prefixes when `held` was last compared with the daemons."""
     settled: Hashable = None
-    """The state of the NetworkInstance that was last carried out."""
+    """The resourceVersion of the NetworkInstance that was last applied."""
     entered_at: float = 0.0
-    """When the last object was new or changed."""
+    """When an object was last created or changed."""
     paused_at: float | None = None
-    """Since when the due objects wait in `pause_s`."""
+    """When the current pause began (see `pause_s`), or None if there is none."""
     is_unsorted: bool = False
-    """Whether waiting objects may have a chance that they did not have when the due ones were sorted."""
+    """Whether the due objects must be sorted again, because waiting objects may now succeed."""
 
     def enter(self, ref: ObjectRef, now: float) -> None:
-        """Makes a new or changed object due."""
+        """Marks a new or changed object as due."""
         self.entered_at = now
         self.due.add(ref)
         self.exhausted.discard(ref)
 
     def pause_s(self, now: float, *, takes_space: bool) -> float:
         """
-        Seconds until the due objects may be served. `takes_space`: one of them may take free space.
+        Returns how many seconds to wait before serving the due objects.
 
-        Then they wait for the other objects of a `kubectl apply`, which may name what is free now.
+        They wait only if `takes_space` is true, meaning that one of them may take free space. The pause lets
+        the other objects of the same `kubectl apply` arrive, which may request that space explicitly.
         """
         since = now if self.paused_at is None else self.paused_at
         left_s = max(0, min(self.entered_at + QUIET_S, since + QUIET_MAX_S) - now) if takes_space else 0
@@ -62,14 +73,18 @@ class Agenda:
         return left_s
 
     def wake(self, reasons: Collection[Reason] = tuple(Reason)) -> None:
-        """Makes the objects due that wait for one of some reasons."""
+        """Marks the objects that were rejected for any of these reasons as due."""
         for reason in reasons:
             if woken := self.waiting.pop(reason, None):
                 self.due |= woken
                 self.is_unsorted = True
 
     def note(self, ref: ObjectRef, holding: Holding | None, refusal: Reason | None = None) -> None:
-        """Notes the holding of an object, and why it waits. If it gave something up, others may get that."""
+        """
+        Records an object's holding, and the reason if its claim was rejected.
+
+        If the object has released something, the objects that wait for space become due.
+        """
         for refs in self.waiting.values():
             refs.discard(ref)
         before = self.held.pop(ref, None)
@@ -85,26 +100,27 @@ class Agenda:
 
     @property
     def is_empty(self) -> bool:
-        """Whether it has no objects."""
+        """Whether no object is due, is waiting or holds anything."""
         return not (self.due or self.held or any(self.waiting.values()))
 
 
 class SortKey(NamedTuple):
-    """Sorts the objects of an instance."""
+    """The position of an object in the order in which an instance's objects are served."""
 
     stage: tuple[int, int] = (0, 0)
-    """Waiting objects get the addresses that a stage frees or creates, before the next stage begins."""
+    """The major sort key. Waiting objects get the space that a stage frees or creates before the next one."""
     rank: int = 0
+    """The order within a stage, such as the prefix length."""
     age: tuple[str, int, str] = ("", 0, "")
 
 
 def sort_key(item: Object | None, claim: Claim | None) -> SortKey:
     """
-    Sorts the objects of an instance, so that no new claim takes what an older one had or waits for.
+    Returns an object's sort key, which keeps new claims from taking what older ones had or are waiting for.
 
-    Deletions come first. Then come objects that show a prefix, those that had one, and waiting or new ones.
-    In each group outer prefixes come before inner ones, static claims before dynamic ones, and then the
-    older before the younger.
+    Deletions come first, then objects with a prefix in their status, then objects that used to have one, and
+    finally waiting or new objects. Within each group, outer prefixes come before inner ones, static claims
+    before dynamic ones, and older objects before newer ones.
     """
     if item is None or claim is None or is_deleted(item):
         return SortKey()
@@ -119,17 +135,17 @@ def sort_key(item: Object | None, claim: Claim | None) -> SortKey:
 
 
 def wants_room(item: Object | None) -> bool:
-    """Whether an object may ask for something that it does not have."""
+    """Returns whether an object may request a prefix or address that it does not have yet."""
     return item is not None and not is_deleted(item) and (not shown_prefix(item) or is_refused(item))
 
 
 def takes_free_space(claim: Claim | None) -> bool:
-    """Whether a new claim may take addresses of an aggregate, where no prefix can be created afterwards."""
+    """Returns whether a dynamic claim may take space from an aggregate, which would block later prefixes."""
     if claim is None or claim.static or claim.hint:
         return False
     return claim.is_prefix or claim.kind is nesting.PrefixKind.LOOPBACK
 
 
 def shape(claim: Claim) -> Hashable:
-    """Equal for claims that find no room if one of them finds none."""
+    """Returns whether a dynamic claim may take aggregate space, where no prefix can be created later."""
     return claim.kind, claim.family, claim.length, claim.index, claim.selector, claim.static

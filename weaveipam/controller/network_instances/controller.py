@@ -1,8 +1,10 @@
 """
-Reconciles NetworkInstances, IPPrefixes and IPClaims.
+Reconciles NetworkInstances, IPPrefixes and IPClaims by applying them to the daemons through the planner.
 
-The keys of the queue are instances, also those without an object. A changed IPPrefix or IPClaim goes on the
-agenda of its instance, whose objects are served one after the other.
+Each key in the work queue is a network instance, even if no NetworkInstance object exists for it. A changed
+IPPrefix or IPClaim is added to the `Agenda` of its instance, whose objects are served one at a time. The
+planner (`weaveipam.integrations.nephio`) chooses the addresses, and the controller writes them to each
+status.
 """
 
 from __future__ import annotations
@@ -35,26 +37,28 @@ from weaveipam.kube.workqueue import DONE, Result, RetryError
 
 KINDS = (INSTANCES, PREFIXES, CLAIMS)
 CHECK_PAUSE_S = 2.0
-"""Least seconds between two checks whether a command, a gRPC client or a lost store has changed prefixes."""
+"""The minimum seconds between two checks for prefixes changed by a command, a gRPC client or data loss."""
 RESYNC_S = 120.0
-"""Seconds between two comparisons of all objects with the daemons, which also find changed addresses."""
+"""
+Seconds between two full comparisons of the objects with the daemons, which also detect changed addresses.
+"""
 AWAY_S = 10.0
-"""Seconds until objects are tried again that got no answer."""
+"""Seconds before objects are retried after an attempt that got no response."""
 AT_ONCE = 4
-"""Instances that are worked on at the same time."""
+"""The number of instances that are reconciled concurrently."""
 NO_INSTANCE_NAME = InstanceName("", "")
-"""For objects that name no instance."""
+"""The placeholder instance for objects that do not specify one."""
 
 Full = dict[Hashable, str]
-"""The refusal for each `shape` of claims that has just found no room."""
+"""The rejection message for each claim `shape` that has found no free space in the current pass."""
 
 
 def register(manager: Manager, *, is_private: bool = False) -> None:
     """
-    Adds the controller, which runs while the definitions of all three kinds are installed.
+    Registers the controller, which runs while the CRDs of all three kinds are installed.
 
-    `is_private`: only this controller uses the daemon. Then the daemon has missed what other leaders did, so
-    each of its instances is deleted, and built again from the objects.
+    `is_private` means that only this controller uses the daemon. Such a daemon has missed the changes of
+    other leaders, so each of its instances is deleted and then rebuilt from the objects.
     """
 
     async def are_installed() -> bool:
@@ -70,27 +74,27 @@ def register(manager: Manager, *, is_private: bool = False) -> None:
 
 
 async def _outdated(planner: Planner) -> list[InstanceName]:
-    # A daemon with peers has missed nothing, and has other clients.
+    # A daemon with peers has missed no changes, and its instances may have other clients.
     return [] if await planner.has_peers() else await planner.instances()
 
 
 class InstanceController:
-    """Keeps the daemons equal to the objects. It deletes each `outdated` instance before it serves that."""
+    """Keeps the daemons in sync with the objects. Each `outdated` instance is deleted before it is served."""
 
     def __init__(self, controller: Controller, planner: Planner, outdated: Collection[InstanceName]) -> None:
         self._planner = planner
         self._log = controller.manager.log
         self._clock = controller.manager.clock
         self._revision = ""
-        """Of all instances, at the last check with objects in `_moving`."""
+        """The revision of all instances at the last check during which objects were in `_moving`."""
         self._agendas: dict[InstanceName, Agenda] = defaultdict(Agenda)
         self._claim_ids: dict[ObjectRef, ClaimId] = {}
-        """The claim that each object may have. It is still known if somebody removes the finalizer."""
+        """The claim that each object may hold, which stays known even if a user removes the finalizer."""
         self._moving: set[ObjectRef] = set()
-        """Objects that keep their claim in one instance, because the instance that they name refuses them."""
+        """The objects that keep their claim in the old instance, because the new instance rejects them."""
         self._outdated = set(outdated)
         self._urgent: set[Key] = set()
-        """Instances with an object that waits for its answer. A new leader serves these first."""
+        """The instances with an object whose status is out of date. A new leader serves these first."""
         self._informers = {kind: controller.informer(Source(kind)) for kind in KINDS}
         self._writers = {kind: ObjectWriter(controller.manager, self._informers[kind]) for kind in KINDS}
         self._queue = controller.queue(self._reconcile, workers=AT_ONCE, is_urgent=self._urgent.__contains__)
@@ -105,6 +109,7 @@ class InstanceController:
         controller.every(RESYNC_S, self._resync)
 
     async def _check_revision(self) -> None:
+        """Requeues the instances whose prefixes have changed in the daemons, and retries blocked moves."""
         revisions = await self._planner.revisions(self._agendas)
         self._queue.add_all(name for name in revisions if revisions[name] != self._agendas[name].revision)
         if self._moving and (revision := await self._planner.revision()) != self._revision:
@@ -125,13 +130,13 @@ class InstanceController:
         return self._informers[ref[0]].objects.get(ref[1])
 
     def _instance_of(self, ref: ObjectRef) -> InstanceName:
-        """The instance where an object has its claim, or else the one that it names."""
+        """Returns the instance in which an object holds its claim, or else the one that it specifies."""
         item = self._item(ref)
         claim_id = self._claim_ids.get(ref) or (objects.wanted_id(item) if item else None)
         return claim_id.instance if claim_id else NO_INSTANCE_NAME
 
     def _enter(self, kind: Kind, key: Key) -> None:
-        """Puts an object on the agenda of its instance."""
+        """Adds an object to the agenda of its instance, and enqueues that instance."""
         ref = (kind, key)
         item = self._item(ref)
         may_hold = item and FINALIZER in (item["metadata"].get("finalizers") or ())
@@ -175,22 +180,22 @@ class InstanceController:
             await self._compare(name, agenda)
 
     async def _compare(self, name: InstanceName, agenda: Agenda) -> None:
-        """After a change of prefixes, the objects that it concerns and those that wait claim again."""
+        """If the instance's prefixes have changed, marks the affected and all waiting objects as due."""
         revision = await self._planner.revision(name)
         if revision == agenda.revision:
             return
         try:
             stale = set(await self._planner.stale(agenda.held.values()))
-        except PlanError as error:  # a daemon that is away must not stop all claims
+        except PlanError as error:  # an unreachable daemon must not block all claims
             self._log.daemon_failed(error)
             stale = set(agenda.held.values()) if agenda.revision else set()
         agenda.due.update(ref for ref, holding in agenda.held.items() if holding in stale)
         agenda.wake()
-        agenda.failed.clear()  # if their daemon was removed, they must come before new claims
+        agenda.failed.clear()  # if their daemon was removed, they must be served before new claims
         agenda.revision, agenda.settled = revision, None
 
     async def _apply_instance(self, name: InstanceName, agenda: Agenda) -> bool:
-        """Carries out the NetworkInstance. Returns False if there is none, or nothing has changed."""
+        """Applies the NetworkInstance object. Returns False if it does not exist or has not changed."""
         instances = self._informers[INSTANCES]
         item = instances.objects.get(name)
         if item is None or agenda.settled == item["metadata"]["resourceVersion"]:
@@ -212,9 +217,9 @@ class InstanceController:
         return True
 
     async def _serve_due(self, name: InstanceName, agenda: Agenda) -> None:
-        """Serves the objects that are due now. Returns early if others must be sorted in."""
+        """Serves the due objects in order. Returns early if others have become due and must be sorted in."""
         if any(wants_room(self._item(ref)) for ref in agenda.due):
-            agenda.wake([Reason.EXHAUSTED, Reason.TAKEN])  # other clients release without telling anybody
+            agenda.wake([Reason.EXHAUSTED, Reason.TAKEN])  # other clients release without notifying us
         claims = {ref: valid_claim_of(self._item(ref)) for ref in agenda.due}
         full: Full = {}
         stage, agenda.is_unsorted = None, False
@@ -222,7 +227,7 @@ class InstanceController:
             claims, key=lambda ref: (ref in agenda.failed, sort_key(self._item(ref), claims[ref]))
         ):
             if ref in agenda.failed and agenda.due - agenda.failed:
-                return  # others have become due meanwhile
+                return  # other objects have become due in the meantime
             before, stage = stage, sort_key(self._item(ref), claims[ref]).stage
             if agenda.is_unsorted and stage != before:
                 return
@@ -231,16 +236,16 @@ class InstanceController:
             await self._try(name, agenda, ref, full)
             if ref in agenda.failed and not had_failed:
                 agenda.wake([Reason.UNAVAILABLE])
-                raise RetryError  # try once more, before later claims can take what this one had
+                raise RetryError  # retry before later claims can take this object's addresses
 
     async def _try(self, name: InstanceName, agenda: Agenda, ref: ObjectRef, full: Full) -> None:
-        """Serves an object. It stays due if this raises an exception."""
+        """Serves one object and handles API errors. If an exception propagates, the object stays due."""
         try:
             await self._serve(name, agenda, ref, full)
         except NotFoundError:
-            pass  # the object is deleted, and is entered again
+            pass  # the object was deleted, and the watch will report that
         except ConflictError:
-            agenda.due.add(ref)  # it keeps its turn until its new state arrives
+            agenda.due.add(ref)  # it keeps its position until its new version arrives
             raise
         except ApiError as error:
             self._log.api_failed(error)
@@ -250,7 +255,7 @@ class InstanceController:
             raise
 
     async def _serve(self, name: InstanceName, agenda: Agenda, ref: ObjectRef, full: Full) -> None:
-        """Deletes the old claim of an object that is deleted or moved, and then claims its `spec`."""
+        """Deletes the old claim of a deleted or moved object, and then claims what its `spec` requests."""
         item, informer = self._item(ref), self._informers[ref[0]]
         is_gone = item is None or objects.is_deleted(item)
         wanted = None if item is None or is_gone else objects.wanted_id(item)
@@ -281,7 +286,7 @@ class InstanceController:
             await self._refuse(name, agenda, ref, item, error)
 
     async def _check_move(self, ref: ObjectRef, item: Object, claim_id: ClaimId) -> None:
-        """Raises the refusal of the new instance, if the object has something to lose in the old one."""
+        """Raises `PlanError` if a moved object would lose its holding and be rejected by the new instance."""
         if await still_held(self._planner, claim_id) is not None:
             self._moving.add(ref)
             if (claim := claim_of(item)).instance in self._outdated:
@@ -290,10 +295,12 @@ class InstanceController:
             self._moving.discard(ref)
 
     async def _claim(self, agenda: Agenda, ref: ObjectRef, item: Object, claim: Claim, full: Full) -> None:
+        """Submits an object's claim to the planner, and writes the result to its status."""
         before = agenda.held.get(ref)
-        # An address that has become free since is for the older claim. Its next try wakes this one too.
+        # An older claim of the same shape has just found no space, and has priority if an address has become
+        # free since. Its next attempt also wakes this claim.
         if before is None and shape(claim) in full:
-            if ref in agenda.exhausted:  # its status says so already
+            if ref in agenda.exhausted:  # its status already reports this
                 agenda.note(ref, None, Reason.EXHAUSTED)
                 return
             if claim.hint is None and await self._planner.kept(claim) is None:
@@ -307,7 +314,7 @@ class InstanceController:
         agenda.note(ref, holding)
         if claim.is_prefix and before != holding:
             agenda.is_unsorted = True  # `_compare` wakes the objects that wait for a prefix
-        if claim.static is not None and not claim.is_prefix:  # other claims may select it, or no longer
+        if claim.static is not None and not claim.is_prefix:  # other claims may start or stop selecting it
             agenda.wake([Reason.NO_PARENT])
             if before is not None:
                 sharing = (other for other, held in agenda.held.items() if held.prefix == before.prefix)
@@ -317,8 +324,9 @@ class InstanceController:
     async def _refuse(
         self, name: InstanceName, agenda: Agenda, ref: ObjectRef, item: Object | None, error: PlanError
     ) -> None:
+        """Records a rejected claim in the agenda, and in the object's status."""
         if error.reason is Reason.NO_INSTANCE and await self._planner.revision(name) != agenda.revision:
-            raise RetryError  # the store was lost just now, so the instance comes first
+            raise RetryError  # the daemons have just lost their data, so recreate the instance first
         holding = agenda.held.get(ref)
         if error.reason is not Reason.UNAVAILABLE:
             try:

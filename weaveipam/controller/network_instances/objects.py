@@ -1,4 +1,9 @@
-"""Reads and builds the metadata and the status of NetworkInstances, IPPrefixes and IPClaims."""
+"""
+Reads and builds the metadata and status of NetworkInstances, IPPrefixes and IPClaims.
+
+The `Synced` condition reports whether the daemons responded, and `Ready` reports whether the object got what
+it requests.
+"""
 
 from __future__ import annotations
 
@@ -21,44 +26,44 @@ CLAIMS = Kind("ipclaims", values.GROUP, values.VERSION, values.CLAIM)
 
 FINALIZER = "ipam.nephio.org/finalizer"
 CLAIMED_AS = "weaveipam.io/claimed-as"
-"""An annotation with the `ClaimId` of an object. It is written before the claim, so that none is lost."""
+"""The annotation with an object's `ClaimId`. It is written before claiming, so that no claim can leak."""
 LAST_PREFIX = "weaveipam.io/last-prefix"
-"""An annotation with the prefix that an object has lost. It gets this one again if possible."""
+"""The annotation with the prefix that an object has lost, and gets back if possible."""
 FIRST_VERSION = "weaveipam.io/first-version"
-"""An annotation with the first `resourceVersion` that a controller saw. It orders objects of one second."""
+"""The annotation with the first `resourceVersion` seen, which orders objects created in the same second."""
 
 _SYNCED = Condition("Synced", is_true=True, reason="ReconcileSuccess", message="The daemons have answered.")
 
 
 class ClaimId(NamedTuple):
-    """Identifies the claim of an object at the planner."""
+    """Identifies an object's claim in the planner."""
 
     instance: InstanceName
     owner: Owner
 
 
 def annotation(item: Object, name: str) -> str:
-    """The value of an annotation; empty if it is missing."""
+    """Returns the value of an annotation, or an empty string if it is missing."""
     return str((item["metadata"].get("annotations") or {}).get(name, ""))
 
 
 def is_deleted(item: Object) -> bool:
-    """Whether an object is deleted, and only waits for its finalizers."""
+    """Returns whether an object has been deleted, and is only waiting for its finalizers."""
     return "deletionTimestamp" in item["metadata"]
 
 
 def shown_prefix(item: Object) -> str:
-    """The prefix in the status; empty if there is none."""
+    """Returns the prefix in an object's status, or an empty string if there is none."""
     return str((item.get("status") or {}).get("prefix", ""))
 
 
 def is_unanswered(item: Object) -> bool:
-    """Whether an object is new, changed or deleted, and no controller has answered that yet."""
+    """Returns whether an object was created, changed or deleted since its status was last written."""
     return bool(condition_of(item, "Ready").get("observedGeneration") != item["metadata"]["generation"])
 
 
 def is_refused(item: Object) -> bool:
-    """Whether the daemons have refused what an object asks for now."""
+    """Returns whether the daemons have rejected the object's current spec."""
     ready = condition_of(item, "Ready")
     is_current = ready.get("observedGeneration") == item["metadata"]["generation"]
     return is_current and (ready.get("status"), condition_of(item, "Synced").get("status")) == (
@@ -68,7 +73,7 @@ def is_refused(item: Object) -> bool:
 
 
 def age(item: Object) -> tuple[str, int, str]:
-    """Sorts older objects first. All controllers get the same order."""
+    """Returns a sort key that puts older objects first, and gives every controller replica the same order."""
     about = item["metadata"]
     version = annotation(item, FIRST_VERSION) if noted_id(item) else about["resourceVersion"]
     return (
@@ -79,14 +84,18 @@ def age(item: Object) -> tuple[str, int, str]:
 
 
 def wanted_id(item: Object) -> ClaimId | None:
-    """The claim that the `spec` of an object asks for. None: it names no instance."""
+    """Returns the ID of the claim that an object's `spec` requests, or None if it specifies no instance."""
     with suppress(PlanError):
         return ClaimId(*read_names(item))
     return None
 
 
 def noted_id(item: Object) -> ClaimId | None:
-    """The claim that an object may have. An annotation that was copied from another object is ignored."""
+    """
+    Returns the claim ID in an object's `CLAIMED_AS` annotation, or None.
+
+    An annotation that is invalid, or was copied from another object, is ignored.
+    """
     with suppress(ValueError, TypeError):
         instance, owner = (map(str, part) for part in json.loads(annotation(item, CLAIMED_AS)))
         claim_id = ClaimId(InstanceName(*instance), Owner(*owner))
@@ -99,13 +108,13 @@ def noted_id(item: Object) -> ClaimId | None:
 
 
 def annotated(item: Object, name: str, value: str) -> dict[str, Any]:
-    """The metadata that set an annotation. An empty value removes it."""
+    """Returns the object's metadata with an annotation set, or removed if the value is empty."""
     others = {key: text for key, text in (item["metadata"].get("annotations") or {}).items() if key != name}
     return {"annotations": others | ({name: value} if value else {})}
 
 
 def claiming(item: Object, claim_id: ClaimId) -> dict[str, Any]:
-    """The metadata that an object needs before it claims."""
+    """Returns the annotations and finalizers that must be written to an object before its claim is made."""
     finalizers = list(dict.fromkeys([*(item["metadata"].get("finalizers") or ()), FINALIZER]))
     annotations = annotated(item, CLAIMED_AS, json.dumps(claim_id))["annotations"]
     if noted_id(item) is None:
@@ -114,13 +123,13 @@ def claiming(item: Object, claim_id: ClaimId) -> dict[str, Any]:
 
 
 def served(item: Object, fields: Mapping[str, Any]) -> dict[str, Any]:
-    """The status of an object that has what it asks for."""
+    """Returns the status for an object whose request has been fulfilled."""
     ready = Condition("Ready", is_true=True, reason="Ready", message="It has what it asks for.")
     return {**fields, "conditions": with_conditions(item, _SYNCED, ready)}
 
 
 def refused(item: Object, fields: Mapping[str, Any], error: PlanError) -> dict[str, Any]:
-    """The status after a refusal. An object that is ready stays so while a daemon does not answer."""
+    """Returns the status for a rejected object. A ready object stays ready while a daemon is unreachable."""
     is_away, before = error.reason is Reason.UNAVAILABLE, condition_of(item, "Ready")
     if is_away:
         conditions = [Condition("Synced", is_true=False, reason="ReconcileFailure", message=str(error))]

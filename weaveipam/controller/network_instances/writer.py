@@ -1,4 +1,8 @@
-"""Reads the claim of an IPPrefix or IPClaim, and writes the planner's answers into objects."""
+"""
+Converts IPPrefixes and IPClaims into claims for the planner, and writes the results back to the objects.
+
+A successful claim results in a `Holding`, which is the prefix or address that the object now has.
+"""
 
 from __future__ import annotations
 
@@ -21,13 +25,13 @@ from weaveipam.kube.workqueue import RetryError
 
 
 def claim_of(item: Object) -> Claim:
-    """The claim of an object, with its earlier prefix as the hint. Raises PlanError."""
+    """Returns an object's claim, with its last prefix as the hint. Raises `PlanError` if it is invalid."""
     hint = objects.shown_prefix(item) or objects.annotation(item, LAST_PREFIX)
     return read_claim({**item, "status": {"prefix": hint}})
 
 
 def valid_claim_of(item: Object | None) -> Claim | None:
-    """As `claim_of`, but None if the object is gone or invalid."""
+    """Returns an object's claim, or None if the object no longer exists or is invalid."""
     with suppress(PlanError):
         return claim_of(item) if item else None
     return None
@@ -35,18 +39,18 @@ def valid_claim_of(item: Object | None) -> Claim | None:
 
 @dataclass(frozen=True, slots=True)
 class ObjectWriter:
-    """Changes the objects of one kind. Methods raise the errors of `Client`."""
+    """Writes the status, annotations and events of one kind of object. API errors are passed on."""
 
     manager: Manager
     informer: Informer
 
     async def refused(self, item: Object, fields: Mapping[str, Any], error: PlanError) -> None:
-        """Writes why an object is not ready, into its status and as an event."""
+        """Reports why an object is not ready, both in its status and as an event."""
         await self.informer.write_status(item, objects.refused(item, fields, error))
         await self._record(item, Event(error.reason.value, str(error)))
 
     async def holds(self, item: Object, holding: Holding) -> None:
-        """Writes the prefix of an IPPrefix or IPClaim, and that it is ready."""
+        """Writes the prefix that an IPPrefix or IPClaim holds to its status, and marks it as ready."""
         is_new = objects.shown_prefix(item) != holding.prefix
         if is_new and not await self.manager.still_leads():
             raise RetryError
@@ -58,7 +62,7 @@ class ObjectWriter:
             await self._record(item, event)
 
     async def waits(self, item: Object, holding: Holding | None, error: PlanError) -> None:
-        """Writes why an IPPrefix or IPClaim is not ready, and what it still has."""
+        """Writes why an IPPrefix or IPClaim is not ready, and the prefix that it still holds, if any."""
         fields: Mapping[str, Any] = self._fields(holding) if holding else {}
         if error.reason is Reason.UNAVAILABLE:
             fields = item.get("status") or {}
@@ -74,7 +78,7 @@ class ObjectWriter:
 
 
 async def still_held(planner: Planner, claim_id: ClaimId | None) -> Holding | None:
-    """The holding of an object after a refusal. Raises PlanError if that is not known."""
+    """Returns what a claim currently holds, or None. Raises `PlanError` if that cannot be determined."""
     try:
         return await planner.lookup(*claim_id) if claim_id else None
     except PlanError as error:

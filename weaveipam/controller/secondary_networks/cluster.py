@@ -1,4 +1,9 @@
-"""Reads and writes the state that the tasks of this controller share."""
+"""
+Provides the cluster access that the NAD reconciler and the surplus collector share.
+
+Both tasks compare NetworkAttachmentDefinitions (NADs) with the pools and edit the pools' ranges, so they use
+the same informers and the same lock.
+"""
 
 from __future__ import annotations
 
@@ -19,33 +24,33 @@ from weaveipam.kube.informer import Source
 
 
 class ClusterAccess:
-    """The NADs, pools, reservations and pods of the cluster."""
+    """Reads the cluster's NADs, pools, reservations and pods, and updates the ranges of pools."""
 
     def __init__(self, controller: Controller) -> None:
         self.manager = controller.manager
         self.nads = controller.informer(Source(NADS, reduce_nad))
         self.writing = asyncio.Lock()
-        """Held from the reading of a pool to `set_ranges`, which replaces all of its ranges."""
+        """The lock to hold from reading a pool until `set_ranges` has replaced all of its ranges."""
         self._reservations = controller.informer(Source(RESERVATIONS))
 
     async def read_layout(self, nads: Iterable[Nad]) -> Layout:
-        """Reads the current pools and networks. Raises DaemonError if the daemon is not ready."""
+        """Returns the layout for the current pools. Raises `DaemonError` if the daemon is not ready."""
         await self.manager.daemon.require_ready()
         await self.manager.pools.refresh()
         networks = {network["name"] for network in await self.manager.daemon.networks()}
         return Layout(nads, self.manager.pools.tables, networks)
 
     def reserved_in(self, network: str) -> AddressSet:
-        """Returns the addresses of the WeaveReservations in a network."""
+        """Returns the addresses that WeaveReservations reserve in a network."""
         found: list[AddressSet] = []
         for item in self._reservations.objects.values():
             if (item["spec"].get("network") or DEFAULT_NETWORK) == network:
-                with suppress(ValueError):  # the condition of the object reports this
+                with suppress(ValueError):  # the reservation's own condition reports this
                     found.append(address_set(item["spec"]["addresses"]))
         return joined(*found)
 
     async def list_static_ips(self, fields: str = "") -> defaultdict[str, list[StaticIp]]:
-        """Returns the addresses that pods request, by NAD. `fields` is a field selector for the pods."""
+        """Returns the static IPs that pods request, by NAD. `fields` is a field selector for the pods."""
         pods = await self.manager.client.listing(
             PODS, fields=fields, keep=lambda it: {"ips": static_ips_of(it)}
         )
@@ -55,5 +60,10 @@ class ClusterAccess:
         return found
 
     async def set_ranges(self, pool: str, ranges: list[Table]) -> None:
-        """Replaces the ranges of a pool with entries that have all their settings. Raises RefusedError."""
+        """
+        Replaces the ranges of a pool. Each entry must specify all its own settings.
+
+        Raises:
+            RefusedError: the daemons have rejected the change.
+        """
         await self.manager.pools.patch(pool, {**dict.fromkeys(LINK_KEYS), "ranges": ranges})

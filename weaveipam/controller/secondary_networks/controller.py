@@ -1,7 +1,9 @@
 """
 Adds the addresses that NetworkAttachmentDefinitions (NADs) need to pools, and reports problems as events.
 
-All NADs are reconciled together, oldest first, because their ranges can overlap.
+The pools that this controller creates are called *derived* pools. All NADs are reconciled together in one
+pass, oldest first, because their ranges can overlap. A separate task, in `surplus`, removes the addresses
+that are no longer needed.
 """
 
 from __future__ import annotations
@@ -36,24 +38,25 @@ from weaveipam.kube.workqueue import Result, RetryError
 WHEREABOUTS_POOLS = Kind("ippools", "whereabouts.cni.cncf.io", "v1alpha1", "IPPool")
 
 LOOK_S = 15.0
-"""Seconds between two checks whether Multus and whereabouts are installed."""
+"""Seconds between two checks for whether Multus and whereabouts are installed."""
 RETRY_S = 30.0
-"""Seconds between two passes while a NAD depends on something that is not watched: a quorum, or pods."""
+"""Seconds between two passes while a NAD depends on state that is not watched, such as a quorum or pods."""
 PAUSE_S, PAUSE_FACTOR = 0.5, 2.0
-"""The least pause between two passes: in seconds, and as a multiple of the last pass's duration."""
+"""The minimum pause between two passes, in seconds and as a multiple of the last pass's duration."""
 
 _PENDING = "PoolPending"
 _IN_USE = "AddressesInUse"
 _RETRIED = frozenset((_PENDING, "PoolRejected", _IN_USE))
-"""The reasons of problems that can end without a change of a NAD or pool."""
+"""The event reasons of problems that can resolve without any change to a NAD or pool."""
 
 
 def register(manager: Manager) -> None:
-    """Adds the controller, which runs while the CRD of NADs is installed."""
+    """Registers the controller, which runs while the NetworkAttachmentDefinition CRD is installed."""
     manager.add_while("secondary networks", partial(_find_kinds, manager.client), _setup, LOOK_S)
 
 
 async def _find_kinds(client: Client) -> tuple[Kind, ...]:
+    """Returns the kinds of Multus and whereabouts that are installed, or nothing if Multus is not."""
     if await definition_of(client, NADS) is None:
         return ()
     if await definition_of(client, WHEREABOUTS_POOLS) is None:
@@ -63,7 +66,7 @@ async def _find_kinds(client: Client) -> tuple[Kind, ...]:
 
 async def _setup(controller: Controller, kinds: tuple[Kind, ...]) -> None:
     cluster = ClusterAccess(controller)
-    # The interval renews events before the API server deletes them.
+    # Running at this interval renews the events before the API server expires them.
     every = partial(controller.every, REPEAT_S / 2, at_start=True, pause_factor=PAUSE_FACTOR)
     reconciler = NadReconciler(cluster)
     controller.unserved.append(lambda: reconciler.unserved)
@@ -88,13 +91,13 @@ class NadReconciler:
         self._cluster = cluster
         self._manager = cluster.manager
         self.unserved: list[Unserved] = []
-        """The warnings of the last pass, except for those that a working or unused NAD can have."""
+        """The problems of the last pass, except for those that a working or unused NAD can have."""
 
     async def run(self) -> Result | None:
-        """Makes one pass over all NADs. Returns when to run again if something unwatched may change."""
+        """Makes one pass over all NADs. Requests another pass if the result depends on unwatched state."""
         items = nads_in(self._cluster.nads.objects.values())
         layout = await self._cluster.read_layout(items)
-        # Asked again, because whereabouts may have been installed a moment before its first NAD.
+        # Check the CRDs again, because whereabouts may have been installed just before its first NAD.
         planner = Planner(
             layout, has_whereabouts=WHEREABOUTS_POOLS in await _find_kinds(self._manager.client)
         )
@@ -129,7 +132,8 @@ class NadReconciler:
         events: dict[Nad, list[Event]] = {}
         running: RunningPods | None = None
         pending: Event | None = None
-        # The default network comes last: a daemon falls back to its pools until it knows a `network_name`.
+        # The default network comes last, because a daemon falls back to the default network's pools until the
+        # network in a NAD's `network_name` exists.
         for nad in sorted(layout.nads, key=lambda nad: layout.network_of(nad) == DEFAULT_NETWORK):
             plan = planner.plan(nad)
             if plan.missing:
@@ -150,7 +154,7 @@ class NadReconciler:
         return RunningPods(addresses, layout, others.union(map(str, planner.foreign)))
 
     async def _add(self, layout: Layout, pool: Table, added: AddressSet) -> Event:
-        """Creates or widens a pool, and returns the outcome."""
+        """Creates or widens a pool, and returns an event that describes the outcome."""
         pools, name, network = self._manager.pools, pool["name"], network_of_pool(pool)
         is_new, reserved = not pool["ranges"], self._cluster.reserved_in(network)
         try:
@@ -169,7 +173,7 @@ class NadReconciler:
 
     async def _widen(self, name: str, added: AddressSet, reserved: AddressSet) -> None:
         async with self._cluster.writing:
-            await self._manager.pools.refresh()  # the ranges carry exclusions, which may have changed
+            await self._manager.pools.refresh()  # the ranges include exclusions, which may have changed
             pool = self._manager.pools.tables.get(name)
             if pool is None or not is_derived(pool):
                 raise RetryError

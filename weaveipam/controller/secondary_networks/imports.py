@@ -1,4 +1,9 @@
-"""Recognizes the pools that `import whereabouts` has created, by their names. No I/O."""
+"""
+Recognizes the pools that `weaveipam import whereabouts` has created.
+
+The import names each pool after its subnet, so the original CIDR is known even after the pool has shrunk.
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +16,7 @@ from weaveipam.controller.secondary_networks.nads import Layout, network_of_pool
 
 
 def imported_subnet(pool: Table) -> AddressSet:
-    """Returns the CIDR in a name of the form `[NETWORK-]ADDRESS-LENGTH[-NUMBER]`; empty for other names."""
+    """Returns the CIDR in a pool name of the form `[NETWORK-]ADDRESS-LENGTH[-NUMBER]`, or an empty set."""
     name = pool["name"].removeprefix(f"{network_of_pool(pool)}-")
     for text in (name, name.rpartition("-")[0]):
         address, _, length = text.rpartition("-")
@@ -22,10 +27,11 @@ def imported_subnet(pool: Table) -> AddressSet:
 
 def unlabelled_imports(layout: Layout) -> dict[str, str]:
     """
-    Returns imported pools that lack `NAD_NAMESPACE_LABEL`, each with the value for that label.
+    Returns the imported pools that lack `NAD_NAMESPACE_LABEL`, as a mapping from name to label value.
 
-    COMPAT(0.4.0, stored): its import omitted the label if NADs of several namespaces shared a range. Such a
-    pool still has its whole CIDR, so no pool is labelled again after it has shrunk.
+    COMPAT(0.4.0, stored): that release's import omitted the label if NetworkAttachmentDefinitions in several
+    namespaces shared a range. Such a pool still has its whole CIDR, so a pool that has shrunk is never
+    labelled again.
     """
     namespaces: defaultdict[str, set[str]] = defaultdict(set)
     for nad in layout.nads:

@@ -1,4 +1,11 @@
-"""The NetworkAttachmentDefinitions (NADs) of a cluster, and the network that each one uses. No I/O."""
+"""
+Represents the cluster's NetworkAttachmentDefinitions (NADs), and determines the network of each.
+
+A NAD selects a weaveipam network with `ipam.network`, or with the `network_name` setting of whereabouts. If
+the network in `network_name` does not exist, the NAD may fall back to the default network.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -26,35 +33,35 @@ class Nad(NamedTuple):
     ipam: NadIpam
 
     def __str__(self) -> str:
-        """The name under which Multus reports the NAD in the status of a pod."""
+        """Returns `NAMESPACE/NAME`, which is how Multus refers to the NAD in a pod's network status."""
         return f"{self.namespace}/{self.name}"
 
     @property
     def addresses(self) -> AddressSet:
-        """All addresses that its ranges can assign."""
+        """All addresses that the NAD's ranges can assign."""
         parts = self.ipam.addresses
         found = {family: union(part for its, part in parts if its is family) for family in Family}
         return {family: ranges for family, ranges in found.items() if ranges}
 
     @property
     def is_rangeless(self) -> bool:
-        """Whether it is valid, and leaves the addresses to its pods, which usually request static IPs."""
+        """Whether the NAD is valid but specifies no ranges or pools. Its pods usually request static IPs."""
         return not (self.ipam.addresses or self.ipam.pools or self.ipam.error)
 
 
 def reduce_nad(item: Object) -> Object:
-    """Returns the metadata of a NAD, with its parsed blocks under `ipam`."""
+    """Reduces a NAD object to its identifying metadata, with the parsed IPAM blocks under `ipam`."""
     return {**only_identity(item), "ipam": read_nad(item)}
 
 
 def nads_in(items: Iterable[Object]) -> dict[Nad, Object]:
-    """Returns the blocks in some results of `reduce_nad`, each with its object; oldest first."""
+    """Returns the IPAM blocks of reduced NAD objects, oldest first, each mapped to its object."""
     oldest_first = sorted(items, key=lambda item: (item["metadata"]["creationTimestamp"], key_of(item)))
     return {Nad(*key_of(item), ipam): item for item in oldest_first for ipam in item["ipam"]}
 
 
 class NetworkIndex:
-    """Finds the owners of ranges, such as pools, by network and address."""
+    """An index that finds the named owners of address ranges, such as pools or NADs, in each network."""
 
     def __init__(self) -> None:
         self._ranges: defaultdict[str, RangeIndex[str]] = defaultdict(RangeIndex)
@@ -66,7 +73,7 @@ class NetworkIndex:
                 self._ranges[network].add(family, part, owner)
 
     def overlapping(self, network: str, addresses: AddressSet) -> list[str]:
-        """Returns the owners of any of these addresses, sorted."""
+        """Returns the sorted names of the owners that have any of these addresses."""
         index = self._ranges[network]
         found = (index.overlapping(family, part) for family, parts in addresses.items() for part in parts)
         return sorted({owner for owners in found for owner in owners})
@@ -74,12 +81,12 @@ class NetworkIndex:
 
 class Layout:
     """
-    The pools and NADs of each network.
+    A snapshot of the pools and NADs in each network.
 
     Args:
-        nads: All NADs with our plugin.
+        nads: All NADs that use our IPAM plugin.
         pools: The definition of each pool, by name.
-        networks: The networks that exist.
+        networks: The names of the networks that exist.
     """
 
     def __init__(self, nads: Iterable[Nad], pools: Mapping[str, Table], networks: Collection[str]) -> None:
@@ -89,7 +96,7 @@ class Layout:
         for table in pools.values():
             self.note_pool(table)
         self.fallbacks: dict[str, Nad] = {}
-        """Values of `network_name` that the default network serves, each with a NAD that relies on it."""
+        """The `network_name` values that fall back to the default network, each with a NAD that does so."""
         for nad in self.nads:
             name = nad.ipam.network_name
             if not name or name in networks or nad.ipam.network:
@@ -104,7 +111,7 @@ class Layout:
             self._index.add(network_of_pool(table), {family: (part,)}, table["name"])
 
     def pools_in(self, network: str, addresses: AddressSet) -> list[Table]:
-        """Returns the pools that have any of these addresses, sorted by name."""
+        """Returns the pools of a network that contain any of these addresses, sorted by name."""
         return [self.pools[name] for name in self._index.overlapping(network, addresses)]
 
     def network_of(self, nad: Nad) -> str:
@@ -117,5 +124,5 @@ class Layout:
 
 
 def network_of_pool(table: Table) -> str:
-    """Returns the network in the definition of a pool."""
+    """Returns the name of the network that a pool definition belongs to."""
     return str(table.get("network", DEFAULT_NETWORK))

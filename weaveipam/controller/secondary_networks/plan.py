@@ -1,9 +1,12 @@
 """
-Decides which addresses the pools lack for a NetworkAttachmentDefinition (NAD). No I/O.
+Decides which addresses must be added to pools for a NetworkAttachmentDefinition (NAD).
 
-A range may span several pools, so addresses never have to move: whatever no pool has yet is added to a
-derived pool. A pool gets exactly the addresses that the NAD can assign, because the rest of the subnet often
-belongs to hosts or to a LoadBalancer pool.
+A NAD's range may span several pools, so addresses never have to move between pools. Any addresses that are in
+no pool yet are added to a *derived* pool, which the controller maintains. That pool gets exactly the
+addresses that the NAD can assign, because the rest of the subnet often belongs to hosts or to a LoadBalancer
+pool.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -40,13 +43,13 @@ from weaveipam.kube.pod_addresses import PodAddress
 
 OTHER_VLAN = "If this is another VLAN, give it an address space of its own with ipam.network"
 NOT_IMPORTED = "NotImported"
-"""The state of every NAD of whereabouts before the migration, so it is no reason for an event."""
+"""The reason for a whereabouts NAD that awaits its import. That is normal, so no event is recorded for it."""
 _NAME_CHARACTERS_MAX = 55
-"""Leaves room for a hash within the 63 characters of a pool name."""
+"""The maximum length of a pool name before a hash is appended, so that it stays within 63 characters."""
 
 
 class NadPlan(NamedTuple):
-    """The addresses to add to a pool for one NAD, and what its users should know."""
+    """The addresses to add to a pool for one NAD, and the events to record on the NAD."""
 
     missing: AddressSet
     events: tuple[Event, ...] = ()
@@ -54,22 +57,28 @@ class NadPlan(NamedTuple):
 
 class Planner:
     """
-    Plans for one NAD at a time. Call `Layout.note_pool` after each change that was applied.
+    Plans the pool changes for one NAD at a time. Call `Layout.note_pool` after applying each change.
 
-    `has_whereabouts` says whether whereabouts is installed, and may therefore still serve its NADs.
+    `has_whereabouts` is whether whereabouts is installed, and may therefore still be serving its NADs.
     """
 
     def __init__(self, layout: Layout, *, has_whereabouts: bool) -> None:
         self._layout = layout
         self._imports = NetworkIndex()
-        """The subnets in which an import has reserved or allocated all addresses of whereabouts."""
+        """
+        The subnets of imported pools, where all addresses that whereabouts used are reserved or allocated.
+        """
         for name, pool in layout.pools.items():
             if is_derived(pool) and not pool.get("disabled"):
                 self._imports.add(network_of_pool(pool), imported_subnet(pool), name)
         theirs = (nad for nad in layout.nads if has_whereabouts and nad.ipam.type == WHEREABOUTS)
         foreign = [nad for nad in theirs if not self._is_imported(nad)]
         self.foreign = frozenset(foreign)
-        """The NADs whose pools only `import whereabouts` creates, together with the addresses in use."""
+        """
+        The NADs that whereabouts may still be serving.
+
+        Only `import whereabouts` creates their pools, because it also imports the addresses in use.
+        """
         self._foreign_index = NetworkIndex()
         self._foreign_addresses: dict[str, AddressSet] = {}
         for nad in foreign:
@@ -87,7 +96,7 @@ class Planner:
         return bool(subnets) and not without(nad.addresses, subnets)
 
     def plan(self, nad: Nad) -> NadPlan:
-        """Returns the addresses of a NAD that no pool has, as far as a derived pool may take them."""
+        """Returns the NAD's addresses that are in no pool and may be added to one, and any problems."""
         if nad.ipam.error and nad not in self.foreign:
             return NadPlan({}, (Event("InvalidConfig", f"pods cannot get an address: {nad.ipam.error}"),))
         if nad.ipam.pools:
@@ -124,10 +133,11 @@ class Planner:
 
     def pool_for(self, nad: Nad) -> Table:
         """
-        Returns the pool that gets the missing addresses of a NAD. A new pool has no ranges.
+        Returns the pool to which a NAD's missing addresses are added.
 
-        This is the imported pool of its subnet, the pool that is named after the NAD, or the only one that
-        serves it.
+        In order of preference, this is the imported pool for the NAD's subnet, the derived pool that is named
+        after the NAD, or the only derived pool that serves it. Otherwise it is the definition of a new pool,
+        without ranges.
         """
         if nad.ipam.type == WHEREABOUTS and (imported := self._imported_pools(nad)):
             return imported[0]  # a rollback to whereabouts disables only that pool
@@ -146,6 +156,7 @@ class Planner:
 
 
 def _conflicts_with_pools(nad: Nad, pools: Iterable[Table]) -> Iterator[Event]:
+    """Yields a warning for each pool that keeps part of a NAD's range for Services or another controller."""
     for pool in pools:
         if pool.get("services"):
             use = "assigns to LoadBalancer Services"
@@ -173,14 +184,15 @@ def _not_imported(missing: AddressSet) -> Event:
 
 class RunningPods:
     """
-    The addresses of all pods. A pool must not gain those, because it would assign them a second time.
+    The addresses that pods are using. They must not be added to a pool, which would assign them again.
 
-    Pods have addresses outside all pools after somebody has changed the IPAM plugin or the network of a NAD.
+    Pods can have addresses outside all pools after a user has changed the IPAM plugin or the network of a
+    NAD.
 
     Args:
-        addresses: Of all interfaces.
+        addresses: The addresses of all pod interfaces.
         layout: The pools and NADs.
-        other_nads: The names of NADs for which another IPAM plugin allocates.
+        other_nads: The names of the NADs that use another IPAM plugin.
     """
 
     def __init__(self, addresses: Iterable[PodAddress], layout: Layout, other_nads: Collection[str]) -> None:
@@ -192,7 +204,7 @@ class RunningPods:
             self._used[networks.get(used.nad, DEFAULT_NETWORK)].add(used.family, single, used)
 
     def limit(self, network: str, plan: NadPlan) -> NadPlan:
-        """Returns a plan without the addresses in use, or without any if another IPAM plugin is active."""
+        """Removes the addresses in use from a plan, or all addresses if another IPAM plugin assigns any."""
         parts = ((family, part) for family, ranges in plan.missing.items() for part in ranges)
         users = [used for place in parts for used in self._used[network].overlapping(*place)]
         if not users:

@@ -1,4 +1,8 @@
-"""Publishes the problems of NetworkAttachmentDefinitions (NADs), so that daemons can report them to pods."""
+"""
+Publishes the problems of NetworkAttachmentDefinitions (NADs) in a ConfigMap.
+
+When a daemon rejects a pod's request, it reads the ConfigMap to explain the cause in its error message.
+"""
 
 from __future__ import annotations
 
@@ -22,10 +26,10 @@ class ProblemPublisher:
 
     async def publish(self, problems: Sequence[tuple[str, NadIpam, Event]]) -> bool:
         """
-        Replaces the published problems if they differ, and recreates the ConfigMap if it was deleted.
+        Updates the published problems if they have changed, and recreates the ConfigMap if it was deleted.
 
         Args:
-            problems: For each problem, the NAD as `NAMESPACE/NAME`, its `ipam` block and its warning.
+            problems: For each problem, the NAD as `NAMESPACE/NAME`, its `ipam` block and the warning.
 
         Returns:
             Whether the ConfigMap is up to date. API errors are logged instead of raised.

@@ -1,8 +1,11 @@
 """
-Finds out which pool a NetworkAttachmentDefinition (NAD) without ranges lacks. No I/O.
+Suggests a pool for a NetworkAttachmentDefinition (NAD) that has no ranges.
 
-The pods of such a NAD request static IPs in their annotation, and only an administrator can say which
-addresses of the subnet they may have. So the controller suggests a WeavePool instead of creating one.
+The pods of such a NAD request static IPs in their Multus annotation, and only an administrator can decide
+which addresses of the subnet they may have. The controller therefore suggests a WeavePool in an event instead
+of creating one.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -30,14 +33,14 @@ _USUAL_LENGTH = {Family.V4: 24, Family.V6: 64}
 """The prefix length to suggest if no pod specifies one."""
 _EVERYTHING: AddressSet = {family: (Range(0, family.size),) for family in Family}
 _SUBNETS_MAX = 4
-"""Subnets in a suggestion, which must fit into an event."""
+"""The maximum number of subnets in a suggestion, which must fit into an event."""
 
 
 class StaticIp(NamedTuple):
-    """An address that a pod requests in its annotation."""
+    """An address that a pod requests in its Multus annotation."""
 
     nad: str
-    """`NAMESPACE/NAME`."""
+    """The NAD that the request is for, as `NAMESPACE/NAME`."""
     family: Family
     address: int
     prefix_length: int
@@ -47,7 +50,7 @@ class StaticIp(NamedTuple):
 
 
 def static_ips_of(pod: Object) -> list[StaticIp]:
-    """Returns the addresses that a pod requests from Multus. An invalid annotation requests none."""
+    """Returns the static IPs that a pod requests from Multus. Parsing stops at an invalid entry."""
     about = pod["metadata"]
     found: list[StaticIp] = []
     with suppress(ValueError, TypeError, AttributeError, KeyError, RecursionError):
@@ -61,7 +64,7 @@ def static_ips_of(pod: Object) -> list[StaticIp]:
 
 
 def advise_pool(layout: Layout, nad: Nad, requested: Sequence[StaticIp]) -> Event | None:
-    """Returns an event with the WeavePool to create, unless pools seem to serve the NAD and its pods."""
+    """Returns an event with the WeavePool to create, or None if existing pools seem to serve the NAD."""
     network = layout.network_of(nad)
     hints = [ip for ip in requested if not layout.pools_in(network, {ip.family: (_single(ip),)})]
     problem = f"no pool contains {listed(sorted(set(map(str, hints))))}"
@@ -95,7 +98,7 @@ def _gateways_of(nad: Nad) -> Iterator[StaticIp]:
 
 
 def _ranges_for(layout: Layout, network: str, hints: Sequence[StaticIp]) -> Table:
-    """Returns the part of a WeavePool's spec that lists the subnets of the hints, without other pools."""
+    """Returns the WeavePool spec fields that cover the hints' subnets, except for parts in other pools."""
     ranges: list[str] = []
     parts: list[Table] = []
     for family, subnet, length in sorted({(it.family, _subnet(it), it.prefix_length) for it in hints}):
@@ -105,7 +108,7 @@ def _ranges_for(layout: Layout, network: str, hints: Sequence[StaticIp]) -> Tabl
             continue
         free = subtract([subnet], (*taken, *edges(family, length, subnet)))
         hinted = {it.address for it in hints if it.family is family}
-        # An event has room for few ranges, so those with requested addresses come first.
+        # Only a few ranges fit into an event, so those that contain requested addresses come first.
         ordered = sorted((not any(address in part for address in hinted), part) for part in free)
         parts += ({"range": format_range(family, part), "prefixLength": length} for _, part in ordered)
     spec = {"ranges": ranges[:_SUBNETS_MAX], "subnets": parts[:_SUBNETS_MAX]}

@@ -1,4 +1,10 @@
-"""Removes the unused addresses that no NetworkAttachmentDefinition (NAD) needs from derived pools."""
+"""
+Shrinks and deletes derived pools when NetworkAttachmentDefinitions (NADs) no longer need their addresses.
+
+A *derived* pool gets its ranges from NADs, and its *surplus* is the addresses that no NAD needs any more. A
+surplus address is removed once it has been unused for a grace period, and a fresh list of the NADs has
+confirmed that it is still not needed.
+"""
 
 from __future__ import annotations
 
@@ -36,31 +42,31 @@ from weaveipam.kube.events import Event
 from weaveipam.kube.workqueue import Result
 
 GRACE_S = 10.0
-"""Seconds for which an address stays unneeded before it is removed, so that a NAD can be replaced."""
+"""Seconds for which an address must be unneeded before it is removed, so that a NAD can be replaced."""
 IN_USE_S = 30.0
-"""Seconds between two checks whether the remaining surplus is still in use."""
+"""Seconds between two checks for whether the remaining surplus is still in use."""
 
 
 class _Unused(NamedTuple):
-    """The surplus of a pool that can be removed now."""
+    """The part of a pool's surplus that is not in use, and can therefore be removed."""
 
     addresses: AddressSet
     gateways: Sequence[Allocation]
-    """The allocations with which daemons protect the gateways of CNI networks. They are released first."""
+    """The allocations with which daemons protect the gateways of CNI networks, which are released first."""
 
 
 class SurplusCollector:
-    """Removes what was unused in two successive runs. The caller pauses for `GRACE_S` between runs."""
+    """Removes surplus that was unused in two successive runs. The caller pauses `GRACE_S` between runs."""
 
     def __init__(self, cluster: ClusterAccess, *, has_whereabouts: bool) -> None:
         self._has_whereabouts = has_whereabouts
         self._cluster = cluster
         self._manager = cluster.manager
         self._unused: dict[str, _Unused] = {}
-        """By pool, in the last run."""
+        """The unused surplus that the last run found, by pool name."""
 
     async def run(self) -> Result | None:
-        """Shrinks and deletes pools. Returns when to run again, unless no surplus is left."""
+        """Shrinks and deletes pools. Returns when to run again, or None if no surplus is left."""
         before, self._unused = self._unused, {}
         layout = await self._cluster.read_layout(nads_in(self._cluster.nads.objects.values()))
         surplus = self._find_surplus(layout, {})
@@ -80,7 +86,7 @@ class SurplusCollector:
     def _find_surplus(
         self, layout: Layout, static_ips: Mapping[str, Iterable[StaticIp]]
     ) -> dict[str, AddressSet]:
-        """Returns the addresses of each derived pool that no NAD needs, and no operator has kept out."""
+        """Returns the addresses of each derived pool that no NAD needs and no operator has set aside."""
         needed: defaultdict[str, list[AddressSet]] = defaultdict(list)
         for nad in layout.nads:
             addresses = nad.addresses
@@ -103,8 +109,8 @@ class SurplusCollector:
         return surplus
 
     def _spare_anchor(self, pool: Table, surplus: AddressSet) -> AddressSet:
-        """Leaves one usable address in a pool that must not be deleted, because a pool needs one."""
-        # The label of an imported pool records which entries of whereabouts were released.
+        """Removes one usable address from the surplus if the pool must stay, because it cannot be empty."""
+        # An imported pool must stay, because its label records which whereabouts entries were released.
         must_stay = has_link_settings(pool) or (self._has_whereabouts and bool(imported_subnet(pool)))
         usable = assignable_in(pool)
         if without(usable, surplus) or not (must_stay or common(self._kept_out(pool), addresses_in([pool]))):
@@ -117,7 +123,7 @@ class SurplusCollector:
         return kept_out(pool, self._cluster.reserved_in(network_of_pool(pool)))
 
     async def _confirm_surplus(self) -> dict[str, AddressSet]:
-        """As `_find_surplus`, from the API server itself, because a cache cannot tell that it is stale."""
+        """Recomputes the surplus from a fresh list of NADs, because a cache cannot tell that it is stale."""
         listing = await self._manager.client.listing(NADS, keep=reduce_nad)
         layout = await self._cluster.read_layout(nads_in(listing.items))
         has_static_ips = any(nad.is_rangeless for nad in layout.nads)
@@ -127,9 +133,10 @@ class SurplusCollector:
         self, pool: Table, surplus: AddressSet, by_owner: dict[str, dict[str, AddressSet]]
     ) -> _Unused:
         """
-        Leaves out allocated addresses, and those of unreachable members, which may have allocated them.
+        Returns the part of a pool's surplus that is certainly not in use.
 
-        `by_owner` caches the results of `_read_owners` by network.
+        This excludes allocated addresses, and all addresses of unreachable members, which may have allocated
+        them. `by_owner` caches the results of `_read_owners` by network.
         """
         daemon, network = self._manager.daemon, network_of_pool(pool)
         allocations: list[Allocation] = []
@@ -147,7 +154,7 @@ class SurplusCollector:
         return _Unused(without(surplus, joined(in_use, unreachable)), gateways)
 
     async def _read_owners(self, network: str) -> dict[str, AddressSet]:
-        """Returns the addresses of each owner in a network, by its incarnation."""
+        """Returns the addresses that each daemon owns in a network, keyed by the daemon's incarnation."""
         ranges: defaultdict[str, list[str]] = defaultdict(list)
         for run in await self._manager.daemon.ring(network):
             ranges[run["owner_incarnation"]].append(run["range"])

@@ -68,9 +68,9 @@ class Agenda:
         the other objects of the same `kubectl apply` arrive, which may request that space explicitly.
         """
         since = now if self.paused_at is None else self.paused_at
-        left_s = max(0, min(self.entered_at + QUIET_S, since + QUIET_MAX_S) - now) if takes_space else 0
-        self.paused_at = since if left_s else None
-        return left_s
+        remaining_s = max(0, min(self.entered_at + QUIET_S, since + QUIET_MAX_S) - now) if takes_space else 0
+        self.paused_at = since if remaining_s else None
+        return remaining_s
 
     def wake(self, reasons: Collection[Reason] = tuple(Reason)) -> None:
         """Marks the objects that were rejected for any of these reasons as due."""
@@ -124,13 +124,13 @@ def sort_key(item: Object | None, claim: Claim | None) -> SortKey:
     """
     if item is None or claim is None or is_deleted(item):
         return SortKey()
-    waits = is_refused(item)
-    group = (3 if waits else 1) if shown_prefix(item) else 2 if claim.hint else 3
+    is_waiting = is_refused(item)
+    group = (3 if is_waiting else 1) if shown_prefix(item) else 2 if claim.hint else 3
     known = claim.static or (claim.hint if group < 3 else None)  # noqa: PLR2004 - the last group
     if claim.is_prefix and known is not None:
         return SortKey((group, 0), known.network.prefixlen, age(item))
     if claim.is_prefix:
-        return SortKey((group, 2), 0 if waits else claim.length or 0, age(item))
+        return SortKey((group, 2), 0 if is_waiting else claim.length or 0, age(item))
     return SortKey((group, 1 if claim.static else 3), int(claim.index is None), age(item))
 
 

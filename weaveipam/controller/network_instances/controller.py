@@ -99,11 +99,11 @@ class InstanceController:
         self._writers = {kind: ObjectWriter(controller.manager, self._informers[kind]) for kind in KINDS}
         self._queue = controller.queue(self._reconcile, workers=AT_ONCE, is_urgent=self._urgent.__contains__)
         self._queue.add_all(outdated)
-        controller.watch(self._informers[INSTANCES], self._note_instance)
+        controller.watch(self._informers[INSTANCES], self._instance_changed)
         for informer in self._informers.values():
             controller.report_unserved(informer)
         for kind in (PREFIXES, CLAIMS):
-            controller.watch(self._informers[kind], partial(self._enter, kind))
+            controller.watch(self._informers[kind], partial(self._add_to_agenda, kind))
         check_soon = controller.every(RESYNC_S, self._check_revision, pause_s=CHECK_PAUSE_S)
         controller.watch_pools(lambda _: check_soon())
         controller.every(RESYNC_S, self._resync)
@@ -114,17 +114,17 @@ class InstanceController:
         self._queue.add_all(name for name in revisions if revisions[name] != self._agendas[name].revision)
         if self._moving and (revision := await self._planner.revision()) != self._revision:
             self._revision = revision
-            self._enter_moving()
+            self._retry_moves()
 
     async def _resync(self) -> None:
         for agenda in self._agendas.values():
             agenda.revision = ""
         self._queue.add_all(self._agendas)
-        self._enter_moving()
+        self._retry_moves()
 
-    def _enter_moving(self) -> None:
+    def _retry_moves(self) -> None:
         for ref in self._moving:
-            self._enter(*ref)
+            self._add_to_agenda(*ref)
 
     def _item(self, ref: ObjectRef) -> Object | None:
         return self._informers[ref[0]].objects.get(ref[1])
@@ -135,7 +135,7 @@ class InstanceController:
         claim_id = self._claim_ids.get(ref) or (objects.wanted_id(item) if item else None)
         return claim_id.instance if claim_id else NO_INSTANCE_NAME
 
-    def _enter(self, kind: Kind, key: Key) -> None:
+    def _add_to_agenda(self, kind: Kind, key: Key) -> None:
         """Adds an object to the agenda of its instance, and enqueues that instance."""
         ref = (kind, key)
         item = self._item(ref)
@@ -145,7 +145,7 @@ class InstanceController:
         self._agendas[self._instance_of(ref)].enter(ref, self._clock.now())
         self._enqueue(self._instance_of(ref), item)
 
-    def _note_instance(self, key: Key) -> None:
+    def _instance_changed(self, key: Key) -> None:
         self._enqueue(key, self._informers[INSTANCES].objects.get(key))
 
     def _enqueue(self, instance: Key, changed: Object | None) -> None:
@@ -175,11 +175,11 @@ class InstanceController:
         return DONE
 
     async def _sync_instance(self, name: InstanceName, agenda: Agenda) -> None:
-        await self._compare(name, agenda)
+        await self._detect_prefix_changes(name, agenda)
         if await self._apply_instance(name, agenda):
-            await self._compare(name, agenda)
+            await self._detect_prefix_changes(name, agenda)
 
-    async def _compare(self, name: InstanceName, agenda: Agenda) -> None:
+    async def _detect_prefix_changes(self, name: InstanceName, agenda: Agenda) -> None:
         """If the instance's prefixes have changed, marks the affected and all waiting objects as due."""
         revision = await self._planner.revision(name)
         if revision == agenda.revision:
@@ -221,7 +221,7 @@ class InstanceController:
         if any(wants_room(self._item(ref)) for ref in agenda.due):
             agenda.wake([Reason.EXHAUSTED, Reason.TAKEN])  # other clients release without notifying us
         claims = {ref: valid_claim_of(self._item(ref)) for ref in agenda.due}
-        full: Full = {}
+        no_space: Full = {}
         stage, agenda.is_unsorted = None, False
         for ref in sorted(
             claims, key=lambda ref: (ref in agenda.failed, sort_key(self._item(ref), claims[ref]))
@@ -233,15 +233,15 @@ class InstanceController:
                 return
             agenda.due.discard(ref)
             had_failed = bool(agenda.failed)
-            await self._try(name, agenda, ref, full)
+            await self._try_serve(name, agenda, ref, no_space)
             if ref in agenda.failed and not had_failed:
                 agenda.wake([Reason.UNAVAILABLE])
                 raise RetryError  # retry before later claims can take this object's addresses
 
-    async def _try(self, name: InstanceName, agenda: Agenda, ref: ObjectRef, full: Full) -> None:
+    async def _try_serve(self, name: InstanceName, agenda: Agenda, ref: ObjectRef, no_space: Full) -> None:
         """Serves one object and handles API errors. If an exception propagates, the object stays due."""
         try:
-            await self._serve(name, agenda, ref, full)
+            await self._serve(name, agenda, ref, no_space)
         except NotFoundError:
             pass  # the object was deleted, and the watch will report that
         except ConflictError:
@@ -254,7 +254,7 @@ class InstanceController:
             agenda.due.add(ref)
             raise
 
-    async def _serve(self, name: InstanceName, agenda: Agenda, ref: ObjectRef, full: Full) -> None:
+    async def _serve(self, name: InstanceName, agenda: Agenda, ref: ObjectRef, no_space: Full) -> None:
         """Deletes the old claim of a deleted or moved object, and then claims what its `spec` requests."""
         item, informer = self._item(ref), self._informers[ref[0]]
         is_gone = item is None or objects.is_deleted(item)
@@ -279,11 +279,11 @@ class InstanceController:
                 self._claim_ids[ref] = wanted
             if self._instance_of(ref) != name:
                 agenda.note(ref, None)
-                self._enter(*ref)
+                self._add_to_agenda(*ref)
                 return
-            await self._claim(agenda, ref, item, claim_of(item), full)
+            await self._claim(agenda, ref, item, claim_of(item), no_space)
         except PlanError as error:
-            await self._refuse(name, agenda, ref, item, error)
+            await self._record_rejection(name, agenda, ref, item, error)
 
     async def _check_move(self, ref: ObjectRef, item: Object, claim_id: ClaimId) -> None:
         """Raises `PlanError` if a moved object would lose its holding and be rejected by the new instance."""
@@ -294,26 +294,28 @@ class InstanceController:
             await self._planner.check(claim)
             self._moving.discard(ref)
 
-    async def _claim(self, agenda: Agenda, ref: ObjectRef, item: Object, claim: Claim, full: Full) -> None:
+    async def _claim(
+        self, agenda: Agenda, ref: ObjectRef, item: Object, claim: Claim, no_space: Full
+    ) -> None:
         """Submits an object's claim to the planner, and writes the result to its status."""
         before = agenda.held.get(ref)
         # An older claim of the same shape has just found no space, and has priority if an address has become
         # free since. Its next attempt also wakes this claim.
-        if before is None and shape(claim) in full:
+        if before is None and shape(claim) in no_space:
             if ref in agenda.exhausted:  # its status already reports this
                 agenda.note(ref, None, Reason.EXHAUSTED)
                 return
             if claim.hint is None and await self._planner.kept(claim) is None:
-                raise PlanError(Reason.EXHAUSTED, full[shape(claim)])
+                raise PlanError(Reason.EXHAUSTED, no_space[shape(claim)])
         try:
             holding = await self._planner.claim(claim, is_known=bool(objects.shown_prefix(item)))
         except PlanError as error:
             if error.reason is Reason.EXHAUSTED:
-                full[shape(claim)] = str(error)
+                no_space[shape(claim)] = str(error)
             raise
         agenda.note(ref, holding)
         if claim.is_prefix and before != holding:
-            agenda.is_unsorted = True  # `_compare` wakes the objects that wait for a prefix
+            agenda.is_unsorted = True  # `_detect_prefix_changes` wakes the objects that wait for a prefix
         if claim.static is not None and not claim.is_prefix:  # other claims may start or stop selecting it
             agenda.wake([Reason.NO_PARENT])
             if before is not None:
@@ -321,7 +323,7 @@ class InstanceController:
                 agenda.due.update(other for other in sharing if other != ref)
         await self._writers[ref[0]].holds(item, holding)
 
-    async def _refuse(
+    async def _record_rejection(
         self, name: InstanceName, agenda: Agenda, ref: ObjectRef, item: Object | None, error: PlanError
     ) -> None:
         """Records a rejected claim in the agenda, and in the object's status."""

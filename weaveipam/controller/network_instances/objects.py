@@ -74,12 +74,12 @@ def is_refused(item: Object) -> bool:
 
 def age(item: Object) -> tuple[str, int, str]:
     """Returns a sort key that puts older objects first, and gives every controller replica the same order."""
-    about = item["metadata"]
-    version = annotation(item, FIRST_VERSION) if noted_id(item) else about["resourceVersion"]
+    metadata = item["metadata"]
+    version = annotation(item, FIRST_VERSION) if noted_id(item) else metadata["resourceVersion"]
     return (
-        about["creationTimestamp"],
+        metadata["creationTimestamp"],
         int(version) if re.fullmatch("[0-9]{1,30}", version) else 0,
-        about["name"],
+        metadata["name"],
     )
 
 
@@ -130,12 +130,12 @@ def served(item: Object, fields: Mapping[str, Any]) -> dict[str, Any]:
 
 def refused(item: Object, fields: Mapping[str, Any], error: PlanError) -> dict[str, Any]:
     """Returns the status for a rejected object. A ready object stays ready while a daemon is unreachable."""
-    is_away, before = error.reason is Reason.UNAVAILABLE, condition_of(item, "Ready")
-    if is_away:
+    is_unavailable, before = error.reason is Reason.UNAVAILABLE, condition_of(item, "Ready")
+    if is_unavailable:
         conditions = [Condition("Synced", is_true=False, reason="ReconcileFailure", message=str(error))]
     else:
         conditions = [_SYNCED]
     is_current = before.get("observedGeneration") == item["metadata"]["generation"]
-    if not (is_away and is_current and before.get("status") == "True"):
+    if not (is_unavailable and is_current and before.get("status") == "True"):
         conditions.append(Condition("Ready", is_true=False, reason="Failed", message=str(error)))
     return {**fields, "conditions": with_conditions(item, *conditions)}

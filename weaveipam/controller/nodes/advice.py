@@ -55,7 +55,7 @@ class Advice:
             name_of(identity): Event(
                 "NodeAway",
                 f"the daemon of {name_of(identity)} does not answer, so no other node can use its addresses. "
-                + self._ways_out([identity]),
+                + self._remedies([identity]),
             )
             for identity in self.plan.away
             if identity not in self._fenced
@@ -66,10 +66,12 @@ class Advice:
         lost = [identity for identity in self.plan.unknown if identity not in self._fenced]
         if not lost:
             return []
-        blocks = "" if self._electors_suffice(lost) else " No new node can join before they are removed."
+        join_warning = (
+            "" if self._electors_suffice(lost) else " No new node can join before they are removed."
+        )
         message = (
             f"{listed(lost)} do not answer, and were never seen with a Node object. They may be nodes of an "
-            f"earlier Kubernetes cluster on the same disks.{blocks} {self._by_hand(lost)}"
+            f"earlier Kubernetes cluster on the same disks.{join_warning} {self._manual_removal_advice(lost)}"
         )
         return [Event("UnknownNode", message)]
 
@@ -99,17 +101,18 @@ class Advice:
         """
         removed = set(identities(self.view["removed"]))
         done = removed_events(sorted(removed.intersection(asked)))
-        left = sorted(set(asked) - removed)
-        if not left:
+        remaining = sorted(set(asked) - removed)
+        if not remaining:
             return [*done]
         if survivors is not None and (self.view["needs_survivors"] or not survivors.are_all):
-            return [*done, *self._about_survivors(left, survivors)]
-        silent = self._silent(self.view["awaited"])
-        if not silent:
+            return [*done, *self._quorum_loss_events(remaining, survivors)]
+        unreachable = self._needing_operator(self.view["awaited"])
+        if not unreachable:
             return [*done]
         message = (
-            f"the addresses of {listed(left)} are freed when all other daemons have answered. That waits for "
-            f"{listed([self._shown(identity) for identity in silent])}. {self._ways_out(silent)}"
+            f"the addresses of {listed(remaining)} are freed when all other daemons have answered. "
+            f"That waits for {listed([self._display_name(identity) for identity in unreachable])}. "
+            f"{self._remedies(unreachable)}"
         )
         return [*done, Event("RemovalWaits", message)]
 
@@ -122,7 +125,7 @@ class Advice:
         start = event.message.partition(" `kubectl ")[0]
         return event._replace(message=start[: MESSAGE_MAX - len(rest)] + rest)
 
-    def _about_survivors(self, gone: Collection[str], survivors: Survivors) -> list[Event]:
+    def _quorum_loss_events(self, gone: Collection[str], survivors: Survivors) -> list[Event]:
         """
         Returns the event that explains why a removal after quorum loss cannot proceed.
 
@@ -131,69 +134,69 @@ class Advice:
         start = "half of the electors or more are gone, so no new node can join"
         if survivors.idle:
             message = f"{start} until a daemon answers on each Node. That waits for {listed(survivors.idle)}."
-            return [Event("RemovalWaits", f"{message} {self._wake(survivors.idle)}")]
+            return [Event("RemovalWaits", f"{message} {self._idle_node_advice(survivors.idle)}")]
         if survivors.outside:
             named = sorted({*gone, *self.plan.unknown, *self.plan.outside})
             message = (
                 f"{start} until you name the remaining daemons. The controller cannot, as hosts outside "
                 f"Kubernetes may be members: {listed(survivors.outside)}. If no pod has an address of "
                 f"{listed(named)} any more, and the list has all other daemons, "
-                f"run `{self._command(named, needs_survivors=True)}`"
+                f"run `{self._removal_command(named, needs_survivors=True)}`"
             )
             return [Event("RemovalNeedsOperator", message)]
         if survivors.silent:
             return []
         return [Event("RemovalWaits", f"{start} yet: {self.view['detail']}")]
 
-    def _wake(self, names: Sequence[str]) -> str:
+    def _idle_node_advice(self, names: Sequence[str]) -> str:
         """Returns advice for Nodes on which no daemon responds."""
         running = [name for name in names if name in self.plan.running]
-        off = [name for name in names if name not in running]
-        ways = [self._repair(running)] if running else []
-        if off:
-            ways.append(f"{_look_at(off)} {_confirm_off(off)}")
-        return " ".join(ways)
+        maybe_down = [name for name in names if name not in running]
+        remedies = [self._repair_advice(running)] if running else []
+        if maybe_down:
+            remedies.append(f"{_check_host_advice(maybe_down)} {_confirm_shutdown_advice(maybe_down)}")
+        return " ".join(remedies)
 
     @property
     def _fenced(self) -> list[str]:
         """The identities whose removal is already in progress."""
         return identities(self.view["fenced"])
 
-    def _silent(self, awaited: Collection[str]) -> list[str]:
+    def _needing_operator(self, awaited: Collection[str]) -> list[str]:
         """Returns the awaited identities that need an operator. The rest will respond or be removed soon."""
-        there = {member.name for member in self.members if member.is_there}
+        reachable = {member.name for member in self.members if member.is_there}
         return [
             identity
             for identity in sorted((*self.plan.away, *self.plan.unknown, *self.plan.outside))
-            if identity in awaited or (name_of(identity) in awaited and name_of(identity) not in there)
+            if identity in awaited or (name_of(identity) in awaited and name_of(identity) not in reachable)
         ]
 
-    def _shown(self, identity: str) -> str:
+    def _display_name(self, identity: str) -> str:
         return name_of(identity) if identity in self.plan.away else identity
 
-    def _ways_out(self, silent: Sequence[str]) -> str:
+    def _remedies(self, unreachable: Sequence[str]) -> str:
         """
         Returns the possible remedies for unreachable daemons.
 
         Deleting a Node is suggested only for a daemon with a binding, because the controller removes only
         daemons that are known to have run on that Node.
         """
-        with_node = [identity for identity in silent if identity in self.plan.away]
+        with_node = [identity for identity in unreachable if identity in self.plan.away]
         running = [identity for identity in with_node if name_of(identity) in self.plan.running]
-        off = [identity for identity in silent if identity not in running]
+        maybe_down = [identity for identity in unreachable if identity not in running]
         removable = set(with_node).intersection(self.plan.bindings)
-        bound = [name_of(identity) for identity in off if identity in removable]
-        others = [identity for identity in off if identity not in removable]
-        ways = [self._repair([*map(name_of, running)])] if running else []
-        if off:
-            ways.append(_look_at([*map(name_of, off)]))
+        bound = [name_of(identity) for identity in maybe_down if identity in removable]
+        others = [identity for identity in maybe_down if identity not in removable]
+        remedies = [self._repair_advice([*map(name_of, running)])] if running else []
+        if maybe_down:
+            remedies.append(_check_host_advice([*map(name_of, maybe_down)]))
         if bound:
-            ways.append(_confirm_off(bound))
+            remedies.append(_confirm_shutdown_advice(bound))
         if others:
-            ways.append(self._by_hand(others))
-        return " ".join(ways)
+            remedies.append(self._manual_removal_advice(others))
+        return " ".join(remedies)
 
-    def _repair(self, names: Sequence[str]) -> str:
+    def _repair_advice(self, names: Sequence[str]) -> str:
         """Returns advice for running Nodes. Their pods still run, so their daemons must not be removed."""
         return (
             f"The kubelet runs on {listed(names)}. Repair the daemon's pod there, or the way to its gossip "
@@ -201,7 +204,7 @@ class Advice:
             f"-l app.kubernetes.io/name=weaveipam --field-selector spec.nodeName={names[0]}`."
         )
 
-    def _by_hand(self, gone: Collection[str]) -> str:
+    def _manual_removal_advice(self, gone: Collection[str]) -> str:
         """
         Returns instructions for removing daemons manually.
 
@@ -212,25 +215,25 @@ class Advice:
         needs_survivors = not self._electors_suffice(named)
         if needs_survivors and (others := sorted(set(self.plan.silent).difference(named, self._fenced))):
             # The list of survivors may neither omit these daemons nor include one that is unreachable.
-            awaited = listed([*map(self._shown, others)])
+            awaited = listed([*map(self._display_name, others)])
             return f"To remove {listed(named)}, first see what weaveipam check says about {awaited}"
-        command = self._command(named, needs_survivors=needs_survivors)
+        command = self._removal_command(named, needs_survivors=needs_survivors)
         return f"If no pod has an address of {listed(named)} any more, run `{command}`"
 
     def _electors_suffice(self, gone: Collection[str]) -> bool:
         return electors_suffice((*gone, *self._fenced), identities(self.view["electors"]))
 
-    def _command(self, gone: Sequence[str], *, needs_survivors: bool) -> str:
+    def _removal_command(self, gone: Sequence[str], *, needs_survivors: bool) -> str:
         namespace = "" if self.namespace == "kube-system" else f"-n {self.namespace} "
         command = f"kubectl weaveipam {namespace}peer remove {' '.join(gone)}"
         if not needs_survivors:
             return command
-        there = {member.identity for member in self.members if member.is_there and not member.is_removed}
-        left = there.difference(gone, self._fenced)
-        return f"{command} --survivors {','.join(sorted(set(map(name_of, left))))}"
+        reachable = {member.identity for member in self.members if member.is_there and not member.is_removed}
+        remaining = reachable.difference(gone, self._fenced)
+        return f"{command} --survivors {','.join(sorted(set(map(name_of, remaining))))}"
 
 
-def _look_at(nodes: Sequence[str]) -> str:
+def _check_host_advice(nodes: Sequence[str]) -> str:
     """Returns the advice to check the hosts first, because an isolated host looks like a powered-off one."""
     return (
         f"First look at the console of {listed(nodes)}. If the host runs, repair its daemon or its network. "
@@ -238,7 +241,7 @@ def _look_at(nodes: Sequence[str]) -> str:
     )
 
 
-def _confirm_off(nodes: Sequence[str]) -> str:
+def _confirm_shutdown_advice(nodes: Sequence[str]) -> str:
     """Returns the commands with which an operator confirms that hosts are powered off."""
     names = " ".join(nodes[:NAMED_MAX])
     return (

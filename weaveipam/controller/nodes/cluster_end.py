@@ -41,8 +41,8 @@ def unbound(
         before: The previous result, which supplies the members that are missing from the view.
     """
     names = {identity.partition("#")[0] for identity in bindings}
-    over = {member.identity for member in members if member.state == "left" or member.is_removed}
-    known = {member.identity for member in members}.union(before) - over
+    departed = {member.identity for member in members if member.state == "left" or member.is_removed}
+    known = {member.identity for member in members}.union(before) - departed
     return tuple(sorted(identity for identity in known if identity.partition("#")[0] not in names))
 
 
@@ -71,8 +71,8 @@ class ClusterEndDetector:
             now: The monotonic time, in seconds.
         """
         uids = {node.uid for node in nodes}
-        is_over = bool(cluster and cluster == stored.cluster and stored.bindings and not stored.unbound)
-        if not is_over or not uids.isdisjoint(stored.bindings.values()):
+        all_bound = bool(cluster and cluster == stored.cluster and stored.bindings and not stored.unbound)
+        if not all_bound or not uids.isdisjoint(stored.bindings.values()):
             self._since = math.inf
             return False
         if self._since == math.inf or self._cluster != cluster:

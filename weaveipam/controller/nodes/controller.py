@@ -71,43 +71,43 @@ class NodeController:
         self._client, self._daemon, self._clock = manager.client, manager.daemon, manager.clock
         self._namespace = manager.namespace
         self._planner = planner
-        self._end = ClusterEndDetector(planner.grace_s)
+        self._end_detector = ClusterEndDetector(planner.grace_s)
         self._registrations = Registrations(planner.grace_s)
         self._discovery = Discovery(manager.client, manager.namespace)
         self._nodes: dict[Key, NodeInfo] = {}
-        self._has_news = True
+        self._has_changes = True
         """Whether a Node has changed, or the daemon has reported an event, since the last check began."""
         self._steady_until = 0.0
-        self._heard_at = self._clock.now()
+        self._responded_at = self._clock.now()
         """When the daemon last responded as a member, or its cluster last appeared to have ended."""
         self._unknown: set[str] = set()
         """The identities that the local daemon does not know, although another replica's daemon may."""
         self._informer = controller.informer(ALL_NODES, optional=True)
         self._check_soon = controller.every(CHECK_S, self._check_or_resign, at_start=True, pause_s=SOON_S)
-        controller.watch(self._informer, self._note_node)
-        controller.watch_pools(self._note_event)
+        controller.watch(self._informer, self._node_changed)
+        controller.watch_pools(self._daemon_changed)
 
-    def _note_node(self, key: Key) -> None:
+    def _node_changed(self, key: Key) -> None:
         before, item = self._nodes.pop(key, None), self._informer.objects.get(key)
         if item is not None:
             self._nodes[key] = node = node_of(item)
             if node.is_leaving and not (before and before.is_leaving):
                 self._check_soon()
-        self._has_news |= self._nodes.get(key) != before
+        self._has_changes |= self._nodes.get(key) != before
 
-    def _note_event(self, _pools: Collection[str]) -> None:
-        self._has_news = True
+    def _daemon_changed(self, _pools: Collection[str]) -> None:
+        self._has_changes = True
 
     async def _check_or_resign(self) -> None:
         now = self._clock.now()
-        if now < self._steady_until and not self._has_news:
-            self._heard_at = now  # a lost connection would have been reported as an event
+        if now < self._steady_until and not self._has_changes:
+            self._responded_at = now  # a lost connection would have been reported as an event
             return
-        self._has_news, self._steady_until = False, now
+        self._has_changes, self._steady_until = False, now
         try:
             await self._check()
         finally:
-            if self._clock.now() >= self._heard_at + RESIGN_S:
+            if self._clock.now() >= self._responded_at + RESIGN_S:
                 self._manager.resign()
 
     async def _check(self) -> None:
@@ -116,7 +116,7 @@ class NodeController:
             await self._check_cluster_end()
             return
         members = members_of(await self._daemon.members())
-        self._heard_at = self._clock.now()
+        self._responded_at = self._clock.now()
         if not self._informer.synced.is_set():
             return
         stored = await bindings.read(self._client, self._namespace)
@@ -124,7 +124,7 @@ class NodeController:
             entry = await self._discovery.read_entry() or Entry("")
             if entry.cluster != cluster:
                 if entry.cluster or not entry.founder:  # otherwise the founder is about to write the ID
-                    await self._manager.recorder.record_for_nodes(_foreign(stored.cluster, cluster))
+                    await self._manager.recorder.record_for_nodes(_mismatch_event(stored.cluster, cluster))
                 return
             # The bindings belong to the previous cluster.
             stored = NodesConfigMap(source=stored.source, registered=stored.registered)
@@ -132,36 +132,44 @@ class NodeController:
 
     async def _reconcile(self, cluster: str, members: Collection[MemberInfo], stored: NodesConfigMap) -> None:
         """Plans the removals, stores the bindings, removes daemons, and records events for operators."""
-        nodes, view = tuple(self._nodes.values()), await self._daemon.decisions()
-        plan = self._plan(members, nodes, stored, view)
+        nodes, progress = tuple(self._nodes.values()), await self._daemon.decisions()
+        plan = self._plan(members, nodes, stored, progress)
         if plan.remove or plan.earlier:
             nodes = await self._list_nodes()  # a Node may have registered again
-            plan = self._plan(members, nodes, stored, view)
-        others = unbound(members, plan.bindings, stored.unbound)
+            plan = self._plan(members, nodes, stored, progress)
+        no_binding = unbound(members, plan.bindings, stored.unbound)
         pending = self._registrations.pending(stored.registered, plan.bindings, nodes, self._clock.now())
-        noted = NodesConfigMap(cluster, plan.bindings, stored.status, others, registered=pending)
-        stored = await bindings.write(self._client, stored, noted)
+        updated = NodesConfigMap(cluster, plan.bindings, stored.status, no_binding, registered=pending)
+        stored = await bindings.write(self._client, stored, updated)
         if plan.leaving:
             await self._daemon.replace_electors(plan.leaving)
-        pods = await self._old_pods(set(plan.earlier).difference(identities(view["fenced"])))
+        pods = await self._find_old_pods(set(plan.earlier).difference(identities(progress["fenced"])))
         names = sorted({*plan.remove, *plan.earlier}.difference(pods, self._unknown))
-        survivors = await self._survivors(plan, members, nodes, view, names, others) if names else None
-        view = await self._remove(names, survivors) if names else view
-        advice = Advice(plan, members, view, self._namespace)
-        of_nodes = advice.away()
-        of_nodes |= {name_of(old): advice.pods_in_the_way(old, its) for old, its in pods.items() if its}
+        survivors = (
+            await self._find_survivors(plan, members, nodes, progress, names, no_binding) if names else None
+        )
+        progress = await self._remove(names, survivors) if names else progress
+        advice = Advice(plan, members, progress, self._namespace)
+        node_events = advice.away()
+        node_events |= {
+            name_of(old): advice.pods_in_the_way(old, pod_names)
+            for old, pod_names in pods.items()
+            if pod_names
+        }
         events = [*plan.events, *advice.progress(names, survivors), *advice.unknown()]
-        events += islice(of_nodes.values(), NAMED_MAX)
-        removed = identities(view["removed"])
-        left = {identity: uid for identity, uid in plan.bindings.items() if identity not in removed}
+        events += islice(node_events.values(), NAMED_MAX)
+        removed = identities(progress["removed"])
+        remaining = {identity: uid for identity, uid in plan.bindings.items() if identity not in removed}
         for event in events:
             await self._manager.recorder.record_for_nodes(advice.shortened(event))
         for node in nodes:
-            if node.name in of_nodes:
+            if node.name in node_events:
                 subject = {"metadata": {"name": node.name, "uid": node.uid}}
-                await self._manager.recorder.record(NODES, subject, advice.shortened(of_nodes[node.name]))
-        noted = NodesConfigMap(cluster, left, bindings.status_of(events), others, registered=pending)
-        await bindings.write(self._client, stored, noted)
+                await self._manager.recorder.record(NODES, subject, advice.shortened(node_events[node.name]))
+        updated = NodesConfigMap(
+            cluster, remaining, bindings.status_of(events), no_binding, registered=pending
+        )
+        await bindings.write(self._client, stored, updated)
         if plan.is_steady:
             self._steady_until += RESYNC_S
 
@@ -171,11 +179,13 @@ class NodeController:
         if entry is None or not self._informer.synced.is_set():
             return
         stored = await bindings.read(self._client, self._namespace)
-        seems_over = partial(self._end.seems_over, entry.cluster, stored)
+        seems_over = partial(self._end_detector.seems_over, entry.cluster, stored)
         if not seems_over(self._nodes.values(), self._clock.now()):
             return
-        self._heard_at = self._clock.now()
-        if self._end.is_due(self._heard_at) and seems_over(await self._list_nodes(), self._clock.now()):
+        self._responded_at = self._clock.now()
+        if self._end_detector.is_due(self._responded_at) and seems_over(
+            await self._list_nodes(), self._clock.now()
+        ):
             written = await self._discovery.write_entry(Entry(entry.version, ended=entry.cluster))
             if written is not None:
                 await self._manager.recorder.record_for_nodes(ended_event(entry.cluster))
@@ -189,42 +199,42 @@ class NodeController:
         members: Collection[MemberInfo],
         nodes: Collection[NodeInfo],
         stored: NodesConfigMap,
-        view: RollCall,
+        progress: RollCall,
     ) -> RemovalPlan:
-        absent = identities(view["absent"])
+        absent = identities(progress["absent"])
         now, wall_s = self._clock.now(), self._clock.wall().timestamp()
-        electors = identities(view["electors"])
+        electors = identities(progress["electors"])
         known = {*unbound(members, {}, stored.unbound), *absent}
         bound = with_registered(stored.bindings, stored.registered, known)
         return self._planner.plan(members, nodes, bound, now, wall_s, absent=absent, electors=electors)
 
-    async def _survivors(
+    async def _find_survivors(
         self,
         plan: RemovalPlan,
         members: Collection[MemberInfo],
         nodes: Collection[NodeInfo],
-        view: RollCall,
+        progress: RollCall,
         names: Collection[str],
-        others: Collection[str],
+        no_binding: Collection[str],
     ) -> Survivors | None:
         """
         Returns the daemons that remain after `names` are removed, or None if the quorum is intact.
 
-        `others` are the identities without a binding.
+        `no_binding` has the identities that were never seen on a Node.
         """
-        gone = {*names, *plan.remove, *identities(view["fenced"])}
-        if not view["needs_survivors"] and electors_suffice(gone, identities(view["electors"])):
+        gone = {*names, *plan.remove, *identities(progress["fenced"])}
+        if not progress["needs_survivors"] and electors_suffice(gone, identities(progress["electors"])):
             return None
-        among = partial(
-            survivors_of, plan, members, gone=gone, unbound=others, patterns=self._planner.outside
+        survivors_among = partial(
+            survivors_of, plan, members, gone=gone, unbound=no_binding, patterns=self._planner.outside
         )
-        if not (found := among(nodes)).idle:
+        if not (found := survivors_among(nodes)).idle:
             return found
         wanted = await self._discovery.count_agents()
-        pods = await self._client.listing(PODS, self._namespace, labels=DAEMON_PODS, keep=_placement)
-        return among(with_daemons(nodes, {pod["node"] for pod in pods.items}, wanted))
+        pods = await self._client.listing(PODS, self._namespace, labels=DAEMON_PODS, keep=_pod_placement)
+        return survivors_among(with_daemons(nodes, {pod["node"] for pod in pods.items}, wanted))
 
-    async def _old_pods(self, earlier: Collection[str]) -> dict[str, list[str]]:
+    async def _find_old_pods(self, earlier: Collection[str]) -> dict[str, list[str]]:
         """
         Returns the earlier identities that must not be removed yet, with the pods using their addresses.
 
@@ -254,11 +264,11 @@ class NodeController:
             raise
 
 
-def _placement(pod: Object) -> Object:
+def _pod_placement(pod: Object) -> Object:
     return {**only_identity(pod), "node": pod["spec"].get("nodeName")}
 
 
-def _foreign(stored: str, cluster: str) -> Event:
+def _mismatch_event(stored: str, cluster: str) -> Event:
     return Event(
         "AnotherCluster",
         f"no daemon is removed, as the ConfigMap {bindings.NAME} describes cluster {stored}, and the "
@@ -284,11 +294,11 @@ def members_of(rows: Collection[Member]) -> list[MemberInfo]:
 
 def node_of(item: Object) -> NodeInfo:
     """Extracts the fields that removals depend on from a Node object."""
-    about = item["metadata"]
+    metadata = item["metadata"]
     return NodeInfo(
-        about["name"],
-        about["uid"],
-        datetime.fromisoformat(about["creationTimestamp"]).timestamp(),
+        metadata["name"],
+        metadata["uid"],
+        datetime.fromisoformat(metadata["creationTimestamp"]).timestamp(),
         is_leaving=is_terminating(item),
         is_off=OUT_OF_SERVICE in taints_of(item),
         is_reporting=condition_of(item, "Ready").get("status") != "Unknown",

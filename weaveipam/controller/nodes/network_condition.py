@@ -56,7 +56,7 @@ async def _setup(controller: Controller) -> None:
         if node is None or condition_of(node, CONDITION).get("status") == "False":
             return DONE
         if (name, False) in counts or ((name, True) in counts and is_switched(node["metadata"]["labels"])):
-            cleared = _cleared(f"{manager.clock.wall():%Y-%m-%dT%H:%M:%SZ}")
+            cleared = _cleared_condition(f"{manager.clock.wall():%Y-%m-%dT%H:%M:%SZ}")
             await manager.client.patch(
                 NODES, name, StrategicPatch(status={"conditions": [cleared]}), part="status"
             )
@@ -67,14 +67,14 @@ async def _setup(controller: Controller) -> None:
     controller.watch(pods, note_pod)
 
 
-def _cleared(wall: str) -> Object:
+def _cleared_condition(timestamp: str) -> Object:
     return {
         "type": CONDITION,
         "status": "False",
         "reason": REASON,
         "message": "weaveipam has set the routes of this node",
-        "lastTransitionTime": wall,
-        "lastHeartbeatTime": wall,
+        "lastTransitionTime": timestamp,
+        "lastHeartbeatTime": timestamp,
     }
 
 

@@ -147,9 +147,9 @@ class RemovalPlanner:
     """Glob patterns for the names of daemons on hosts outside this Kubernetes cluster."""
     _gone_since: dict[str, float] = field(default_factory=dict)
     """The start of the grace period for each unreachable identity whose Node is gone."""
-    _earlier_since: dict[str, float] = field(default_factory=dict)
+    _replaced_since: dict[str, float] = field(default_factory=dict)
     """For each earlier identity, when a new identity was first seen on its Node."""
-    _silent_since: dict[str, float] = field(default_factory=dict)
+    _down_since: dict[str, float] = field(default_factory=dict)
     """When each unreachable identity was first found to be unreachable."""
     _stray_since: dict[str, float] = field(default_factory=dict)
     """When each running daemon was first seen without a Node object, by identity."""
@@ -182,50 +182,50 @@ class RemovalPlanner:
         """
         by_uid = {node.uid: node for node in nodes}
         inside = [member for member in members if not self._is_outside(member.name)]
-        there = {member.identity for member in inside if member.is_there}
-        bound = _bind(inside, by_uid, bindings, wall_s)
-        unheard = [identity for identity in sorted(bound.keys() - there) if not self._is_outside(identity)]
-        gone = [identity for identity in unheard if _is_gone(bound[identity], by_uid)]
+        reachable = {member.identity for member in inside if member.is_there}
+        bound = _update_bindings(inside, by_uid, bindings, wall_s)
+        bound_unreachable = [
+            identity for identity in sorted(bound.keys() - reachable) if not self._is_outside(identity)
+        ]
+        gone = [identity for identity in bound_unreachable if _is_gone(bound[identity], by_uid)]
         if self._is_first and not electors_suffice(gone, electors):
-            self._gone_since = self._dead_since(members, now)
-        self._gone_since, self._is_first = _since(self._gone_since, gone, now), False
-        earlier = _earlier(unheard, there, by_uid, bound)
-        self._earlier_since = _since(self._earlier_since, earlier, now)
-        silent = _silent(members, {*absent, *unheard})
-        self._silent_since = _since(self._silent_since, silent, now)
+            self._gone_since = self._backdated_start_times(members, now)
+        self._gone_since, self._is_first = _start_times(self._gone_since, gone, now), False
+        earlier = _replaced_identities(bound_unreachable, reachable, by_uid, bound)
+        self._replaced_since = _start_times(self._replaced_since, earlier, now)
+        unreachable = _unreachable_identities(members, {*absent, *bound_unreachable})
+        self._down_since = _start_times(self._down_since, unreachable, now)
         strays = [member for member in inside if member.is_there and not _has_node(member, by_uid, bound)]
-        self._stray_since = _since(self._stray_since, [member.identity for member in strays], now)
-        if _are_too_many(strays, there):
+        self._stray_since = _start_times(self._stray_since, [member.identity for member in strays], now)
+        if _too_many_strays(strays, reachable):
             # This can be temporary. Several hosts may just have been powered off, for example when nodes are
             # replaced in batches.
-            lasting = [
-                member for member in strays if now >= self._stray_since[member.identity] + self.grace_s
-            ]
-            if not _are_too_many(lasting, there):
+            lasting = [stray for stray in strays if now >= self._stray_since[stray.identity] + self.grace_s]
+            if not _too_many_strays(lasting, reachable):
                 return RemovalPlan(bindings=bound)
             self._gone_since.clear()
-            return RemovalPlan(bindings=bound, events=(_doubt(sorted(member.name for member in lasting)),))
-        going = [identity for identity in gone if not _may_be_back(identity, by_uid, bound)]
-        done = [member.identity for member in members if member.is_removed and member.identity in bindings]
-        staying = [name for name in self._lasting(self._silent_since, now) if name not in {*going, *earlier}]
-        idle = {node.name for node in nodes}.difference(map(name_of, there))
+            return RemovalPlan(bindings=bound, events=(_strays_event(sorted(it.name for it in lasting)),))
+        removable = [identity for identity in gone if not _may_be_back(identity, by_uid, bound)]
+        removed = [member.identity for member in members if member.is_removed and member.identity in bindings]
+        staying = [it for it in self._overdue(self._down_since, now) if it not in {*removable, *earlier}]
+        idle = {node.name for node in nodes}.difference(map(name_of, reachable))
         leaving = tuple(sorted(node.name for node in nodes if node.is_leaving))
-        left = [identity for identity in staying if not self._is_outside(identity)]
+        staying_inside = [identity for identity in staying if not self._is_outside(identity)]
         return RemovalPlan(
             bindings=bound,
-            remove=self._due(going, now, is_blocked=len(silent) > len(going)),
-            earlier=self._lasting(self._earlier_since, now),
+            remove=self._due_for_removal(removable, now, is_blocked=len(unreachable) > len(removable)),
+            earlier=self._overdue(self._replaced_since, now),
             leaving=leaving,
-            events=removed_events(done),
-            silent=tuple(silent),
-            away=tuple(identity for identity in left if name_of(identity) in idle),
+            events=removed_events(removed),
+            silent=tuple(unreachable),
+            away=tuple(identity for identity in staying_inside if name_of(identity) in idle),
             running=frozenset(node.name for node in nodes if node.is_running),
-            unknown=tuple(name for name in left if name_of(name) not in idle and name not in bound),
+            unknown=tuple(name for name in staying_inside if name_of(name) not in idle and name not in bound),
             outside=tuple(filter(self._is_outside, staying)),
-            is_steady=not (silent or strays or leaving or done) and there <= bound.keys(),
+            is_steady=not (unreachable or strays or leaving or removed) and reachable <= bound.keys(),
         )
 
-    def _dead_since(self, members: Collection[MemberInfo], now: float) -> dict[str, float]:
+    def _backdated_start_times(self, members: Collection[MemberInfo], now: float) -> dict[str, float]:
         """
         Returns backdated starts of the grace periods, for a quorum that was lost before this leader began.
 
@@ -236,7 +236,7 @@ class RemovalPlanner:
         dead = (member for member in members if member.state == "dead")
         return {member.identity: now - min(member.in_state_s, self.grace_s) for member in dead}
 
-    def _due(self, going: Sequence[str], now: float, *, is_blocked: bool) -> tuple[str, ...]:
+    def _due_for_removal(self, removable: Sequence[str], now: float, *, is_blocked: bool) -> tuple[str, ...]:
         """
         Returns the identities whose grace period is over, or all of them once one has waited twice as long.
 
@@ -246,11 +246,11 @@ class RemovalPlanner:
         `is_blocked` means that the members also wait for a daemon that will not be removed, so shortening the
         grace periods would not help.
         """
-        longest_s = now - min((self._gone_since[identity] for identity in going), default=now)
-        least_s = 0.0 if longest_s >= 2 * self.grace_s and not is_blocked else self.grace_s
-        return tuple(identity for identity in going if now >= self._gone_since[identity] + least_s)
+        longest_s = now - min((self._gone_since[identity] for identity in removable), default=now)
+        required_s = 0.0 if longest_s >= 2 * self.grace_s and not is_blocked else self.grace_s
+        return tuple(identity for identity in removable if now >= self._gone_since[identity] + required_s)
 
-    def _lasting(self, since: Mapping[str, float], now: float) -> tuple[str, ...]:
+    def _overdue(self, since: Mapping[str, float], now: float) -> tuple[str, ...]:
         """Returns the identities in `since` whose grace period is over."""
         return tuple(identity for identity, at in since.items() if now >= at + self.grace_s)
 
@@ -281,33 +281,36 @@ def _is_gone(uid: str, by_uid: Mapping[str, NodeInfo]) -> bool:
     return uid not in by_uid or by_uid[uid].is_off
 
 
-def _silent(members: Collection[MemberInfo], others: Collection[str]) -> list[str]:
+def _unreachable_identities(members: Collection[MemberInfo], others: Collection[str]) -> list[str]:
     """Returns the sorted identities that are unreachable, and have neither left nor been removed."""
     dead = {member.identity for member in members if member.state == "dead"}
-    fine = (member.identity for member in members if member.state != "dead" or member.is_removed)
-    return sorted(dead.union(others).difference(fine))
+    accounted_for = (member.identity for member in members if member.state != "dead" or member.is_removed)
+    return sorted(dead.union(others).difference(accounted_for))
 
 
-def _earlier(
-    unheard: Sequence[str], there: Collection[str], by_uid: Mapping[str, NodeInfo], bound: Bindings
+def _replaced_identities(
+    bound_unreachable: Sequence[str],
+    reachable: Collection[str],
+    by_uid: Mapping[str, NodeInfo],
+    bound: Bindings,
 ) -> list[str]:
     """Returns the unreachable identities whose Node runs another identity and still reports its pods."""
-    used = {bound[identity] for identity in there if identity in bound}
+    used = {bound[identity] for identity in reachable if identity in bound}
     return [
         identity
-        for identity in unheard
+        for identity in bound_unreachable
         if (uid := bound[identity]) in used and not _is_gone(uid, by_uid) and by_uid[uid].is_reporting
     ]
 
 
-def _since(before: Mapping[str, float], identities: Collection[str], now: float) -> dict[str, float]:
+def _start_times(before: Mapping[str, float], identities: Collection[str], now: float) -> dict[str, float]:
     """Returns a start time for each of `identities`: its time in `before`, or `now` if it is new."""
     return {identity: before.get(identity, now) for identity in identities}
 
 
-def _are_too_many(strays: Collection[MemberInfo], there: Collection[str]) -> bool:
+def _too_many_strays(strays: Collection[MemberInfo], reachable: Collection[str]) -> bool:
     """Returns whether so many running daemons lack a Node object that the API server cannot be trusted."""
-    return len(strays) > STRAYS_MAX or (bool(strays) and len(strays) == len(there))
+    return len(strays) > STRAYS_MAX or (bool(strays) and len(strays) == len(reachable))
 
 
 def _has_node(member: MemberInfo, by_uid: Mapping[str, NodeInfo], bound: Bindings) -> bool:
@@ -325,12 +328,12 @@ def _may_be_back(identity: str, by_uid: Mapping[str, NodeInfo], bound: Bindings)
     return any(node.name == name and node.uid not in used and not node.is_off for node in by_uid.values())
 
 
-def _bind(
+def _update_bindings(
     members: Collection[MemberInfo], by_uid: Mapping[str, NodeInfo], bindings: Bindings, wall_s: float
 ) -> dict[str, str]:
     """Returns the bindings with running daemons added, and without members that left or were removed."""
-    over = {member.identity for member in members if member.state == "left" or member.is_removed}
-    bound = {identity: uid for identity, uid in bindings.items() if identity not in over}
+    departed = {member.identity for member in members if member.state == "left" or member.is_removed}
+    bound = {identity: uid for identity, uid in bindings.items() if identity not in departed}
     by_name = {node.name: node for node in by_uid.values()}
     for member in members:
         node = by_name.get(member.name)
@@ -342,7 +345,7 @@ def _bind(
     return bound
 
 
-def _doubt(strays: Sequence[str]) -> Event:
+def _strays_event(strays: Sequence[str]) -> Event:
     return Event(
         "NodesMissing",
         f"no daemon is removed, because running daemons have no Node object: {listed(strays)}. If the API "

@@ -40,7 +40,9 @@ class Nad(NamedTuple):
     def addresses(self) -> AddressSet:
         """All addresses that the NAD's ranges can assign."""
         parts = self.ipam.addresses
-        found = {family: union(part for its, part in parts if its is family) for family in Family}
+        found = {
+            family: union(part for part_family, part in parts if part_family is family) for family in Family
+        }
         return {family: ranges for family, ranges in found.items() if ranges}
 
     @property

@@ -71,8 +71,8 @@ class Planner:
         for name, pool in layout.pools.items():
             if is_derived(pool) and not pool.get("disabled"):
                 self._imports.add(network_of_pool(pool), imported_subnet(pool), name)
-        theirs = (nad for nad in layout.nads if has_whereabouts and nad.ipam.type == WHEREABOUTS)
-        foreign = [nad for nad in theirs if not self._is_imported(nad)]
+        whereabouts_nads = (nad for nad in layout.nads if has_whereabouts and nad.ipam.type == WHEREABOUTS)
+        foreign = [nad for nad in whereabouts_nads if not self._is_imported(nad)]
         self.foreign = frozenset(foreign)
         """
         The NADs that whereabouts may still be serving.
@@ -110,9 +110,11 @@ class Planner:
             return NadPlan({}, (obstacle,))
         events = [*_conflicts_with_pools(nad, pools)]
         if others := self._foreign_index.overlapping(network, missing):
-            theirs = common(missing, joined(*(self._foreign_addresses[name] for name in others)))
-            events.append(_conflict(theirs, f"whereabouts serves for {listed(others)} until it is imported"))
-            missing = without(missing, theirs)
+            conflicting = common(missing, joined(*(self._foreign_addresses[name] for name in others)))
+            events.append(
+                _conflict(conflicting, f"whereabouts serves for {listed(others)} until it is imported")
+            )
+            missing = without(missing, conflicting)
         if pools and nad.ipam.network_name in self._layout.fallbacks and not nad.ipam.network:
             message = f"network {nad.ipam.network_name} does not exist, so pods share pool {pools[0]['name']}"
             events.append(

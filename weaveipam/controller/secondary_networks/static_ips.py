@@ -51,11 +51,11 @@ class StaticIp(NamedTuple):
 
 def static_ips_of(pod: Object) -> list[StaticIp]:
     """Returns the static IPs that a pod requests from Multus. Parsing stops at an invalid entry."""
-    about = pod["metadata"]
+    metadata = pod["metadata"]
     found: list[StaticIp] = []
     with suppress(ValueError, TypeError, AttributeError, KeyError, RecursionError):
-        for selection in json.loads((about.get("annotations") or {}).get(NETWORKS, "[]")):
-            nad = f"{selection.get('namespace') or about['namespace']}/{selection['name']}"
+        for selection in json.loads((metadata.get("annotations") or {}).get(NETWORKS, "[]")):
+            nad = f"{selection.get('namespace') or metadata['namespace']}/{selection['name']}"
             for text in selection.get("ips") or ():
                 family, address = parse_address(text.partition("/")[0])
                 length = ip_interface(text).network.prefixlen if "/" in text else _USUAL_LENGTH[family]

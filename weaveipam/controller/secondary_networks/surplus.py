@@ -99,16 +99,16 @@ class SurplusCollector:
         for name, pool in layout.pools.items():
             if name in named or not may_shrink(pool):
                 continue
-            left = without(addresses_in([pool]), joined(*needed[name]))
+            remaining = without(addresses_in([pool]), joined(*needed[name]))
             if (
-                left
-                and (left := without(left, self._kept_out(pool)))
-                and (left := self._spare_anchor(pool, left))
+                remaining
+                and (remaining := without(remaining, self._kept_out(pool)))
+                and (remaining := self._keep_one_address(pool, remaining))
             ):
-                surplus[name] = left
+                surplus[name] = remaining
         return surplus
 
-    def _spare_anchor(self, pool: Table, surplus: AddressSet) -> AddressSet:
+    def _keep_one_address(self, pool: Table, surplus: AddressSet) -> AddressSet:
         """Removes one usable address from the surplus if the pool must stay, because it cannot be empty."""
         # An imported pool must stay, because its label records which whereabouts entries were released.
         must_stay = has_link_settings(pool) or (self._has_whereabouts and bool(imported_subnet(pool)))
@@ -140,15 +140,17 @@ class SurplusCollector:
         """
         daemon, network = self._manager.daemon, network_of_pool(pool)
         allocations: list[Allocation] = []
-        silent: set[str] = set()
+        unreachable_owners: set[str] = set()
         for family, parts in surplus.items():
             (hull,) = texts_of({family: (Range(parts[0].start, parts[-1].stop),)})
             listing = await daemon.listing(network=network, pool=pool["name"], within=hull)
             allocations += listing.allocations
-            silent.update(member.incarnation for member in listing.unanswered)
-        if silent and network not in by_owner:
+            unreachable_owners.update(member.incarnation for member in listing.unanswered)
+        if unreachable_owners and network not in by_owner:
             by_owner[network] = await self._read_owners(network)
-        unreachable = joined(*(common(surplus, by_owner[network].get(owner, {})) for owner in silent))
+        unreachable = joined(
+            *(common(surplus, by_owner[network].get(owner, {})) for owner in unreachable_owners)
+        )
         in_use = joined(*(_addresses_of(it) for it in allocations if not it.key.startswith(GATEWAY)))
         gateways = [it for it in allocations if it.key.startswith(GATEWAY)]
         return _Unused(without(surplus, joined(in_use, unreachable)), gateways)
@@ -172,19 +174,23 @@ class SurplusCollector:
                 or not (addresses := without(addresses, self._kept_out(pool)))
             ):
                 return
-            left = without(addresses_in([pool]), addresses)
+            remaining = without(addresses_in([pool]), addresses)
             try:
                 for gateway in self._unused[name].gateways:
                     if common(_addresses_of(gateway), addresses):
                         await self._manager.daemon.release(gateway)
-                await (self._cluster.set_ranges(name, clipped(pool, left)) if left else pools.delete(name))
+                await (
+                    self._cluster.set_ranges(name, clipped(pool, remaining))
+                    if remaining
+                    else pools.delete(name)
+                )
             except (RefusedError, IncompleteError) as error:
                 self._manager.log.daemon_failed(error)
                 return
         message = f"removed {listed(texts_of(addresses))}, which no NetworkAttachmentDefinition needs"
-        reason = "PoolNarrowed" if left else "PoolDeleted"
+        reason = "PoolNarrowed" if remaining else "PoolDeleted"
         self._manager.log.found(Event(reason, message, is_warning=False), f"WeavePool {name}")
 
 
 def _addresses_of(allocation: Allocation) -> AddressSet:
-    return address_set(str(given.block) for given in allocation.addresses)
+    return address_set(str(assigned.block) for assigned in allocation.addresses)

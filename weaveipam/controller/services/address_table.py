@@ -104,7 +104,7 @@ class AddressTable:
         They are filled before the first reconciliation, so the order of the Services does not matter.
         """
         self._wake = wake
-        self._unused = unused
+        self._on_unused = unused
         self._offers: dict[Key, tuple[AddressRange, ...]] = {}
         self._users: dict[AddressRange, dict[Key, Service]] = {}
         self._shared: dict[str, dict[AddressRange, int]] = {}
@@ -146,23 +146,23 @@ class AddressTable:
             offers: The addresses to reserve for the Service until they are in its status. None keeps the
                 current offers.
         """
-        before, had = self.services.pop(key, None), self._offers.pop(key, ())
-        offers = () if service is None else had if offers is None else offers
-        old = dict.fromkeys((*_ips(before), *had)) if before else {}
-        new = dict.fromkeys((*_ips(service), *offers)) if service else {}
+        before, old_offers = self.services.pop(key, None), self._offers.pop(key, ())
+        offers = () if service is None else old_offers if offers is None else offers
+        old = dict.fromkeys((*_occupied_addresses(before), *old_offers)) if before else {}
+        new = dict.fromkeys((*_occupied_addresses(service), *offers)) if service else {}
         if before:
-            self._count(before, old, -1)
+            self._update_users(before, old, -1)
         if service and new:
             self.services[key] = service
             if offers:
                 self._offers[key] = tuple(offers)
-            self._count(service, new, 1)
+            self._update_users(service, new, 1)
         changed = self.requested.replace(key, service.requested if service else ())
         for ip in changed | self.remembered.replace(key, service.remembered if service else ()):
             self._update(ip)
-        is_same = before and service and _sharing(before) == _sharing(service)
+        is_sharing_unchanged = before and service and _sharing_fields(before) == _sharing_fields(service)
         for ip in {**old, **new}:
-            if not (is_same and ip in old and ip in new):
+            if not (is_sharing_unchanged and ip in old and ip in new):
                 self._update(ip)
                 self._wake(topics.address(ip))
                 for state in filter(None, (before, service)):
@@ -221,7 +221,7 @@ class AddressTable:
         kept = (self.blocked, self.in_use, self._only_on_request, self.requested.by_address)
         return any(ip in addresses for addresses in kept)
 
-    def _count(self, service: Service, ips: Iterable[AddressRange], step: int) -> None:
+    def _update_users(self, service: Service, ips: Iterable[AddressRange], step: int) -> None:
         """Adds a Service to the users of some addresses if `step` is 1, or removes it if `step` is -1."""
         sharing_key = service.sharing_key
         for ip in ips:
@@ -243,7 +243,7 @@ class AddressTable:
         """Updates the free lists and usage counts after the state of an address has changed."""
         is_used = ip in self._users
         if not is_used and ip in self.allocated:
-            self._unused(ip)
+            self._on_unused(ip)
         was_used = self._held.pop(ip, None)
         is_held = is_used or ip in self.allocated or self.is_kept_out(ip) or ip in self.remembered.by_address
         if is_held:
@@ -259,12 +259,12 @@ class AddressTable:
                     self._wake(topics.free(source, ip.family, subrange))
 
 
-def _ips(service: Service) -> tuple[AddressRange, ...]:
+def _occupied_addresses(service: Service) -> tuple[AddressRange, ...]:
     """Returns the addresses of a Service, including any that another controller wrote in their place."""
     return (*service.addresses, *service.written) if service.is_replaced else service.addresses
 
 
-def _sharing(service: Service) -> object:
+def _sharing_fields(service: Service) -> object:
     """Returns the fields that determine whether other Services can share an address with this one."""
     traffic = map(service.spec.get, ("selector", "externalTrafficPolicy"))
     return service.sharing_key, service.sharing_namespaces, service.ports, *traffic

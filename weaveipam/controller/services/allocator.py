@@ -61,7 +61,7 @@ class ServiceAllocator:
             manager, "services", lambda: {DEFAULT_NETWORK: self._ranges}, keys_name_addresses=True
         )
         self._locks: WeakValueDictionary[AddressRange, asyncio.Lock] = WeakValueDictionary()
-        self._silent: set[str] = set()
+        self._unreachable_nodes: set[str] = set()
         """The daemons on which a release has failed. They are sent no more releases until the next retry."""
         self._unpooled = UnavailableAddresses({})
         """The group addresses that are not in any pool yet."""
@@ -87,9 +87,9 @@ class ServiceAllocator:
 
         An unreachable owner is no obstacle for addresses that can be entered into the ledger.
         """
-        away = self._allocations.away()
-        if away.ranges and (waiting := without(away.ranges, self._ledger.exclusive())):
-            return away._replace(ranges=joined(waiting, self._unpooled.ranges))
+        unavailable = self._allocations.away()
+        if unavailable.ranges and (waiting := without(unavailable.ranges, self._ledger.exclusive())):
+            return unavailable._replace(ranges=joined(waiting, self._unpooled.ranges))
         return self._unpooled
 
     async def begin(self, fence: Fence) -> None:
@@ -116,16 +116,18 @@ class ServiceAllocator:
         """
         async with self._locks.setdefault(ip, asyncio.Lock()):
             try:
-                await self._record(service, ip, source)
+                await self._allocate_in_daemon(service, ip, source)
             except RefusedError as error:
-                if error.reason not in {Reason.NOT_OWNER, Reason.NOT_READY} or not await self._defer(ip):
+                if error.reason not in {Reason.NOT_OWNER, Reason.NOT_READY} or not await self._use_ledger(ip):
                     raise
         if ip in service.addresses:
             return
         if not await self._leader.still_leads() or shared_addresses.blockers(service, ip, self.table):
             raise RetryError
 
-    async def _record(self, service: Service, ip: AddressRange, source: AddressSource | None) -> None:
+    async def _allocate_in_daemon(
+        self, service: Service, ip: AddressRange, source: AddressSource | None
+    ) -> None:
         """Allocates an address in the daemons. If a new address turns out to be taken, it is blocked."""
         if self.is_allocated(ip):
             return
@@ -145,7 +147,7 @@ class ServiceAllocator:
                 raise
         self.table.note_allocation(ip, key)
 
-    async def _defer(self, ip: AddressRange) -> bool:
+    async def _use_ledger(self, ip: AddressRange) -> bool:
         """Enters an address into the ledger until its owner returns. Returns False if that is unsafe."""
         assert self._fence is not None, "`begin` comes first"
         if ip not in self._ledger.unrecorded and not await self._ledger.is_exclusive(ip):
@@ -166,17 +168,17 @@ class ServiceAllocator:
         if self.table.users(ip) or ip not in self.table.allocated:
             return DONE
         key = self.table.allocated[ip]
-        held = self._allocations.first(key)
-        node = held.node if held else ""
+        allocation = self._allocations.first(key)
+        node = allocation.node if allocation else ""
         try:
-            if node not in self._silent and await self._leader.still_leads():
+            if node not in self._unreachable_nodes and await self._leader.still_leads():
                 async with self._locks.setdefault(ip, asyncio.Lock()):
                     if not self.table.users(ip):
                         await self._release(ip)
                 return DONE
         except WeaveipamError as error:
             self._manager.log.failed("services", error)
-        self._silent.add(node)
+        self._unreachable_nodes.add(node)
         if await self._ledger.is_exclusive(ip) and self.table.allocated.get(ip) == key:
             # Another Service can get the address now, and the resync after the daemon's return releases it.
             self._allocations.forget(key)
@@ -201,7 +203,7 @@ class ServiceAllocator:
         for topic in awaited:
             if topic.in_turn or topic == topics.RETRY:
                 self._services.wake(topic)
-        self._silent.clear()
+        self._unreachable_nodes.clear()
         self._releases.wake(topics.RETRY)
         await self._ledger.prune(
             lambda ip: self.is_allocated(ip) or not self.table.users(ip), self._leader.still_leads
@@ -237,7 +239,7 @@ class ServiceAllocator:
     def groups_changed(self, ranges: AddressSet) -> None:
         """Records the ranges of all groups, and schedules their addition to the cluster's pools."""
         self._ranges = ranges
-        self._note_unpooled("")
+        self._update_unpooled("")
         self._pool_syncs.add(None)
 
     def _pools_changed(self, names: Collection[str]) -> None:
@@ -251,14 +253,14 @@ class ServiceAllocator:
             await self._allocations.sync_pools()
         except DaemonError as error:
             self._manager.log.daemon_failed(error)
-            self._note_unpooled(f"the daemons cannot add the addresses of the group yet: {error}")
+            self._update_unpooled(f"the daemons cannot add the addresses of the group yet: {error}")
             return Result(RETRY_S)
-        self._note_unpooled("")
+        self._update_unpooled("")
         return DONE
 
-    def _note_unpooled(self, why: str) -> None:
+    def _update_unpooled(self, reason: str) -> None:
         """Records which group addresses are in no pool yet and why, and requeues Services if that changed."""
-        before, self._unpooled = self._unpooled, UnavailableAddresses(self._allocations.unpooled(), why)
+        before, self._unpooled = self._unpooled, UnavailableAddresses(self._allocations.unpooled(), reason)
         if before != self._unpooled:
             self._services.wake(topics.CATALOG)
             self._enqueue_unallocated()

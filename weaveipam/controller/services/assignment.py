@@ -97,14 +97,14 @@ def homes(service: Service, catalog: Catalog) -> dict[AddressRange, AddressSourc
     """Returns the addresses in a Service's status, each with its source, or None if that is unknown."""
     managed = {ip: catalog.groups.get(name) for ip, name in service.managers.items()}
     # If PureLB got the addresses from an external IPAM, only this annotation identifies the group.
-    earlier = catalog.groups.get(service.annotations.get(ALLOCATED_FROM, ""))
-    if earlier and service.has_home_record:
-        earlier = None  # the status takes precedence, because users can write the annotation
+    annotated_group = catalog.groups.get(service.annotations.get(ALLOCATED_FROM, ""))
+    if annotated_group and service.has_home_record:
+        annotated_group = None  # the status takes precedence, because users can write the annotation
     found: dict[AddressRange, AddressSource | None] = {}
     for ip in service.addresses:
         group = managed.get(ip)
-        home = group if group and group.manager else catalog.home_of(ip, service)
-        found[ip] = home or (earlier if earlier and earlier.manager else None)
+        source = group if group and group.manager else catalog.home_of(ip, service)
+        found[ip] = source or (annotated_group if annotated_group and annotated_group.manager else None)
     return found
 
 
@@ -173,44 +173,44 @@ class _Decision:
 
     def make(self) -> ServicePlan:
         service, plan = self._service, self._plan
-        has = {
+        current = {
             ip: source
             for ip, source in homes(service, self._state.catalog).items()
             if ip.family in (self._families or Family)
             and not shared_addresses.must_leave(service, ip, self._table)
         }
-        plan.addresses = dict(has)
+        plan.addresses = dict(current)
         try:
             if service.asked:
-                self._exactly(has)
+                self._plan_requested(current)
             else:
-                self._any(has)
+                self._plan_automatic(current)
         except WaitError as error:
             plan.ask = None
-            plan.fail(error, has)
+            plan.fail(error, current)
         plan.addresses = in_order(plan.addresses, service)
         plan.notes += _drain_warnings(service, plan)
         return plan
 
-    def _exactly(self, has: Mapping[AddressRange, AddressSource | None]) -> None:
+    def _plan_requested(self, current: Mapping[AddressRange, AddressSource | None]) -> None:
         """Plans for a Service that requests specific addresses."""
         service, plan = self._service, self._plan
-        keeps = bool(has) and not service.asks_anew
-        if keeps and set(self._families) <= {ip.family for ip in has}:
+        keeps_current = bool(current) and not service.asks_anew
+        if keeps_current and set(self._families) <= {ip.family for ip in current}:
             return
-        asked = self._asked()
-        if keeps:
-            asked = [ip for ip in asked if ip.family not in {had.family for had in has}]
+        requested = self._requested_addresses()
+        if keeps_current:
+            requested = [ip for ip in requested if ip.family not in {existing.family for existing in current}]
         else:
-            plan.addresses = {ip: has[ip] for ip in asked if ip in has}
-        missing = {ip: self._state.catalog.home_of(ip, service) for ip in asked if ip not in has}
+            plan.addresses = {ip: current[ip] for ip in requested if ip in current}
+        missing = {ip: self._state.catalog.home_of(ip, service) for ip in requested if ip not in current}
         for ip, source in missing.items():
             if source:
-                self._check(ip, self._state.catalog.permitted(source, service))
+                self._check_available(ip, self._state.catalog.permitted(source, service))
                 self._check_sharing_key(ip, source)
                 plan.addresses[ip] = source
-        if homeless := [ip for ip, source in missing.items() if source is None]:
-            self._ask(self._manager_for(homeless[0]), addresses=homeless)
+        if without_source := [ip for ip, source in missing.items() if source is None]:
+            self._request_from_manager(self._manager_for(without_source[0]), addresses=without_source)
         if missing and service.asks_in_spec:
             message = f"spec.loadBalancerIP is deprecated. Use the annotation {ADDRESSES[0]}"
             plan.notes.append(Event("DeprecationWarning", message, is_warning=False))
@@ -218,7 +218,7 @@ class _Decision:
             message = f"the Service names addresses, so {', '.join(service.names)} is not used"
             plan.notes.append(Event("ConfigurationWarning", message, is_warning=False))
 
-    def _asked(self) -> list[AddressRange]:
+    def _requested_addresses(self) -> list[AddressRange]:
         """Returns the addresses that the Service requests, omitting those of other IP families."""
         try:
             ips = [*dict.fromkeys(map(AddressRange.of, self._service.asked))]
@@ -243,7 +243,7 @@ class _Decision:
         message = f"{ip} is in no group, and in no pool for Services. Add it to one, or ask for another one"
         raise WaitError("AddressNotInPool", message)
 
-    def _check(self, ip: AddressRange, source: AddressSource) -> None:
+    def _check_available(self, ip: AddressRange, source: AddressSource) -> None:
         """Raises `WaitError` unless the Service can get an address from this source now."""
         self._state.catalog.check_address(ip, self._service)
         unrestricted([source], self._service, self._state.namespaces.get(self._service.key[0]))
@@ -251,17 +251,17 @@ class _Decision:
             raise WaitError("PoolDisabled", f"{source} is disabled. Enable it, or ask for another address")
         if role := self._table.in_use.get(ip):
             raise WaitError("AddressInUse", f"{ip} is {role}. Ask for another address", topics.address(ip))
-        if why := self._table.blocked.get(ip):
-            raise WaitError("AddressInUse", f"{ip} cannot be allocated: {why}", topics.address(ip))
-        keeper = source.preallocated.get(ip, self._service.name)
-        is_shared = any(other.name == keeper for other in self._table.users(ip).values())
-        if keeper != self._service.name and not is_shared:
-            message = f"{source} keeps {ip} for {keeper}. Ask for another address"
+        if reason := self._table.blocked.get(ip):
+            raise WaitError("AddressInUse", f"{ip} cannot be allocated: {reason}", topics.address(ip))
+        reserved_for = source.preallocated.get(ip, self._service.name)
+        is_shared = any(other.name == reserved_for for other in self._table.users(ip).values())
+        if reserved_for != self._service.name and not is_shared:
+            message = f"{source} keeps {ip} for {reserved_for}. Ask for another address"
             raise WaitError("AddressInUse", message, topics.address(ip))
         if not self._ignores_holders:
             shared_addresses.check(self._service, ip, self._table)
         if self._state.is_away(ip) and ip not in self._table.allocated:
-            raise self._not_ready(topics.RETRY)
+            raise self._not_ready_error(topics.RETRY)
 
     def _check_sharing_key(self, ip: AddressRange, source: AddressSource) -> None:
         """Raises `WaitError` if the Service requests an unused address, but its sharing key has another."""
@@ -278,26 +278,37 @@ class _Decision:
             )
             raise WaitError("SharingConflict", message, topics.sharing(key))
 
-    def _any(self, has: Mapping[AddressRange, AddressSource | None]) -> None:
+    def _plan_automatic(self, current: Mapping[AddressRange, AddressSource | None]) -> None:
         """Plans for a Service that does not request specific addresses."""
         service, plan = self._service, self._plan
-        home = next(iter(has.values()), None)
-        if has and not service.asks_anew and not self._lacking() and not (home and self._is_multi(home)):
+        current_source = next(iter(current.values()), None)
+        if (
+            current
+            and not service.asks_anew
+            and not self._missing_families()
+            and not (current_source and self._is_multi_pool(current_source))
+        ):
             return
         # A Service that has addresses stays in its group, even if that group is no longer the default.
-        stays = home and home.kind == "group" and not service.asks_anew
-        sources = [self._state.catalog.permitted(home, service)] if home and stays else self._candidates()
-        is_multi = self._is_multi(sources[0])
+        stays_in_group = current_source and current_source.kind == "group" and not service.asks_anew
+        sources = (
+            [self._state.catalog.permitted(current_source, service)]
+            if current_source and stays_in_group
+            else self._candidates()
+        )
+        is_multi = self._is_multi_pool(sources[0])
         if service.asks_anew:
-            plan.addresses = self._still_right(has, sources, is_multi=is_multi)
+            plan.addresses = self._still_matching(current, sources, is_multi=is_multi)
         if is_multi:
-            self._from_each(sources)
+            self._add_from_each_range(sources)
         elif sources[0].manager:
-            if lacking := self._lacking():
-                self._ask(sources[0], families=lacking[:1] if self._is_optional(lacking[-1]) else lacking)
-                plan.is_optional = self._is_optional(lacking[0])
+            if missing := self._missing_families():
+                self._request_from_manager(
+                    sources[0], families=missing[:1] if self._is_optional(missing[-1]) else missing
+                )
+                plan.is_optional = self._is_optional(missing[0])
         elif self._families:
-            for family in self._lacking():
+            for family in self._missing_families():
                 self._add_family(family, sources)
         elif not plan.addresses:
             self._add_one(service.any_family, sources)
@@ -306,7 +317,7 @@ class _Decision:
         labels = self._state.namespaces.get(self._service.key[0])
         return self._state.catalog.candidates(self._service, labels, self._plan.notes)
 
-    def _is_multi(self, source: AddressSource) -> bool:
+    def _is_multi_pool(self, source: AddressSource) -> bool:
         """Returns whether the Service gets an address from every range. Its annotation takes priority."""
         wanted = self._service.switch(MULTI_POOL)
         return source.is_multi if wanted is None else wanted
@@ -315,30 +326,30 @@ class _Decision:
         """Returns whether a family is the second one of a `PreferDualStack` Service."""
         return family in self._families[1:] and self._service.spec.get("ipFamilyPolicy") == "PreferDualStack"
 
-    def _lacking(self) -> list[Family]:
+    def _missing_families(self) -> list[Family]:
         """Returns the IP families for which the plan has no address yet."""
         present = {ip.family for ip in self._plan.addresses}
         if not self._families:
             return [] if present else [self._service.any_family[0]]
         return [family for family in self._families if family not in present]
 
-    def _still_right(
+    def _still_matching(
         self,
-        has: Mapping[AddressRange, AddressSource | None],
+        current: Mapping[AddressRange, AddressSource | None],
         sources: Sequence[AddressSource],
         *,
         is_multi: bool,
     ) -> dict[AddressRange, AddressSource | None]:
         """Returns those of the Service's current addresses that still match its annotations."""
         kept: dict[AddressRange, AddressSource | None] = {}
-        for ip, source in has.items():
+        for ip, source in current.items():
             is_first = is_multi or all(other.family is not ip.family for other in kept)
-            bound = self._shared(ip.family, sources)
+            bound = self._shareable(ip.family, sources)
             if source in sources and is_first and (not bound or ip in bound) and not self._is_retired(ip):
                 kept[ip] = source
         return kept
 
-    def _shared(self, family: Family, sources: Sequence[AddressSource]) -> list[AddressRange]:
+    def _shareable(self, family: Family, sources: Sequence[AddressSource]) -> list[AddressRange]:
         """Returns the addresses that the Service can share through its sharing key."""
         bound = shared_addresses.bound(self._service, family, sources, self._table)
         return [ip for ip in bound if not self._is_retired(ip)]
@@ -360,7 +371,7 @@ class _Decision:
         is_claimed = any(ip in user.requested or source.preallocated.get(ip) == user.name for user in users)
         return subrange.free_list.is_kept(ip) and not is_claimed
 
-    def _ask(
+    def _request_from_manager(
         self, source: AddressSource, addresses: Sequence[AddressRange] = (), families: Sequence[Family] = ()
     ) -> None:
         """Adds a request to the plan that asks an external IPAM for specific addresses or IP families."""
@@ -388,10 +399,10 @@ class _Decision:
         """Adds one address, from the first of the IP families in which one is available."""
         for family in families:
             if any(
-                self._take_own(it, [each for each in it.subranges if each.family is family]) for it in sources
+                self._add_own(it, [each for each in it.subranges if each.family is family]) for it in sources
             ):
                 return
-            bound = self._shared(family, sources)
+            bound = self._shareable(family, sources)
             for source in sources:
                 subranges = [subrange for subrange in source.subranges if subrange.family is family]
                 if bound and source.subrange_of(bound[0]):
@@ -401,11 +412,11 @@ class _Decision:
                     return
                 if source.is_balanced and not self._service.sharing_key:
                     subranges.sort(key=lambda subrange: subrange.used)
-                if not bound and self._take(source, subranges):
+                if not bound and self._add_next_free(source, subranges):
                     return
-        raise self._no_address(families, sources)
+        raise self._no_address_error(families, sources)
 
-    def _from_each(self, sources: Sequence[AddressSource]) -> None:
+    def _add_from_each_range(self, sources: Sequence[AddressSource]) -> None:
         """Adds one address from each range that has one available, as `multiPool` specifies."""
         families = self._families or self._service.any_family[:1]
         for source in sources:
@@ -415,17 +426,17 @@ class _Decision:
                 raise WaitError("InvalidMultiPool", message)
             for subrange in (subrange for subrange in source.subranges if subrange.family in families):
                 if not any(ip in subrange for ip in self._plan.addresses):
-                    if source.mode == "local" and not self._has_node(subrange):
+                    if source.mode == "local" and not self._has_node_in_subnet(subrange):
                         self._plan.topics.append(topics.NODES)
-                    elif not (self._take_own(source, [subrange]) or self._take(source, [subrange])):
+                    elif not (self._add_own(source, [subrange]) or self._add_next_free(source, [subrange])):
                         self._plan.topics.append(topics.free(source, subrange.family, subrange))
         if not self._plan.addresses and topics.NODES in self._plan.topics:
             message = f"no node that is ready has an address in a subnet of {sources[0]}. Check its subnets"
             raise WaitError("NoNode", message)
         if not self._plan.addresses:
-            raise self._no_address(families, sources)
+            raise self._no_address_error(families, sources)
 
-    def _has_node(self, subrange: Subrange) -> bool:
+    def _has_node_in_subnet(self, subrange: Subrange) -> bool:
         """Returns whether a ready node has an address in the range's subnet, or the subnet is unknown."""
         if not subrange.subnet:
             return True
@@ -433,7 +444,7 @@ class _Decision:
         ips = (ip for node in self._state.nodes.values() for ip in node)
         return any(ip.family is family and ip.addresses.meet(subnet) for ip in ips)
 
-    def _take_own(self, source: AddressSource, subranges: Sequence[Subrange]) -> bool:
+    def _add_own(self, source: AddressSource, subranges: Sequence[Subrange]) -> bool:
         """
         Adds the Service's preallocated address in the ranges, or else its previous address if it is free.
 
@@ -449,7 +460,7 @@ class _Decision:
         own += [ip for ip in self._service.previous if self._may_return_to(ip, source)]
         for ip in own:
             if any(ip in subrange for subrange in subranges):
-                self._check(ip, source)
+                self._check_available(ip, source)
                 self._plan.addresses[ip] = source
                 return True
         return False
@@ -460,7 +471,7 @@ class _Decision:
             return False
         return not shared_addresses.blockers(service, ip, self._table)
 
-    def _take(self, source: AddressSource, subranges: Sequence[Subrange]) -> bool:
+    def _add_next_free(self, source: AddressSource, subranges: Sequence[Subrange]) -> bool:
         """Adds an address already offered to the Service, or the next free one. Returns False if none."""
         if source.is_disabled:
             return False
@@ -472,21 +483,21 @@ class _Decision:
             if self._table.users(ip).keys() == {key}
         ]
         found = [ip for ip in offered if any(ip in subrange for subrange in subranges)]
-        nexts = (subrange.free_list.next(self._state.away.ranges) for subrange in subranges)
-        if ip := next(iter(found), None) or next(filter(None, nexts), None):
+        next_free = (subrange.free_list.next(self._state.away.ranges) for subrange in subranges)
+        if ip := next(iter(found), None) or next(filter(None, next_free), None):
             self._plan.addresses[ip] = source
         return ip is not None
 
-    def _no_address(self, families: Sequence[Family], sources: Sequence[AddressSource]) -> WaitError:
+    def _no_address_error(self, families: Sequence[Family], sources: Sequence[AddressSource]) -> WaitError:
         """Returns the error that explains why the sources have no address for the Service."""
         names = ", ".join(map(str, sources))
-        what = " or ".join(f"IPv{family:d}" for family in families)
+        family_names = " or ".join(f"IPv{family:d}" for family in families)
         subranges = [
             (it, subrange) for it in sources for subrange in it.subranges if subrange.family in families
         ]
         if not subranges:
             return WaitError(
-                "WrongFamily", f"{names} has no {what} range. Add one, or change spec.ipFamilies"
+                "WrongFamily", f"{names} has no {family_names} range. Add one, or change spec.ipFamilies"
             )
         if all(source.is_disabled for source, _ in subranges):
             return WaitError("PoolDisabled", f"{names} is disabled. Enable it, or use another pool")
@@ -494,8 +505,8 @@ class _Decision:
         if self._service.sharing_key:
             wait_for.append(topics.sharing(self._service.sharing_key))
         if any(subrange.free_list.free for source, subrange in subranges if not source.is_disabled):
-            return self._not_ready(*wait_for)
-        what = " or ".join(dict.fromkeys(f"IPv{subrange.family:d}" for _, subrange in subranges))
+            return self._not_ready_error(*wait_for)
+        family_names = " or ".join(dict.fromkeys(f"IPv{subrange.family:d}" for _, subrange in subranges))
         of_nodes = (
             (ip, f"the address of the node {node}, which a Service gets only if it names the address")
             for ip, node in self._table.of_nodes.items()
@@ -512,13 +523,15 @@ class _Decision:
             for ip, role in chain(self._table.in_use.items(), of_nodes, wanted)
             if any(ip in subrange for _, subrange in subranges)
         )
-        message = f"{names} has no free {what} address{next(roles, '')}. Add a range, or delete a Service"
+        message = (
+            f"{names} has no free {family_names} address{next(roles, '')}. Add a range, or delete a Service"
+        )
         return WaitError("Exhausted", message, *wait_for)
 
-    def _not_ready(self, *wait_for: Topic) -> WaitError:
-        why = self._state.away.why
-        message = why or "the daemons are adding the addresses of the group"
-        return WaitError("DaemonsNotReady", message, *wait_for, is_warning=bool(why))
+    def _not_ready_error(self, *wait_for: Topic) -> WaitError:
+        cause = self._state.away.why
+        message = cause or "the daemons are adding the addresses of the group"
+        return WaitError("DaemonsNotReady", message, *wait_for, is_warning=bool(cause))
 
 
 def in_order(

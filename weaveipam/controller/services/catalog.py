@@ -31,7 +31,7 @@ from weaveipam.kube.workqueue import Topic
 
 DEFAULT_GROUP = "default"
 
-_parsed = lru_cache(4096)(parse_selector)
+_parse_selector_cached = lru_cache(4096)(parse_selector)
 
 
 class WaitError(Exception):
@@ -75,7 +75,7 @@ class Catalog:
         self.pools = {pool.name: pool for pool in pools}
         self.named: dict[str, AddressSource] = {}
         """The pools that are not configured for Services. They serve only Services that specify them."""
-        self._bound: dict[str, list[AddressSource]] = {}
+        self._groups_by_namespace: dict[str, list[AddressSource]] = {}
         """For each namespace, the groups that list it in `spec.namespaces`."""
         for item in sorted(groups, key=lambda item: (item["metadata"]["creationTimestamp"], key_of(item))):
             try:
@@ -84,25 +84,31 @@ class Catalog:
                 self.outcomes[key_of(item)] = str(error)
         for group in self.groups.values():
             group.announcers = announcers
-        self._fenced = {name for name, bound in self._bound.items() if any(it.enforces for it in bound)}
+        self._enforced_namespaces = {
+            name for name, listed in self._groups_by_namespace.items() if any(it.enforces for it in listed)
+        }
         """
         The namespaces that may use only their own groups, because one of those sets `enforceNamespaces`.
         """
-        self._confined = {group.name for name in self._fenced for group in self._bound[name]}
+        self._enforced_groups = {
+            group.name for name in self._enforced_namespaces for group in self._groups_by_namespace[name]
+        }
         """The groups of those namespaces. Each serves only the namespaces that it lists."""
 
     def _add(self, group: AddressSource) -> AddressSource:
         if group.name in self.groups:
             raise ValueError(f"another namespace has an older group {group.name}. Rename one of them")
         for other in self.groups.values():
-            for subrange, theirs in (
-                (subrange, theirs) for subrange in group.subranges for theirs in other.subranges
+            for subrange, existing in (
+                (subrange, existing) for subrange in group.subranges for existing in other.subranges
             ):
-                if subrange.family is theirs.family and meeting(theirs.ranges, subrange.ranges[0]):
-                    raise ValueError(f"{subrange.text} overlaps {theirs.text} of {other}. Change one of them")
+                if subrange.family is existing.family and meeting(existing.ranges, subrange.ranges[0]):
+                    raise ValueError(
+                        f"{subrange.text} overlaps {existing.text} of {other}. Change one of them"
+                    )
         self.groups[group.name] = group
         for namespace in group.namespaces:
-            self._bound.setdefault(namespace, []).append(group)
+            self._groups_by_namespace.setdefault(namespace, []).append(group)
         return group
 
     def sources(self) -> list[AddressSource]:
@@ -148,9 +154,9 @@ class Catalog:
             WaitError: no source can serve the Service.
         """
         if service.names:
-            named = [self.permitted(self._named(name, service), service) for name in service.names]
+            named = [self.permitted(self._require_source(name, service), service) for name in service.names]
             return unrestricted(named, service, namespace)
-        if group := self._of_namespace(service.key[0], notes):
+        if group := self._default_group_for(service.key[0], notes):
             return [self.permitted(group, service)]
         pools = [pool for pool in self.pools.values() if _selects(pool, service, namespace, {})]
         selecting = [pool for pool in pools if any(pool.selectors)]
@@ -159,7 +165,8 @@ class Catalog:
         if not pools:
             raise WaitError(
                 "NoPool",
-                f"no pool serves this Service, and there is no group default{self._why(DEFAULT_GROUP)}. "
+                "no pool serves this Service, and there is no group default"
+                f"{self._why_invalid(DEFAULT_GROUP)}. "
                 f"Create a WeavePool with `services: local`, or name a pool in the annotation {POOLS}. "
                 "To see what a new pool waits for: kubectl get weavepools -o wide",
                 topics.namespace(service.key[0]),
@@ -171,10 +178,10 @@ class Catalog:
         namespace = service.key[0]
         if namespace in source.namespaces:
             return source
-        if namespace in self._fenced:
-            names = ", ".join(group.name for group in self._bound[namespace])
+        if namespace in self._enforced_namespaces:
+            names = ", ".join(group.name for group in self._groups_by_namespace[namespace])
             raise WaitError("NamespaceDenied", f"namespace {namespace} may not use {source}. Use: {names}")
-        if source.kind == "group" and source.name in self._confined:
+        if source.kind == "group" and source.name in self._enforced_groups:
             message = f"{source} does not serve namespace {namespace}. Add it to spec.namespaces of the group"
             raise WaitError("NamespaceDenied", message)
         return source
@@ -185,7 +192,7 @@ class Catalog:
 
         A pool can contain the same address, so it is not enough to check the source.
         """
-        for name in self._confined:
+        for name in self._enforced_groups:
             if self.groups[name].subrange_of(ip):
                 self.permitted(self.groups[name], service)
 
@@ -194,13 +201,14 @@ class Catalog:
             return self.groups.get(name) or self.pools.get(name)
         return self.pools.get(name) or self.named.get(name)
 
-    def _named(self, name: str, service: Service) -> AddressSource:
+    def _require_source(self, name: str, service: Service) -> AddressSource:
         if source := self._find(name, service):
             return source
         if service.names_group:
             hint = did_you_mean(name, [*self.groups, *self.pools])
             message = (
-                f"there is no group {name}{self._why(name)}.{hint} To list the groups: kubectl get sg -A"
+                f"there is no group {name}{self._why_invalid(name)}.{hint} "
+                "To list the groups: kubectl get sg -A"
             )
             raise WaitError("NoGroup", message)
         hint = did_you_mean(name, list(self.pools))
@@ -210,21 +218,23 @@ class Catalog:
         )
         raise WaitError("NoPool", message)
 
-    def _why(self, name: str) -> str:
+    def _why_invalid(self, name: str) -> str:
         """Returns a clause for a message that explains why a group is invalid, or an empty string."""
-        whys = [why for key, why in self.outcomes.items() if key[1] == name and isinstance(why, str)]
-        return f" that can be used ({whys[0]})" if whys else ""
+        errors = [
+            outcome for key, outcome in self.outcomes.items() if key[1] == name and isinstance(outcome, str)
+        ]
+        return f" that can be used ({errors[0]})" if errors else ""
 
-    def _of_namespace(self, namespace: str, notes: list[Event]) -> AddressSource | None:
+    def _default_group_for(self, namespace: str, notes: list[Event]) -> AddressSource | None:
         """Returns the default group of a namespace, or None if it has none or the choice is ambiguous."""
-        bound = self._bound.get(namespace, [])
-        chosen = bound if len(bound) == 1 else [group for group in bound if group.is_namespace_default]
+        groups = self._groups_by_namespace.get(namespace, [])
+        chosen = groups if len(groups) == 1 else [group for group in groups if group.is_namespace_default]
         if len(chosen) == 1:
             return chosen[0]
-        if bound:
-            names = ", ".join(group.name for group in bound)
+        if groups:
+            names = ", ".join(group.name for group in groups)
             message = f"the groups {names} serve namespace {namespace}. Set namespaceDefault in exactly one"
-            if namespace in self._fenced:
+            if namespace in self._enforced_namespaces:
                 raise WaitError("AmbiguousGroup", message)
             notes.append(Event("ConfigurationWarning", message))
         return None
@@ -261,10 +271,12 @@ def _selects(
     `implied` adds default labels to the Service. Raises `WaitError` if the namespace's labels are needed but
     not known yet.
     """
-    of_namespace, of_service = pool.selectors
-    if not _parsed(of_service).matches({**implied, **service.about.get("labels", {})}):
+    namespace_selector, service_selector = pool.selectors
+    if not _parse_selector_cached(service_selector).matches({**implied, **service.about.get("labels", {})}):
         return False
-    if of_namespace and namespace is None:
+    if namespace_selector and namespace is None:
         topic = topics.namespace(service.key[0])
         raise WaitError("Starting", "the controller reads the namespace", topic, is_warning=False)
-    return _parsed(of_namespace).matches({NAMESPACE_LABEL: service.key[0], **(namespace or {})})
+    return _parse_selector_cached(namespace_selector).matches(
+        {NAMESPACE_LABEL: service.key[0], **(namespace or {})}
+    )

@@ -57,7 +57,7 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
         inventory.note_members(members)
         allocator.note_members(members)
 
-    async def follow_announcements() -> None:
+    async def poll_announcements() -> None:
         try:
             await read_announcements()
         except DaemonError as error:
@@ -83,7 +83,7 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
         controller.report_unserved(inventory.groups, _why_group_unserved)
         groups = GroupReconciler(manager, settings, inventory.groups, inventory)
         controller.watch(inventory.groups, controller.queue(groups.reconcile).add)
-    controller.every(ANNOUNCEMENTS_S, follow_announcements)
+    controller.every(ANNOUNCEMENTS_S, poll_announcements)
 
 
 def _why_group_unserved(item: Object) -> str:

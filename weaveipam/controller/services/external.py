@@ -76,10 +76,10 @@ class ExternalGroup:
         self._queue = queue
         self._table = table
         self._is_deleted = False
-        self._turn = asyncio.Lock()
+        self._request_lock = asyncio.Lock()
         self._idle, self._failing = Topic("idle", name, in_turn=True), Topic("failing", name)
-        self._retry_at = self._resync_at = self._count_at = 0.0
-        self._work_now = controller.every(CHANGED_S, self._work, at_start=True)
+        self._retry_at = self._resync_at = self._usage_update_at = 0.0
+        self._run_tasks_soon = controller.every(CHANGED_S, self._run_tasks, at_start=True)
 
     @property
     def can_list(self) -> bool:
@@ -95,8 +95,8 @@ class ExternalGroup:
         self._is_deleted = settings is None
         if settings and settings != self.settings:
             self.settings, self.usage = settings, None
-            self._retry_at = self._resync_at = self._count_at = 0.0
-            self._work_now()
+            self._retry_at = self._resync_at = self._usage_update_at = 0.0
+            self._run_tasks_soon()
 
     def release_later(self, key: Key, ips: Iterable[AddressRange] = ()) -> tuple[Topic, ...]:
         """
@@ -110,7 +110,7 @@ class ExternalGroup:
         self.backlog.setdefault(key, set()).update(ips)
         self.cleared.discard(key)
         if not self.failure:
-            self._work_now()
+            self._run_tasks_soon()
         return Topic("cleared", key), self._failing
 
     async def allocate(
@@ -129,13 +129,13 @@ class ExternalGroup:
             WaitError: the IPAM has rejected the request, or is unavailable.
         """
         full = Topic(f"full {self.name}", (*wanted.addresses, *wanted.families), in_turn=True)
-        if self.outage and (self._turn.locked() or self._clock.now() < self._retry_at):
+        if self.outage and (self._request_lock.locked() or self._clock.now() < self._retry_at):
             raise WaitError("ManagerFailed", self.outage, self._idle, self._failing)
-        if self._turn.locked():
+        if self._request_lock.locked():
             # Including `full` preserves the Service's position among those that wait for a free address.
             raise BusyError(self._idle, self._failing, full)
         try:
-            async with self._asking() as manager:
+            async with self._exclusive_client() as manager:
                 await prepare()
                 self.cleared.discard(key)
                 ips = list(parse_ips(await manager.allocate(wanted)))
@@ -144,20 +144,20 @@ class ExternalGroup:
         except ManagerError as error:
             reason = "Exhausted" if isinstance(error, FullError) else "ManagerRefused"
             raise WaitError(reason, str(error), full) from None
-        self._count_soon()
+        self._schedule_usage_update()
         return ips
 
     @asynccontextmanager
-    async def _asking(self) -> AsyncIterator[Manager]:
+    async def _exclusive_client(self) -> AsyncIterator[Manager]:
         """Provides exclusive use of the IPAM's client, and records whether the IPAM was reachable."""
         try:
-            async with self._turn:
+            async with self._request_lock:
                 yield await self._clients.connect(self.settings)
         except AbsentError as error:
             if not self.outage:
                 self._queue.wake(self._failing)
             self.outage, self._retry_at = str(error), self._clock.now() + RETRY_S
-            self._count_soon(FAILED_S)
+            self._schedule_usage_update(FAILED_S)
             raise
         except ManagerError:
             self.outage = ""
@@ -167,19 +167,19 @@ class ExternalGroup:
         finally:
             self._queue.wake(self._idle)
 
-    def _count_soon(self, in_s: float = CHANGED_S) -> None:
-        self._count_at = min(self._count_at, self._clock.now() + in_s)
+    def _schedule_usage_update(self, in_s: float = CHANGED_S) -> None:
+        self._usage_update_at = min(self._usage_update_at, self._clock.now() + in_s)
 
-    async def _work(self) -> Result | None:
+    async def _run_tasks(self) -> Result | None:
         """Sends one release from the backlog, then resyncs and fetches the usage if those are due."""
         try:
             if self.backlog:
                 await self._release(next(iter(self.backlog)))
             if not self._is_deleted and self.can_list and self._clock.now() >= self._resync_at:
                 await self._resync()
-            if not self._is_deleted and self._clock.now() >= self._count_at:
-                self._count_at = self._clock.now() + COUNT_S
-                async with self._asking() as manager:
+            if not self._is_deleted and self._clock.now() >= self._usage_update_at:
+                self._usage_update_at = self._clock.now() + COUNT_S
+                async with self._exclusive_client() as manager:
                     self.usage = await manager.usage()
         except (ManagerError, ApiError, ConfigError) as error:
             self._manager.log.manager_failed(self.name, error)
@@ -192,10 +192,10 @@ class ExternalGroup:
 
     async def _resync(self) -> None:
         """Schedules the release of leaked addresses, as of Services deleted while no controller ran."""
-        async with self._asking() as manager:
+        async with self._exclusive_client() as manager:
             for name, texts in (await manager.holders()).items():
                 key = name.partition("/")[::2]
-                if extra := set(parse_ips(texts)) - set(self._has(key)):
+                if extra := set(parse_ips(texts)) - set(self._addresses_of(key)):
                     self.release_later(key, extra)
         self._resync_at = self._clock.now() + RESYNC_S
 
@@ -203,7 +203,7 @@ class ExternalGroup:
         item = self._services.objects.get(key)
         return Service(item) if item else None
 
-    def _has(self, key: Key) -> Collection[AddressRange]:
+    def _addresses_of(self, key: Key) -> Collection[AddressRange]:
         """Returns the addresses that a Service has in its status or as offers."""
         service = self._find(key)
         return (*service.addresses, *self._table.offers(key)) if service else ()
@@ -211,12 +211,12 @@ class ExternalGroup:
     async def _release(self, key: Key) -> None:
         ips = self.backlog.pop(key)
         try:
-            async with self._asking() as manager:
-                await self._send(manager, key, ips)
+            async with self._exclusive_client() as manager:
+                await self._send_release(manager, key, ips)
         except (ManagerError, ApiError, ConfigError):
             self.backlog.setdefault(key, set()).update(ips)  # requeue it last, so that it blocks no others
             raise
-        self._count_soon()
+        self._schedule_usage_update()
         for topic in self._queue.topics:
             if topic.name == f"full {self.name}":
                 self._queue.wake(topic)
@@ -227,7 +227,7 @@ class ExternalGroup:
             self.cleared.add(key)
             self._queue.wake(Topic("cleared", key))
 
-    async def _send(self, manager: Manager, key: Key, ips: Collection[AddressRange]) -> None:
+    async def _send_release(self, manager: Manager, key: Key, ips: Collection[AddressRange]) -> None:
         """Releases the addresses that the IPAM holds for a Service, but that the Service no longer has."""
         if not await self._manager.still_leads():
             raise ApiError("another controller leads")
@@ -242,7 +242,7 @@ class ExternalGroup:
             await manager.release(name)
             return
         for ip in ips:
-            if ip not in self._has(key):
+            if ip not in self._addresses_of(key):
                 await manager.release(name, ip.address)
 
     def given(self, service: Service) -> list[AddressRange]:

@@ -35,17 +35,17 @@ class ManagerClients:
             AbsentError: the token is missing, or the client cannot be created.
         """
         if isinstance(settings, NetBoxTenant):
-            self._tokens[settings.namespace] = await self._token(settings.namespace)
+            self._tokens[settings.namespace] = await self._read_token(settings.namespace)
         if settings not in self._managers:
             try:
-                made = (
-                    await self._netbox(settings)
+                client = (
+                    await self._create_netbox_client(settings)
                     if isinstance(settings, NetBoxTenant)
-                    else _external(settings)
+                    else _create_grpc_client(settings)
                 )
             except ManagerError as error:
                 raise AbsentError(str(error)) from None
-            self._managers.setdefault(settings, made)
+            self._managers.setdefault(settings, client)
         return self._managers[settings]
 
     async def close(self) -> None:
@@ -53,7 +53,7 @@ class ManagerClients:
         for manager in self._managers.values():
             await manager.close()
 
-    async def _netbox(self, settings: NetBoxTenant) -> Manager:
+    async def _create_netbox_client(self, settings: NetBoxTenant) -> Manager:
         from weaveipam.integrations.netbox.reserved import ReservedAddresses  # noqa: PLC0415 - few clusters need it
 
         # This UID distinguishes clusters that share a tenant, and survives a reinstallation of weaveipam.
@@ -67,7 +67,7 @@ class ManagerClients:
             custom_fields=json.loads(settings.custom_fields),
         )
 
-    async def _token(self, namespace: str) -> str:
+    async def _read_token(self, namespace: str) -> str:
         """
         Returns the NetBox API token for the groups in a namespace.
 
@@ -87,7 +87,7 @@ class ManagerClients:
         return token
 
 
-def _external(settings: GrpcPool) -> Manager:
+def _create_grpc_client(settings: GrpcPool) -> Manager:
     try:
         from weaveipam.integrations.grpc.external import ExternalManager  # noqa: PLC0415 - it needs an extra
     except ImportError:

@@ -27,7 +27,7 @@ class LeaderCheck:
 
     def __init__(self, manager: Manager) -> None:
         self._manager = manager
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._started = 0
         """The number of requests that have been started."""
         self._confirmed = 0
@@ -36,7 +36,7 @@ class LeaderCheck:
     async def still_leads(self) -> bool:
         """Returns whether this process still leads, according to a request that started after this call."""
         before = self._started
-        async with self._turn:
+        async with self._lock:
             if self._confirmed <= before:
                 self._started += 1
                 if await self._manager.still_leads():
@@ -60,8 +60,8 @@ class Fence:
         self._client = manager.client
         self._services = services
         self._may_get_address = may_get_address
-        self._turn = asyncio.Lock()
-        self._open = {key: item["metadata"]["resourceVersion"] for key, item in services.objects.items()}
+        self._lock = asyncio.Lock()
+        self._unfenced = {key: item["metadata"]["resourceVersion"] for key, item in services.objects.items()}
         """For each Service that is not fenced yet, its resourceVersion when this leader started."""
 
     async def close(self) -> None:
@@ -71,11 +71,11 @@ class Fence:
         Raises:
             ApiError: a Service has changed, and the informer has not seen the change yet. Call it again.
         """
-        async with self._turn:
-            for key, version in [*self._open.items()]:
+        async with self._lock:
+            for key, version in [*self._unfenced.items()]:
                 item = self._services.objects.get(key)
                 if item and item["metadata"]["resourceVersion"] == version and self._may_get_address(item):
                     await self._services.patch(item, {"metadata": {"annotations": {FENCE: version}}})
                     removal = {"metadata": {"annotations": {FENCE: None}}}
                     await self._client.patch(self._services.source.kind, key[1], removal, key[0])
-                del self._open[key]
+                del self._unfenced[key]

@@ -76,9 +76,9 @@ class GroupReconciler:
         if source.manager is None:
             return fields | _counts(source), ready
         external = self._inventory.externals[source.name]
-        if why := external.outage or external.failure:
-            ready = Condition("Ready", False, "ManagerFailed", why)
-        return fields | _managed_counts(external), ready
+        if problem := external.outage or external.failure:
+            ready = Condition("Ready", False, "ManagerFailed", problem)
+        return fields | _external_counts(external), ready
 
 
 def _counts(source: AddressSource) -> dict[str, Any]:
@@ -96,7 +96,7 @@ def _counts(source: AddressSource) -> dict[str, Any]:
     return fields
 
 
-def _managed_counts(external: ExternalGroup) -> dict[str, Any]:
+def _external_counts(external: ExternalGroup) -> dict[str, Any]:
     """Returns the status fields for a group whose addresses come from an external IPAM."""
     name = external.settings.provider or "External" if isinstance(external.settings, GrpcPool) else "NetBox"
     fields: dict[str, Any] = {"ipam": name, "pendingReleases": len(external.backlog)}

@@ -45,8 +45,8 @@ class ServiceLedger:
     def __init__(self, controller: Controller) -> None:
         self._manager = manager = controller.manager
         source = Source(CONFIG_MAPS, namespace=manager.namespace, fields=f"metadata.name={NAME}")
-        self._objects = controller.informer(source, optional=True)
-        self._writing = asyncio.Lock()
+        self._informer = controller.informer(source, optional=True)
+        self._write_lock = asyncio.Lock()
         self._required: Collection[str] = ()
         """The keys of the required pledges: one for each member and address owner, as last read."""
         self._required_at = -math.inf
@@ -54,13 +54,13 @@ class ServiceLedger:
         """The pledge keys that belonged to no known identity at the last call of `forget_members`."""
 
     @property
-    def _item(self) -> Object:
-        return self._objects.objects.get((self._manager.namespace, NAME), {})
+    def _config_map(self) -> Object:
+        return self._informer.objects.get((self._manager.namespace, NAME), {})
 
     @property
     def unrecorded(self) -> list[AddressRange]:
         """The addresses that Services use although no daemon has allocated them."""
-        return [*map(AddressRange.of, Ledger.of(self._item).unrecorded)]
+        return [*map(AddressRange.of, Ledger.of(self._config_map).unrecorded)]
 
     def exclusive(self) -> AddressSet:
         """
@@ -68,7 +68,7 @@ class ServiceLedger:
 
         The result is empty if the ledger is full.
         """
-        ledger = Ledger.of(self._item)
+        ledger = Ledger.of(self._config_map)
         pledges = {ledger.pledged_by(key) for key in self._required}
         if not pledges or ledger.data.get(UNRECORDED, "").count(" ") + 1 >= UNRECORDED_MAX:
             return {}
@@ -85,15 +85,17 @@ class ServiceLedger:
 
     async def add(self, ip: AddressRange) -> bool:
         """Enters an address as unrecorded. Returns False instead if another client might get the address."""
-        async with self._writing:
+        async with self._write_lock:
             await self._read_members()
-            texts = Ledger.of(self._item).unrecorded
+            texts = Ledger.of(self._config_map).unrecorded
             if ip.address in texts:
                 return True
             if not self._covers(ip):
                 return False
             # No `await` since the check, and the patch fails if a daemon has shared the pool meanwhile.
-            await self._objects.patch(self._item, {"data": {UNRECORDED: " ".join([*texts, ip.address])}})
+            await self._informer.patch(
+                self._config_map, {"data": {UNRECORDED: " ".join([*texts, ip.address])}}
+            )
             return True
 
     async def prune(
@@ -104,18 +106,18 @@ class ServiceLedger:
 
         A deposed leader removes nothing, because its successor may have added those entries.
         """
-        async with self._writing:
-            item, before = self._item, self.unrecorded
-            left = [ip.address for ip in before if not is_done(ip)]
-            if len(left) < len(before) and await still_leads():
-                await self._objects.patch(item, {"data": {UNRECORDED: " ".join(left) or None}})
+        async with self._write_lock:
+            item, before = self._config_map, self.unrecorded
+            remaining = [ip.address for ip in before if not is_done(ip)]
+            if len(remaining) < len(before) and await still_leads():
+                await self._informer.patch(item, {"data": {UNRECORDED: " ".join(remaining) or None}})
 
     async def forget_members(self) -> None:
         """Removes the pledges of identities that were unknown in both this call and the previous one."""
-        async with self._writing:
-            if not (data := Ledger.of(self._item).data):
+        async with self._write_lock:
+            if not (data := Ledger.of(self._config_map).data):
                 return
-            item = self._item
+            item = self._config_map
             await self._read_members()
             pledges = {key for key in data if key.startswith(PLEDGE)}
             before, self._unknown = self._unknown, pledges.difference(self._required)
@@ -123,7 +125,7 @@ class ServiceLedger:
             used = {RANGES + data[key] for key in pledges - gone}
             gone.update(key for key in data if key.startswith(RANGES) and key not in used)
             if gone:
-                await self._objects.patch(item, {"data": dict.fromkeys(gone)})
+                await self._informer.patch(item, {"data": dict.fromkeys(gone)})
 
     async def narrow_pledges(self) -> None:
         """
@@ -132,13 +134,13 @@ class ServiceLedger:
         A daemon may allocate such an address and then fail before it has withdrawn its pledge. That stale
         pledge must not become valid again if the pool is later configured for Services.
         """
-        if not self._narrowed(self._item):
+        if not self._narrowed(self._config_map):
             return
-        async with self._writing:
-            item = self._item
+        async with self._write_lock:
+            item = self._config_map
             await self._manager.pools.refresh()  # the pledge may be newer than the cached pools
             if data := self._narrowed(item):
-                await self._objects.patch(item, {"data": data})
+                await self._informer.patch(item, {"data": data})
 
     def _narrowed(self, item: Object) -> dict[str, str]:
         """Returns replacement entries for the pledges that cover pools which are not for Services."""

@@ -29,7 +29,7 @@ CALM_S = 600.0
 """Seconds for which our addresses must stay in the status before the other controller counts as gone."""
 SHOWN_MAX = 3
 """The maximum number of foreign addresses in a message. K3s writes the addresses of all nodes."""
-_CLEAR = """--subresource status --type merge -p '{"status":{"loadBalancer":null}}'"""
+_CLEAR_ARGS = """--subresource status --type merge -p '{"status":{"loadBalancer":null}}'"""
 _ADVICE = "start all K3s servers with --disable=servicelb, or remove MetalLB or kube-vip"
 
 
@@ -86,20 +86,22 @@ class Contests:
     def judge(self, service: Service, now: float) -> Verdict:
         """Returns the verdict for a Service that this controller serves. `now` is in seconds."""
         contest = self._contests.get(service.key)
-        if contest is None and (said := condition_of(service.item, CONTESTED)):  # set by an earlier leader
-            contest = self._contests[service.key] = _Contest(now, 0.0, said["message"])
+        if contest is None and (
+            condition := condition_of(service.item, CONTESTED)
+        ):  # set by an earlier leader
+            contest = self._contests[service.key] = _Contest(now, 0.0, condition["message"])
         if service.is_replaced:
             # A status that is cleared once proves nothing, because the API server does that when the
             # Service's type changes.
-            if contest is None and not _foreign(service):
+            if contest is None and not _foreign_addresses(service):
                 return Verdict(after_s=CALM_S)
             contest = self._contests.setdefault(service.key, _Contest(now, 0.0))
-            if _foreign(service) or not contest.message:
-                contest.message = _message(service)
-            left_s = contest.written_at + contest.pause_s - now
-            return Verdict(contest.message, left_s > 0, left_s if left_s > 0 else CALM_S)
-        if contest and (left_s := contest.written_at + CALM_S - now) > 0:
-            return Verdict(contest.message, after_s=left_s)
+            if _foreign_addresses(service) or not contest.message:
+                contest.message = _contest_message(service)
+            remaining_s = contest.written_at + contest.pause_s - now
+            return Verdict(contest.message, remaining_s > 0, remaining_s if remaining_s > 0 else CALM_S)
+        if contest and (remaining_s := contest.written_at + CALM_S - now) > 0:
+            return Verdict(contest.message, after_s=remaining_s)
         self.forget(service.key)
         return Verdict()
 
@@ -121,13 +123,13 @@ def foreign_status(service: Service, obstacle: Event | None) -> Event:
     `obstacle` is the reason why the Service cannot get the addresses that it requests from us, or None.
     """
     other = f"another controller ({service.writer})" if service.writer else "another controller"
-    cause = f"{other} wrote {_shown(_ingress_texts(service))} into the status"
+    cause = f"{other} wrote {_format_addresses(_ingress_texts(service))} into the status"
     if obstacle:
         return Event(FOREIGN_STATUS, f"{cause}, and weaveipam cannot replace that yet: {obstacle.message}")
     namespace, name = service.key
     message = (
         f"{cause}, so weaveipam does not serve this Service. If that controller is gone, add the address to "
-        f"a pool to keep it, or get a new one: kubectl -n {namespace} patch service {name} {_CLEAR}. "
+        f"a pool to keep it, or get a new one: kubectl -n {namespace} patch service {name} {_CLEAR_ARGS}. "
         "If that controller still runs, set `without-class: ignore` in the ConfigMap weaveipam-services"
     )
     return Event(FOREIGN_STATUS, message)
@@ -150,7 +152,7 @@ def unserved_class(service: Service, catalog: Catalog) -> Event | None:
     return Event("ClassNotServed", message) if is_ours or service.has_home_record else None
 
 
-def _foreign(service: Service) -> list[str]:
+def _foreign_addresses(service: Service) -> list[str]:
     """Returns the addresses and hostnames in the status that this controller did not assign."""
     own = {ip.address for ip in service.addresses}
     return [text for text in _ingress_texts(service) if text not in own]
@@ -160,16 +162,16 @@ def _ingress_texts(service: Service) -> list[str]:
     return [text for entry in service.ingress if (text := entry.get("ip") or entry.get("hostname"))]
 
 
-def _shown(texts: list[str]) -> str:
+def _format_addresses(texts: list[str]) -> str:
     return ", ".join(texts[:SHOWN_MAX]) + (" and more" if texts[SHOWN_MAX:] else "")
 
 
-def _message(service: Service) -> str:
-    own, foreign = ", ".join(ip.address for ip in service.addresses), _foreign(service)
+def _contest_message(service: Service) -> str:
+    own, foreign = ", ".join(ip.address for ip in service.addresses), _foreign_addresses(service)
     other = f"another one ({service.writer})" if foreign and service.writer else "another one"
     return (
         f"two controllers serve this Service. weaveipam keeps {own} for it, and {other} "
-        f"{f'writes {_shown(foreign)} into' if foreign else 'removes addresses from'} its status. "
+        f"{f'writes {_format_addresses(foreign)} into' if foreign else 'removes addresses from'} its status. "
         f"End the other one: {_ADVICE}. "
         "To keep both, set `without-class: ignore` in the ConfigMap weaveipam-services"
     )

@@ -57,26 +57,28 @@ class Outages:
 
     def complete(self, service: Service, plan: ServicePlan) -> None:
         """Adds the outage condition and its events to a Service's plan."""
-        said = condition_of(service.item, NOT_ANNOUNCED)
-        event = self._event(plan, said)
+        condition = condition_of(service.item, NOT_ANNOUNCED)
+        event = self._outage_event(plan, condition)
         if event:
             self._marked.add(service.key)
             plan.conditions.append(Condition(NOT_ANNOUNCED, True, event.reason, event.message))
             plan.notes.append(Event("NotAnnounced", event.message))
-        elif said:
+        elif condition:
             self._marked.discard(service.key)
-            plan.notes.append(Event("OutageEnded", f"no longer true: {said['message']}", is_warning=False))
+            plan.notes.append(
+                Event("OutageEnded", f"no longer true: {condition['message']}", is_warning=False)
+            )
 
-    def _event(self, plan: ServicePlan, said: Mapping[str, Any]) -> Event | None:
+    def _outage_event(self, plan: ServicePlan, condition: Mapping[str, Any]) -> Event | None:
         """Returns the event that describes an outage of the planned addresses, or None if there is none."""
         if self._entries is None:  # an earlier leader may have written the condition
-            return Event(said["reason"], said["message"]) if said and plan.addresses else None
-        entries = list(self._of(plan, self._entries))
-        if not entries or not (said or any(entry["address"] in self._lasting for entry in entries)):
+            return Event(condition["reason"], condition["message"]) if condition and plan.addresses else None
+        entries = list(self._entries_for(plan, self._entries))
+        if not entries or not (condition or any(entry["address"] in self._lasting for entry in entries)):
             return None
         sentences = (f"no node announces {entry['address']}: {entry['why']}" for entry in entries)
         return Event(entries[0]["reason"], "; ".join(sentences))
 
     @staticmethod
-    def _of(plan: ServicePlan, entries: Mapping[str, Entry]) -> Iterator[Entry]:
+    def _entries_for(plan: ServicePlan, entries: Mapping[str, Entry]) -> Iterator[Entry]:
         return (entries[ip.address] for ip in plan.addresses if ip.address in entries)

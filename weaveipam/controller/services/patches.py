@@ -48,35 +48,37 @@ CONDITION = ASSIGNED
 _CONDITIONS = (CONDITION, RECORD, REQUEST_RECORD, ANNOUNCERS, MANAGED_RECORD, CONTESTED, NOT_ANNOUNCED)
 BRAND = "PureLB"
 """The value of `ALLOCATED_BY`. PureLB recognizes no other value, and users must be able to switch back."""
-_OF_ADDRESSES = (ALLOCATED_BY, ALLOCATED_FROM, ALLOCATED_FOR, POOL_TYPE, SKIP_DAD, ANNOTATION)
-_OF_PURELB_NODES = "purelb.io/announcing"
+_ADDRESS_ANNOTATIONS = (ALLOCATED_BY, ALLOCATED_FROM, ALLOCATED_FOR, POOL_TYPE, SKIP_DAD, ANNOTATION)
+_PURELB_ANNOUNCING_PREFIX = "purelb.io/announcing"
 """The prefix of the annotations in which PureLB recorded the announcing node. Nothing updates them now."""
 
 
 def metadata_change(service: Service, plan: ServicePlan) -> Object:
     """Returns the merge patch for a Service's labels and annotations. It is empty if they are correct."""
-    notes = {
+    annotations = {
         key: text
         for key, text in service.annotations.items()
-        if key not in _OF_ADDRESSES and not key.startswith(_OF_PURELB_NODES)
+        if key not in _ADDRESS_ANNOTATIONS and not key.startswith(_PURELB_ANNOUNCING_PREFIX)
     }
     labels = {key: text for key, text in service.about.get("labels", {}).items() if key != LABEL}
     if plan.wait is None and service.switch(RE_EVALUATE):
-        del notes[RE_EVALUATE]
+        del annotations[RE_EVALUATE]
     if plan.addresses:
         labels[LABEL] = "true"
-        notes |= _annotations(service, plan)
+        annotations |= _annotations(service, plan)
     elif plan.wait and service.previous:
-        notes[ANNOTATION] = service.annotations[ANNOTATION]  # a restored Service may arrive before its pool
+        annotations[ANNOTATION] = service.annotations[
+            ANNOTATION
+        ]  # a restored Service may arrive before its pool
     before = {"annotations": service.annotations, "labels": service.about.get("labels", {})}
-    return difference(before, {"annotations": notes, "labels": labels})
+    return difference(before, {"annotations": annotations, "labels": labels})
 
 
 def _annotations(service: Service, plan: ServicePlan) -> dict[str, str]:
     before = service.annotations
     entries = _announced(service, plan)
     names = ", ".join(dict.fromkeys(source.name for source in plan.addresses.values() if source))
-    notes = {
+    annotations = {
         ALLOCATED_BY: BRAND,
         ALLOCATED_FROM: names or before.get(ALLOCATED_FROM, ""),
         ALLOCATED_FOR: _served_request(service, plan),
@@ -84,7 +86,7 @@ def _annotations(service: Service, plan: ServicePlan) -> dict[str, str]:
         SKIP_DAD: "true" if any(entry.skips_dad for entry in entries) else "",
         ANNOTATION: text_of(entries),
     }
-    return {key: text for key, text in notes.items() if text}
+    return {key: text for key, text in annotations.items() if text}
 
 
 def _served_request(service: Service, plan: ServicePlan) -> str:

@@ -87,13 +87,13 @@ class ServiceReconciler:
 
         This keeps other Services from selecting its addresses. `offers`, if given, replaces its offers.
         """
-        before, now = self._table.services.get(key), self._latest(key)
-        remaining = now.addresses if now else ()
+        before, latest = self._table.services.get(key), self._latest(key)
+        remaining = latest.addresses if latest else ()
         if before and (lost := set(before.addresses) - set(remaining)):
             for external in self._externals.values():
-                if given := lost.intersection(external.given(before)):
-                    external.release_later(key, given)
-        self._table.note(key, now, offers)
+                if to_release := lost.intersection(external.given(before)):
+                    external.release_later(key, to_release)
+        self._table.note(key, latest, offers)
 
     def deleted(self, item: Object) -> None:
         """Forgets a deleted Service, and schedules the release of its addresses at their managers."""
@@ -185,8 +185,8 @@ class ServiceReconciler:
     def _needs_cleanup(service: Service) -> bool:
         """Returns whether a Service that we no longer serve has our addresses, conditions or finalizer."""
         if service.is_balancer:
-            is_ending = service.has_finalizer and "deletionTimestamp" in service.about
-            return is_ending or service.is_replaced or _is_overtaken(service)
+            is_terminating = service.has_finalizer and "deletionTimestamp" in service.about
+            return is_terminating or service.is_replaced or _is_overtaken(service)
         return service.is_marked or service.has_finalizer or patches.has_condition(service)
 
     async def _withdraw(self, service: Service) -> Result:

@@ -64,11 +64,11 @@ NOT_ANNOUNCED = "weaveipam.io/NotAnnounced"
 FINALIZER = "weaveipam.io/release-addresses"
 
 _PREFIXES = ("weaveipam.io/", "purelb.io/", *_METALLB, *_CILIUM, *FOREIGN_ADDRESSES)
-_BY_DHCP = ("0.0.0.0", "::")  # noqa: S104 - no socket
+_DHCP_PLACEHOLDERS = ("0.0.0.0", "::")  # noqa: S104 - no socket
 """The placeholder addresses that make kube-vip obtain an address through DHCP."""
-_ABOUT = ("namespace", "name", "uid", "resourceVersion")
-_MORE_ABOUT = ("creationTimestamp", "deletionTimestamp", "labels", "finalizers")
-_SPEC = (
+_IDENTITY_FIELDS = ("namespace", "name", "uid", "resourceVersion")
+_METADATA_FIELDS = ("creationTimestamp", "deletionTimestamp", "labels", "finalizers")
+_SPEC_FIELDS = (
     *("type", "clusterIP", "ipFamilies", "ipFamilyPolicy", "loadBalancerClass", "loadBalancerIP"),
     *("externalTrafficPolicy", "selector", "externalIPs"),
 )
@@ -84,28 +84,38 @@ def reduced(item: Object) -> Object:
     A Service of another type than LoadBalancer keeps only its identity, unless it has external IPs,
     conditions, or annotations or a finalizer that concern this controller.
     """
-    about, spec = item["metadata"], item.get("spec") or {}
-    notes = {key: text for key, text in (about.get("annotations") or {}).items() if key.startswith(_PREFIXES)}
-    traces = notes or (item.get("status") or {}).get("conditions") or FINALIZER in about.get("finalizers", ())
-    if spec.get("type") != "LoadBalancer" and not traces and not spec.get("externalIPs"):
-        return {"metadata": _only(about, _ABOUT)}
+    metadata, spec = item["metadata"], item.get("spec") or {}
+    annotations = {
+        key: text for key, text in (metadata.get("annotations") or {}).items() if key.startswith(_PREFIXES)
+    }
+    may_concern_us = (
+        annotations
+        or (item.get("status") or {}).get("conditions")
+        or FINALIZER in metadata.get("finalizers", ())
+    )
+    if spec.get("type") != "LoadBalancer" and not may_concern_us and not spec.get("externalIPs"):
+        return {"metadata": _pick(metadata, _IDENTITY_FIELDS)}
     return {
-        "metadata": {**_only(about, (*_ABOUT, *_MORE_ABOUT)), "annotations": notes, "generation": 0},
-        "spec": {**_only(spec, _SPEC), "ports": service_status.ports_of(item)},
+        "metadata": {
+            **_pick(metadata, (*_IDENTITY_FIELDS, *_METADATA_FIELDS)),
+            "annotations": annotations,
+            "generation": 0,
+        },
+        "spec": {**_pick(spec, _SPEC_FIELDS), "ports": service_status.ports_of(item)},
         "status": item.get("status") or {},
-        "writer": _writer(about),
+        "writer": _writer(metadata),
     }
 
 
-def _writer(about: Object) -> str:
+def _writer(metadata: Object) -> str:
     """Returns the field manager that wrote the addresses in the status, according to `managedFields`."""
-    for entry in about.get("managedFields") or ():
+    for entry in metadata.get("managedFields") or ():
         if "f:ingress" in (entry.get("fieldsV1") or {}).get("f:status", {}).get("f:loadBalancer", {}):
             return str(entry.get("manager", ""))
     return ""
 
 
-def _only(fields: Mapping[str, Any], keys: Iterable[str]) -> Object:
+def _pick(fields: Mapping[str, Any], keys: Iterable[str]) -> Object:
     return {key: fields[key] for key in keys if fields.get(key)}
 
 
@@ -122,12 +132,14 @@ class Service:
         self.spec: Object = item.get("spec") or {}
         self.annotations: Mapping[str, str] = self.about.get("annotations") or {}
         written = self.written
-        given = (
+        assigned = (
             parse_ips(entry.address for entry in service_status.recorded(item)) if self.is_balancer else ()
         )
-        self.is_replaced = bool(given) and (set(given) != set(written) or len(written) != len(self.ingress))
+        self.is_replaced = bool(assigned) and (
+            set(assigned) != set(written) or len(written) != len(self.ingress)
+        )
         """Whether the addresses in the status differ from those that this controller assigned."""
-        self.addresses = given if self.is_replaced else written
+        self.addresses = assigned if self.is_replaced else written
         """The addresses that this controller assigned, or those in the status if it has assigned none."""
 
     @property
@@ -206,12 +218,12 @@ class Service:
     @property
     def asked(self) -> list[str]:
         """The specific addresses that the Service requests, as the user wrote them."""
-        foreign = _separated(self._first(FOREIGN_ADDRESSES))
-        return self._asked_of_us or [text for text in foreign if text not in _BY_DHCP]
+        foreign = _split_commas(self._first_annotation(FOREIGN_ADDRESSES))
+        return self._primary_addresses or [text for text in foreign if text not in _DHCP_PLACEHOLDERS]
 
     @property
-    def _asked_of_us(self) -> list[str]:
-        return _separated(self._first(ADDRESSES) or self.spec.get("loadBalancerIP", ""))
+    def _primary_addresses(self) -> list[str]:
+        return _split_commas(self._first_annotation(ADDRESSES) or self.spec.get("loadBalancerIP", ""))
 
     @property
     def requested(self) -> tuple[AddressRange, ...]:
@@ -252,36 +264,41 @@ class Service:
             key
             for key in FOREIGN_ADDRESSES
             if any(
-                set(ips).isdisjoint(parse_ips([text])) for text in _separated(self.annotations.get(key, ""))
+                set(ips).isdisjoint(parse_ips([text]))
+                for text in _split_commas(self.annotations.get(key, ""))
             )
         ]
 
     @property
     def asks_in_spec(self) -> bool:
         """Whether the requested address comes from the deprecated field `spec.loadBalancerIP`."""
-        return "loadBalancerIP" in self.spec and not self._first(ADDRESSES)
+        return "loadBalancerIP" in self.spec and not self._first_annotation(ADDRESSES)
 
     @property
     def names(self) -> list[str]:
         """The name of the group, or the names of the pools, that the Service's annotations specify."""
-        return [group] if (group := self._first(GROUP)) else _separated(self.annotations.get(POOLS, ""))
+        return (
+            [group]
+            if (group := self._first_annotation(GROUP))
+            else _split_commas(self.annotations.get(POOLS, ""))
+        )
 
     @property
     def names_group(self) -> bool:
         """Whether `names` comes from a group annotation rather than the pools annotation."""
-        return bool(self._first(GROUP))
+        return bool(self._first_annotation(GROUP))
 
     @property
     def sharing_key(self) -> str:
         """The key that lets Services share an address, or an empty string if the Service has none."""
-        return self._first(SHARING) or self._first(_CILIUM_SHARING)
+        return self._first_annotation(SHARING) or self._first_annotation(_CILIUM_SHARING)
 
     @property
     def sharing_namespaces(self) -> list[str]:
         """The namespaces whose Services may share this Service's address. `*` means all namespaces."""
-        if self._first(SHARING):
+        if self._first_annotation(SHARING):
             return ["*"]
-        return [self.key[0], *_separated(self._first(CROSS_NAMESPACE))]
+        return [self.key[0], *_split_commas(self._first_annotation(CROSS_NAMESPACE))]
 
     def switch(self, annotation: str) -> bool | None:
         """Returns whether a Boolean annotation is `true`, or None if it is not set."""
@@ -294,7 +311,7 @@ class Service:
         return self._digest(self.sharing_key)
 
     def _digest(self, sharing_key: str) -> str:
-        chosen = [self._asked_of_us, self.names, sharing_key, self.switch(MULTI_POOL)]
+        chosen = [self._primary_addresses, self.names, sharing_key, self.switch(MULTI_POOL)]
         return hashlib.sha256(json.dumps(chosen).encode()).hexdigest()[:12]
 
     @property
@@ -305,7 +322,7 @@ class Service:
         annotated = self.annotations.get(ALLOCATED_FOR)
         # COMPAT(0.3.0, stored): that release's digest omits Cilium's sharing key, and an upgrade must not
         # move any Service.
-        if annotated is None or annotated == self._digest(self._first(SHARING)):
+        if annotated is None or annotated == self._digest(self._first_annotation(SHARING)):
             return self.request
         return annotated
 
@@ -321,7 +338,7 @@ class Service:
 
         This combines the `MANAGED` annotation with the corresponding condition.
         """
-        groups = _groups_in(self.annotations.get(MANAGED, "{}"))
+        groups = _parse_managed(self.annotations.get(MANAGED, "{}"))
         for name, ips in self._recorded_managers.items():
             groups[name] = tuple(dict.fromkeys((*groups.get(name, ()), *ips)))
         return groups
@@ -329,7 +346,7 @@ class Service:
     @property
     def has_lost_managed(self) -> bool:
         """Whether the `MANAGED` annotation lacks entries of the condition, as after `kubectl replace`."""
-        return self.managed != _groups_in(self.annotations.get(MANAGED, "{}"))
+        return self.managed != _parse_managed(self.annotations.get(MANAGED, "{}"))
 
     @property
     def managers(self) -> dict[AddressRange, str]:
@@ -340,9 +357,9 @@ class Service:
         that the `AnnounceAs` condition does not record.
         """
         found = {ip: name for name, ips in self._recorded_managers.items() for ip in ips}
-        if marks := _groups_in(self.annotations.get(MANAGED, "{}")):
+        if annotated := _parse_managed(self.annotations.get(MANAGED, "{}")):
             recorded = parse_ips(entry.address for entry in service_status.recorded(self.item))
-            found |= {ip: name for name in marks for ip in marks[name] if ip not in recorded}
+            found |= {ip: name for name in annotated for ip in annotated[name] if ip not in recorded}
         return {ip: name for ip, name in found.items() if ip in self.addresses}
 
     @property
@@ -352,9 +369,9 @@ class Service:
 
     @property
     def _recorded_managers(self) -> dict[str, tuple[AddressRange, ...]]:
-        return _groups_in(condition_of(self.item, MANAGED_RECORD).get("message", "{}"))
+        return _parse_managed(condition_of(self.item, MANAGED_RECORD).get("message", "{}"))
 
-    def _first(self, keys: Iterable[str]) -> str:
+    def _first_annotation(self, keys: Iterable[str]) -> str:
         """Returns the value of the first of these annotations that is set, or an empty string."""
         return next((text for key in keys if (text := self.annotations.get(key, "").strip())), "")
 
@@ -368,7 +385,7 @@ def parse_ips(texts: Iterable[str]) -> tuple[AddressRange, ...]:
     return tuple(found)
 
 
-def _groups_in(text: str) -> dict[str, tuple[AddressRange, ...]]:
+def _parse_managed(text: str) -> dict[str, tuple[AddressRange, ...]]:
     """Parses the JSON format of `MANAGED` into the addresses of each group."""
     try:
         return {group: parse_ips(texts) for group, texts in json.loads(text).items()}
@@ -376,5 +393,5 @@ def _groups_in(text: str) -> dict[str, tuple[AddressRange, ...]]:
         return {}  # a user has corrupted the annotation
 
 
-def _separated(text: str) -> list[str]:
+def _split_commas(text: str) -> list[str]:
     return [part.strip() for part in text.split(",") if part.strip()]

@@ -64,11 +64,12 @@ def _can_join(service: Service, ip: AddressRange, table: AddressTable) -> bool:
     """Returns whether a Service's ports and namespace are compatible with all other users of an address."""
     ports = set(service.ports)
     return all(
-        ports.isdisjoint(other.ports) and _may_cross(service, other) for other in others(service, ip, table)
+        ports.isdisjoint(other.ports) and _namespaces_allow_sharing(service, other)
+        for other in others(service, ip, table)
     )
 
 
-def _may_cross(first: Service, second: Service) -> bool:
+def _namespaces_allow_sharing(first: Service, second: Service) -> bool:
     """Returns whether each of two Services allows sharing with the other's namespace."""
     return all(
         {"*", guest.key[0]}.intersection(host.sharing_namespaces)
@@ -79,11 +80,11 @@ def _may_cross(first: Service, second: Service) -> bool:
 def check(service: Service, ip: AddressRange, table: AddressTable) -> None:
     """Raises `WaitError` if another Service uses an address and cannot share it with this Service."""
     for other in others(service, ip, table):
-        if error := _obstacle(service, other, ip):
+        if error := _sharing_error(service, other, ip):
             raise error
 
 
-def _obstacle(service: Service, other: Service, ip: AddressRange) -> WaitError | None:
+def _sharing_error(service: Service, other: Service, ip: AddressRange) -> WaitError | None:
     """Returns the reason why a Service cannot share another Service's address, or None if it can."""
     if not service.sharing_key or other.sharing_key != service.sharing_key:
         message = (
@@ -91,7 +92,7 @@ def _obstacle(service: Service, other: Service, ip: AddressRange) -> WaitError |
             f"or give both Services the same annotation {SHARING[0]}"
         )
         return WaitError("AddressInUse", message, topics.address(ip))
-    if not _may_cross(service, other):
+    if not _namespaces_allow_sharing(service, other):
         message = (
             f"Service {other.name} has {ip}. Let each list the other's namespace in {CROSS_NAMESPACE[0]}"
         )
@@ -104,7 +105,7 @@ def _obstacle(service: Service, other: Service, ip: AddressRange) -> WaitError |
 
 def blockers(service: Service, ip: AddressRange, table: AddressTable) -> list[Service]:
     """Returns the other Services that use an address and cannot share it with this Service."""
-    return [other for other in others(service, ip, table) if _obstacle(service, other, ip)]
+    return [other for other in others(service, ip, table) if _sharing_error(service, other, ip)]
 
 
 def must_leave(service: Service, ip: AddressRange, table: AddressTable) -> bool:

@@ -147,7 +147,9 @@ def of_pool(pool: Pool, draining: AddressSet | None = None) -> AddressSource:
     subranges = []
     for entry in pool.ranges:
         family, text = entry.family, format_range(entry.family, entry.range)
-        named = [Range(it.address, it.address + 1) for it in pool.preallocations if it.family is family]
+        preallocated = [
+            Range(it.address, it.address + 1) for it in pool.preallocations if it.family is family
+        ]
         usable = subtract((entry.range,), entry.excluded)
         if entry.gateway is not None:
             usable = subtract(usable, (Range(entry.gateway, entry.gateway + 1),))
@@ -155,7 +157,9 @@ def of_pool(pool: Pool, draining: AddressSet | None = None) -> AddressSource:
         # If the range is a whole CIDR, its prefix length gives only the pool's size, not the subnet.
         is_known = 1 << (family.bits - entry.prefix_length) > entry.range.size
         subnet = str(ipaddress.ip_network(f"{first}/{entry.prefix_length}", strict=False)) if is_known else ""
-        subranges.append(Subrange(family, usable, text=text, subnet=subnet, kept=(*entry.reserved, *named)))
+        subranges.append(
+            Subrange(family, usable, text=text, subnet=subnet, kept=(*entry.reserved, *preallocated))
+        )
     return AddressSource(
         kind="pool",
         name=pool.name,
@@ -178,14 +182,14 @@ def of_group(item: Object) -> AddressSource:
     Raises:
         ValueError: the group is invalid. The message explains why.
     """
-    spec, about = item.get("spec") or {}, item["metadata"]
+    spec, metadata = item.get("spec") or {}, item["metadata"]
     kinds = [kind for kind in KINDS if spec.get(kind) is not None]
     if len(kinds) != 1:
         raise ValueError(f"spec has {' and '.join(kinds) or 'no addresses'}. Write one of {', '.join(KINDS)}")
     kind, settings = kinds[0], spec[kinds[0]]
     source = AddressSource(
         kind="group",
-        name=about["name"],
+        name=metadata["name"],
         mode=settings.get("announce") or cast("Mode", "auto" if kind == "netbox" else kind),
         skips_dad=bool(settings.get("skipIPv6DAD")),
         is_multi=bool(settings.get("multiPool")),
@@ -201,18 +205,18 @@ def of_group(item: Object) -> AddressSource:
         if not url or not tenant:
             raise ValueError("netbox needs url and tenant. Write both")
         custom_fields = json.dumps(settings.get("customFields") or {}, sort_keys=True)
-        source.manager = NetBoxTenant(url, tenant, about["namespace"], settings.get("vrf"), custom_fields)
-        source.length = _length(settings.get("aggregation"), Family.V6.bits)
+        source.manager = NetBoxTenant(url, tenant, metadata["namespace"], settings.get("vrf"), custom_fields)
+        source.length = _parse_aggregation(settings.get("aggregation"), Family.V6.bits)
     elif kind == "external":
         source.manager = GrpcPool(settings.get("socket") or SOCKET, source.name, settings.get("provider", ""))
     else:
-        source.subranges = tuple(_subranges(kind, settings, source.mode))
+        source.subranges = tuple(_parse_subranges(kind, settings, source.mode))
         if not source.subranges:
             raise ValueError(f"{kind} has no addresses. Add v4pools or v6pools")
     return source
 
 
-def _subranges(kind: str, settings: Mapping[str, Any], mode: Mode) -> Iterator[Subrange]:
+def _parse_subranges(kind: str, settings: Mapping[str, Any], mode: Mode) -> Iterator[Subrange]:
     """Yields a group's ranges: `v4pools`, `v4pool`, `v6pools`, `v6pool`, and last the legacy `pool` field."""
     entries = [
         (f"{kind}.v{family:d}pool", family, entry)
@@ -222,14 +226,14 @@ def _subranges(kind: str, settings: Mapping[str, Any], mode: Mode) -> Iterator[S
     ]
     for where, family, entry in [*entries, *([(kind, None, settings)] if settings.get("pool") else ())]:
         try:
-            yield _subrange(entry, family, mode)
+            yield _parse_subrange(entry, family, mode)
         except ValueError as error:
             raise ValueError(f"{where}: {error}") from None
 
 
-def _subrange(entry: Mapping[str, Any], expected: Family | None, mode: Mode) -> Subrange:
+def _parse_subrange(entry: Mapping[str, Any], expected: Family | None, mode: Mode) -> Subrange:
     text = (entry.get("pool") or "").strip()
-    family, addresses = _range(text)
+    family, addresses = _parse_group_range(text)
     if expected not in {None, family}:
         raise ValueError(f"{text} has IPv{family:d} addresses. Move it to v{family:d}pools")
     written = (entry.get("subnet") or "").strip()
@@ -240,13 +244,13 @@ def _subrange(entry: Mapping[str, Any], expected: Family | None, mode: Mode) -> 
     whole = Range(int(subnet.network_address), int(subnet.broadcast_address) + 1)
     if subnet.version != family or meeting((whole,), addresses) != (addresses,):
         raise ValueError(f"{text} is not inside the subnet {subnet}. Correct one of them")
-    length = _length(entry.get("aggregation"), family.bits)
+    length = _parse_aggregation(entry.get("aggregation"), family.bits)
     if length is None and mode == "remote":
         length = subnet.prefixlen
     return Subrange(family, (addresses,), text=text, subnet=str(subnet), length=length)
 
 
-def _range(text: str) -> tuple[Family, Range]:
+def _parse_group_range(text: str) -> tuple[Family, Range]:
     """Parses a range as `parse_range` does, but a CIDR with host bits starts at the address as written."""
     if "/" not in text:
         return parse_range(text.replace(" ", ""))
@@ -254,7 +258,7 @@ def _range(text: str) -> tuple[Family, Range]:
     return family, Range(start, int(ipaddress.ip_network(text, strict=False).broadcast_address) + 1)
 
 
-def _length(aggregation: str | None, bits: int) -> int | None:
+def _parse_aggregation(aggregation: str | None, bits: int) -> int | None:
     """Parses a group's `aggregation` into a prefix length, or None for the default."""
     text = (aggregation or "").strip()
     if text.lower() in {"", "default"}:

@@ -94,9 +94,14 @@ class Agenda:
             self.held[ref] = holding
         if refusal is not None:
             self.waiting.setdefault(refusal, set()).add(ref)
-        (self.failed.add if refusal is Reason.UNAVAILABLE else self.failed.discard)(ref)
-        is_exhausted = refusal is Reason.EXHAUSTED and ref not in self.due
-        (self.exhausted.add if is_exhausted else self.exhausted.discard)(ref)
+        if refusal is Reason.UNAVAILABLE:
+            self.failed.add(ref)
+        else:
+            self.failed.discard(ref)
+        if refusal is Reason.EXHAUSTED and ref not in self.due:
+            self.exhausted.add(ref)
+        else:
+            self.exhausted.discard(ref)
 
     @property
     def is_empty(self) -> bool:
@@ -125,7 +130,12 @@ def sort_key(item: Object | None, claim: Claim | None) -> SortKey:
     if item is None or claim is None or is_deleted(item):
         return SortKey()
     is_waiting = is_refused(item)
-    group = (3 if is_waiting else 1) if shown_prefix(item) else 2 if claim.hint else 3
+    if shown_prefix(item):
+        group = 3 if is_waiting else 1
+    elif claim.hint:
+        group = 2
+    else:
+        group = 3
     known = claim.static or (claim.hint if group < 3 else None)  # noqa: PLR2004 - the last group
     if claim.is_prefix and known is not None:
         return SortKey((group, 0), known.network.prefixlen, age(item))

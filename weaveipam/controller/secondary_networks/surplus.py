@@ -179,11 +179,10 @@ class SurplusCollector:
                 for gateway in self._unused[name].gateways:
                     if common(_addresses_of(gateway), addresses):
                         await self._manager.daemon.release(gateway)
-                await (
-                    self._cluster.set_ranges(name, clipped(pool, remaining))
-                    if remaining
-                    else pools.delete(name)
-                )
+                if remaining:
+                    await self._cluster.set_ranges(name, clipped(pool, remaining))
+                else:
+                    await pools.delete(name)
             except (RefusedError, IncompleteError) as error:
                 self._manager.log.daemon_failed(error)
                 return

@@ -147,7 +147,10 @@ class AddressTable:
                 current offers.
         """
         before, old_offers = self.services.pop(key, None), self._offers.pop(key, ())
-        offers = () if service is None else old_offers if offers is None else offers
+        if service is None:
+            offers = ()
+        elif offers is None:
+            offers = old_offers
         old = dict.fromkeys((*_occupied_addresses(before), *old_offers)) if before else {}
         new = dict.fromkeys((*_occupied_addresses(service), *offers)) if service else {}
         if before:

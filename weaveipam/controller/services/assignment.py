@@ -291,11 +291,11 @@ class _Decision:
             return
         # A Service that has addresses stays in its group, even if that group is no longer the default.
         stays_in_group = current_source and current_source.kind == "group" and not service.asks_anew
-        sources = (
-            [self._state.catalog.permitted(current_source, service)]
-            if current_source and stays_in_group
-            else self._candidates()
-        )
+        sources: Sequence[AddressSource]
+        if current_source and stays_in_group:
+            sources = [self._state.catalog.permitted(current_source, service)]
+        else:
+            sources = self._candidates()
         is_multi = self._is_multi_pool(sources[0])
         if service.asks_anew:
             plan.addresses = self._still_matching(current, sources, is_multi=is_multi)
@@ -420,8 +420,7 @@ class _Decision:
         """Adds one address from each range that has one available, as `multiPool` specifies."""
         families = self._families or self._service.any_family[:1]
         for source in sources:
-            problem = "a sharing key" if self._service.sharing_key else "balancePools" * source.is_balanced
-            if problem := problem or ("another address manager" if source.manager else ""):
+            if problem := self._multi_pool_conflict(source):
                 message = f"multiPool cannot be used with {problem}. Set the annotation {MULTI_POOL} to false"
                 raise WaitError("InvalidMultiPool", message)
             for subrange in (subrange for subrange in source.subranges if subrange.family in families):
@@ -435,6 +434,16 @@ class _Decision:
             raise WaitError("NoNode", message)
         if not self._plan.addresses:
             raise self._no_address_error(families, sources)
+
+    def _multi_pool_conflict(self, source: AddressSource) -> str:
+        """Returns the feature that cannot be combined with `multiPool`, or an empty string."""
+        if self._service.sharing_key:
+            return "a sharing key"
+        if source.is_balanced:
+            return "balancePools"
+        if source.manager:
+            return "another address manager"
+        return ""
 
     def _has_node_in_subnet(self, subrange: Subrange) -> bool:
         """Returns whether a ready node has an address in the range's subnet, or the subnet is unknown."""

@@ -98,7 +98,9 @@ def _counts(source: AddressSource) -> dict[str, Any]:
 
 def _external_counts(external: ExternalGroup) -> dict[str, Any]:
     """Returns the status fields for a group whose addresses come from an external IPAM."""
-    name = external.settings.provider or "External" if isinstance(external.settings, GrpcPool) else "NetBox"
+    name = "NetBox"
+    if isinstance(external.settings, GrpcPool):
+        name = external.settings.provider or "External"
     fields: dict[str, Any] = {"ipam": name, "pendingReleases": len(external.backlog)}
     if usage := external.usage:
         fields["addresses"] = list(usage.ranges)

@@ -152,7 +152,8 @@ def _conditions(service: Service, plan: ServicePlan) -> Iterator[Condition]:
     managers = service.managers
     managed: dict[str, list[AddressRange]] = {}
     for ip, source in plan.addresses.items():
-        if name := source.name if source and source.manager else managers.get(ip):
+        name = source.name if source and source.manager else managers.get(ip)
+        if name:
             managed.setdefault(name, []).append(ip)
     if text := _managed_text(managed):
         yield Condition(MANAGED_RECORD, True, "Assigned", text)

@@ -277,11 +277,9 @@ class Service:
     @property
     def names(self) -> list[str]:
         """The name of the group, or the names of the pools, that the Service's annotations specify."""
-        return (
-            [group]
-            if (group := self._first_annotation(GROUP))
-            else _split_commas(self.annotations.get(POOLS, ""))
-        )
+        if group := self._first_annotation(GROUP):
+            return [group]
+        return _split_commas(self.annotations.get(POOLS, ""))
 
     @property
     def names_group(self) -> bool:

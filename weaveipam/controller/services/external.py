@@ -191,7 +191,7 @@ class ExternalGroup:
         return None
 
     async def _resync(self) -> None:
-        """Schedules the release of leaked addresses, as of Services deleted while no controller ran."""
+        """Schedules the release of addresses that leaked, for example while no controller was running."""
         async with self._exclusive_client() as manager:
             for name, texts in (await manager.holders()).items():
                 key = name.partition("/")[::2]

@@ -1,4 +1,9 @@
-"""`AsyncClient`, which runs the operations on the transport for asyncio."""
+"""
+The public asyncio client.
+
+Its methods are generated from the functions in `operations`, which describe each request without performing
+I/O. This module sends those requests through an `AsyncTransport`, and retries them.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +39,7 @@ def _method(
 def method_of(
     operation: Callable[P, Call[T]],
 ) -> Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]]:
-    """The method that runs an operation."""
+    """Returns an `AsyncClient` method that sends an operation's request and returns its result."""
 
     async def method(self: AsyncClient, /, *arguments: P.args, **keywords: P.kwargs) -> T:
         return await self._run(operation(*arguments, **keywords))
@@ -44,10 +49,11 @@ def method_of(
 
 class AsyncClient:
     """
-    `Client` for asyncio, with the same arguments and methods. Use it in one event loop, from many tasks.
+    An asyncio client for one weaveipam daemon, with the same arguments and methods as `Client`.
 
-    It keeps its connections, so close it with `aclose` or `async with`. If you cancel a request, the daemon
-    stops waiting too.
+    Many tasks can share a client, but they must all run in the same event loop. The client keeps its
+    connections open, so close it with `aclose` or use it in `async with`. If you cancel a request, the daemon
+    stops waiting for its result too.
     """
 
     def __init__(
@@ -74,10 +80,15 @@ class AsyncClient:
         await self.aclose()
 
     async def aclose(self) -> None:
-        """Ends all watches. Running and later requests raise RuntimeError. Allocations stay."""
+        """
+        Closes the client and ends its watches. No addresses are released.
+
+        Requests that are in progress, and all later requests, raise RuntimeError.
+        """
         await self._transport.aclose()
 
     async def _run(self, call: Call[T]) -> T:
+        """Executes a call and returns its parsed result."""
         try:
             result = call.read(await self._answer(call))
         except NotFoundError:
@@ -89,6 +100,7 @@ class AsyncClient:
         return await self._run(result) if isinstance(result, Call) else result
 
     async def _answer(self, call: Call[T]) -> Any:
+        """Sends one request, retrying after temporary errors, and returns the decoded response."""
         retries = Retries(self._retry_s, call.wait_s)
         while True:
             try:
@@ -97,6 +109,7 @@ class AsyncClient:
                 await asyncio.sleep(retries.pause_s(error))
 
     async def _list(self, listing: Listing) -> AsyncGenerator[Allocation, None]:
+        """Streams a listing. The request is retried only until the first allocation has been yielded."""
         call = listing.request(await self._run(operations.OWN_NAME) if listing.is_local else "")
         retries = Retries(self._retry_s, call.wait_s)
         while True:
@@ -113,6 +126,7 @@ class AsyncClient:
         listing.end()
 
     async def _follow(self, following: Watch) -> AsyncGenerator[Change, None]:
+        """Sends the requests of a watch and yields its changes until the client is closed."""
         while not self._transport.is_closed:
             try:
                 changes = await self._run(following.next)

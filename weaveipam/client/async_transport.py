@@ -1,4 +1,4 @@
-"""The transport below `AsyncClient`."""
+"""The aiohttp-based HTTP transport that `AsyncClient` uses to send requests to a daemon."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from weaveipam.client.sync_transport import (
 )
 
 CONNECTIONS_MAX = 32
-"""Further requests wait for a connection."""
+"""The most connections that one session opens. Further requests wait for a free connection."""
 
 
 def session_for(endpoint: Endpoint) -> aiohttp.ClientSession:
-    """A new session for URLs that begin with `endpoint.url`."""
+    """Creates a session that connects to the endpoint. Its URLs must start with `endpoint.url`."""
     connector = (
         aiohttp.UnixConnector(endpoint.path, limit=CONNECTIONS_MAX)
         if endpoint.token is None
@@ -36,7 +36,11 @@ def session_for(endpoint: Endpoint) -> aiohttp.ClientSession:
 
 
 class AsyncTransport:
-    """Keeps connections to a daemon, and opens new ones after its restart. Methods are as in `Transport`."""
+    """
+    Sends requests to a daemon over a pool of connections, and reconnects after the daemon restarts.
+
+    The methods take the same arguments and raise the same errors as those of the blocking `Transport`.
+    """
 
     def __init__(self, endpoint: Endpoint, timeout_s: float = TIMEOUT_S) -> None:
         self.endpoint = endpoint
@@ -51,7 +55,11 @@ class AsyncTransport:
             await self._session.close()
 
     async def ask(self, method: str, target: str, body: object = None, waits_s: float = 0.0) -> Any:
-        """Sends a request that can be repeated, and returns the decoded answer."""
+        """
+        Sends a request and returns the decoded JSON response.
+
+        The request must be idempotent, because it is sent a second time if the connection fails.
+        """
         timeout_s = self._timeout_s + waits_s
         timeout = aiohttp.ClientTimeout(total=timeout_s)
         with self._converting_errors(timeout_s):
@@ -59,7 +67,7 @@ class AsyncTransport:
                 return json.loads(await response.read())
 
     async def entries(self, target: str, waits_s: float = 0.0) -> AsyncGenerator[tuple[str, Any], None]:
-        """Yields the entries of an answer that consists of lists, while it arrives."""
+        """Streams a response whose values are lists, and yields each list's name with each of its entries."""
         timeout_s, parser = self._timeout_s + waits_s, ListParser()
         timeout = aiohttp.ClientTimeout(connect=timeout_s, sock_read=timeout_s)
         with self._converting_errors(timeout_s):
@@ -71,13 +79,14 @@ class AsyncTransport:
     async def _response(
         self, method: str, target: str, body: object, limits: aiohttp.ClientTimeout
     ) -> aiohttp.ClientResponse:
+        """Sends a request and returns the unread response. Raises RefusedError for an error status."""
         check_length(target)
         url = URL(f"{self.endpoint.url}{target}", encoded=True)
         options: dict[str, Any] = {"json": body, "timeout": limits, "allow_redirects": False}
         try:
             response = await self._open().request(method, url, **options)
         except (aiohttp.ServerDisconnectedError, aiohttp.ClientOSError, aiohttp.ClientConnectionResetError):
-            # The daemon may have closed an idle connection just now.
+            # The daemon may have just closed an idle connection, so retry once.
             response = await self._open().request(method, url, **options)
         if response.status != HTTPStatus.OK:
             async with response:
@@ -85,7 +94,7 @@ class AsyncTransport:
         return response
 
     def _open(self) -> aiohttp.ClientSession:
-        """The session. It is created with the first request, because it needs a running event loop."""
+        """Returns the session, which is created on first use because it needs a running event loop."""
         self._require_open()
         if self._session is None:
             self._session = session_for(self.endpoint)
@@ -97,6 +106,7 @@ class AsyncTransport:
 
     @contextmanager
     def _converting_errors(self, timeout_s: float) -> Iterator[None]:
+        """Converts connection errors, timeouts and malformed responses to UnreachableError."""
         try:
             yield
         except (aiohttp.ClientError, TimeoutError, ValueError) as error:

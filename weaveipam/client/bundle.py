@@ -1,7 +1,9 @@
 """
-Support bundles: archives with what a daemon has answered, which answer in its place.
+Reads support bundles, so that CLI commands can query a bundle instead of a live daemon.
 
-Each answer is a file whose name is the path of the request, such as `v1/status.json`.
+A support bundle is a tar archive of a daemon's API responses. Each response is stored in a file that is named
+after the request's path, such as `v1/status.json`. Filters and lookups are evaluated here, on the stored
+responses.
 """
 
 from __future__ import annotations
@@ -18,22 +20,22 @@ from ring.address import Family, parse_address, parse_range
 
 LOOKUP = "/v1/cluster/lookup/"
 NOTES = "notes.json"
-"""Says when and where a bundle was made, and why files are missing."""
+"""The file that records when and where the bundle was created, and why any responses are missing."""
 
 
 class BundleError(Exception):
-    """The file is no bundle, or does not have the answer."""
+    """The file is not a support bundle, or the bundle cannot serve the request."""
 
 
 class Bundle:
-    """Answers requests that only read."""
+    """A support bundle, which serves read-only API requests in place of a daemon."""
 
     def __init__(self, path: Path) -> None:
         """
-        Reads a bundle.
+        Reads the whole archive into memory.
 
         Raises:
-            BundleError: this is none.
+            BundleError: the file is unreadable, or is not a support bundle.
         """
         self._path = path
         try:
@@ -45,17 +47,17 @@ class Bundle:
                 }
             self.notes: Mapping[str, Any] = json.loads(self._files[NOTES])
         except (OSError, EOFError, tarfile.TarError, KeyError, ValueError) as error:
-            # The messages of tarfile speak of compression methods.
+            # tarfile's own messages list compression methods, which would not help the user.
             strerror = error.strerror if isinstance(error, OSError) else None
             why = strerror or "the file is corrupt, or has a different format"
             raise BundleError(f"{path} is no support bundle: {why}") from None
 
     def ask(self, method: str, target: str) -> Any:
         """
-        Returns what the daemon would have answered.
+        Returns the response that the daemon would have sent when the bundle was created.
 
         Raises:
-            BundleError: the bundle does not have the answer, or the request changes something.
+            BundleError: the bundle does not contain the response, or the method is not GET.
         """
         if method != "GET":
             raise BundleError("a support bundle is read-only. Run the command without --bundle")
@@ -80,7 +82,7 @@ class Bundle:
 
     @cached_property
     def _allocations(self) -> list[dict[str, Any]]:
-        """The allocations of all daemons, or of this one if it did not answer for the others."""
+        """The allocations of all daemons, or only the local ones if the cluster-wide list is missing."""
         if "v1/cluster/allocations.json" in self._files:
             found: list[dict[str, Any]] = self._document("/v1/cluster/allocations")["allocations"]
             return found
@@ -90,7 +92,7 @@ class Bundle:
 
     @cached_property
     def _unanswered(self) -> list[dict[str, Any]]:
-        """The members whose allocations are missing."""
+        """The members whose allocations are missing from the bundle."""
         if "v1/cluster/allocations.json" in self._files:
             unanswered: list[dict[str, Any]] = self._document("/v1/cluster/allocations")["unanswered"]
             return unanswered
@@ -105,7 +107,7 @@ class Bundle:
         ]
 
     def _lookup(self, subject: str, network: str | None) -> dict[str, Any]:
-        """Finds an address, a key or a pod."""
+        """Builds the response to a cluster-wide lookup of an address, a key or a pod."""
         in_network = [found for found in self._allocations if network in {None, found["network"]}]
         try:
             address = parse_address(subject)
@@ -127,7 +129,7 @@ class Bundle:
         return {**place, "allocation": here, "found": found, "unanswered": self._unanswered}
 
     def _place(self, address: tuple[Family, int], network: str) -> dict[str, Any]:
-        """The pool and the owner of an address."""
+        """Returns the pool that contains an address and the daemon that owns it, as response fields."""
         pools = (
             pool["name"]
             for pool in self._document("/v1/pools")
@@ -145,7 +147,7 @@ class Bundle:
 
 @cache
 def read_bundle(path: str) -> Bundle:
-    """Reads a bundle, once for all requests of a command. Raises BundleError if this is none."""
+    """Reads a bundle and caches it for a command's later requests. Raises BundleError if it is invalid."""
     return Bundle(Path(path))
 
 
@@ -155,7 +157,7 @@ def _pod_of(allocation: Mapping[str, Any]) -> str:
 
 
 def _containing(rows: Iterable[Mapping[str, Any]], address: tuple[Family, int]) -> list[Mapping[str, Any]]:
-    """The rows whose range contains an address."""
+    """Returns the rows whose `range` contains the address."""
     found = []
     for row in rows:
         family, addresses = parse_range(row["range"])
@@ -165,14 +167,14 @@ def _containing(rows: Iterable[Mapping[str, Any]], address: tuple[Family, int]) 
 
 
 def _matching(rows: Iterable[Any], query: Mapping[str, str]) -> list[Any]:
-    """The rows with these values."""
+    """Returns the rows that match all parameters of the query."""
     return [row for row in rows if all(value in _values(row, name) for name, value in query.items())]
 
 
 def _values(row: Mapping[str, Any], name: str) -> Collection[str]:
-    """The values of a parameter of a query that a row answers."""
+    """Returns the values of the query parameter `name` that match this row."""
     if name == "namespace":
         return [str(row["labels"].get(name))]
-    if name in {"pool", "range"}:  # commands only ask for whole ranges
+    if name in {"pool", "range"}:  # commands only filter by whole ranges
         return {str(address[name]) for address in row["addresses"]}
     return [str(row[name])]

@@ -1,4 +1,8 @@
-"""Values that the daemon and its clients agree on, besides the types in `answers`."""
+"""
+Constants and helpers that the daemon's HTTP API shares with its clients.
+
+The response types themselves are in `responses`.
+"""
 
 from __future__ import annotations
 
@@ -6,15 +10,19 @@ from collections.abc import Mapping
 from typing import Any, TypeAlias
 
 Document: TypeAlias = Mapping[str, Any]
-"""A JSON object whose fields are not checked."""
+"""A JSON object whose fields are not type-checked."""
 MEMBERS_WAIT_S = 2.0
-"""How long the daemon waits for other members to answer, if a request does not say."""
+"""Seconds that the daemon waits for responses from other members, unless the request specifies `wait`."""
 OUTAGE_S = 30.0
-"""Seconds for which an address must be unannounced to be reported. A failover or restart takes less."""
+"""
+Seconds for which a Service address must stay unannounced before this is reported as an outage.
+
+A failover or a restart takes less time.
+"""
 ALL_POOLS = "0"
-"""The position before all changes of pools."""
+"""The position that precedes all pool changes. Pass it as `after` to get every pool."""
 
 
 def is_outage(entry: Document) -> bool:
-    """Whether no node announces the address of a Service, although an endpoint may be ready."""
+    """Returns whether an `Announcement` is unannounced for a reason other than having no ready endpoints."""
     return entry["reason"] not in ("", "NoEndpoints")

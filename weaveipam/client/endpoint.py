@@ -1,4 +1,4 @@
-"""Where a daemon listens, and what to do if it does not answer there."""
+"""The address of a daemon's API, and the error messages for failed connections to it."""
 
 from __future__ import annotations
 
@@ -12,44 +12,46 @@ from weaveipam.config.options import DEFAULT_SOCKET
 
 PORT_MAX = 65535
 FLAG, ARGUMENT = "--{}", "the argument `{}`"
-"""How messages name a setting for users of commands, and for Python programs."""
+"""Templates for naming a setting in error messages: as a CLI flag, or as a Python argument."""
 
 
 class Endpoint(NamedTuple):
-    """The unix socket or the port of a daemon."""
+    """The Unix socket or TCP address of a daemon's API, with the credentials for connecting to it."""
 
     path: str
-    """The path of the unix socket. With a token, HOST:PORT."""
+    """The path of the Unix socket, or HOST:PORT for a TCP endpoint."""
     token: str | None = None
+    """The bearer token of a TCP endpoint, which may be empty. None means that this is a Unix socket."""
     setting: str = FLAG
+    """How error messages refer to settings: `FLAG` or `ARGUMENT`."""
     tls: ssl.SSLContext | None = None
 
     @classmethod
     def of(cls, path: str | None, environ: Mapping[str, str], setting: str = FLAG) -> Endpoint:
-        """A unix socket. None: the socket in the environment, or else the default."""
+        """Returns a Unix socket endpoint. The path defaults to `$WEAVEIPAM_SOCKET`, then `DEFAULT_SOCKET`."""
         return cls(path or environ.get("WEAVEIPAM_SOCKET") or DEFAULT_SOCKET, None, setting)
 
     @classmethod
     def at(cls, host: str, token: str, setting: str = FLAG, ca_file: str | None = None) -> Endpoint:
         """
-        `HOST:PORT`, where a daemon has its option `--http`.
+        Returns a TCP endpoint. `host` is the HOST:PORT that the daemon serves with `--http`.
 
-        With `ca_file`, it has TLS and a certificate of these authorities. With only `https://` before the
-        host, the authorities are those of the system.
+        TLS is used if `ca_file` is given or `host` starts with `https://`. The daemon's certificate is
+        verified against the CAs in `ca_file`, or against the system's CAs if there is no such file.
 
         Raises:
-            ValueError: this is no endpoint, a token cannot have these characters, or `ca_file` is unusable.
+            ValueError: `host` is malformed, the token has invalid characters, or `ca_file` cannot be loaded.
         """
         has_tls = ca_file is not None or host.startswith("https://")
         host = host.removeprefix("https://").removesuffix("/")
         found = re.fullmatch(r"(?:\[[0-9A-Fa-f:.]+\]|[^\s:/@\[\]]+):([0-9]{1,5})", host)
-        # The system would take a higher port modulo 2^16.
+        # Check the range here, because the OS would silently reduce a larger port modulo 2^16.
         if found is None or not 0 < int(found[1]) <= PORT_MAX:
             name = setting.format("host")
             raise ValueError(f"{name} takes HOST:PORT, such as node-2:8080 or [fd00::2]:8080, not {host}")
         if not token.isascii() or not token.isprintable():
             raise ValueError("the token is invalid: it must contain only printable ASCII characters")
-        if ca_file == "":  # it would mean the authorities of the system
+        if ca_file == "":  # `ssl` would fall back to the system's CAs
             raise ValueError(f"{_ca_file(setting)} is empty. Specify a file, or omit it")
         try:
             return cls(host, token, setting, trusting(ca_file) if has_tls else None)
@@ -64,16 +66,16 @@ class Endpoint(NamedTuple):
 
     @property
     def url(self) -> str:
-        """The beginning of each URL."""
+        """The base URL for requests."""
         return f"{'https' if self.tls else 'http'}://{'localhost' if self.token is None else self.path}"
 
     @property
     def headers(self) -> dict[str, str]:
-        """The headers of each request."""
+        """The HTTP headers to send with every request."""
         return {"Authorization": f"Bearer {self.token}"} if self.token else {}
 
     def failure(self, error: BaseException, timeout_s: float) -> UnreachableError:
-        """Converts an error of the connection, or of the answer's form."""
+        """Converts a connection error or a malformed response to an error that suggests a fix."""
         match error:
             case TimeoutError():
                 return NoAnswerError(self.path, f"no response within {timeout_s:g} s. Check the daemon's log")
@@ -102,9 +104,15 @@ class Endpoint(NamedTuple):
 
 
 def trusting(ca_file: str | None) -> ssl.SSLContext:
-    """For a client that trusts the authorities in a file, or else those of the system. Raises OSError."""
+    """
+    Creates a client TLS context that trusts the CAs in `ca_file`, or the system's CAs if it is None.
+
+    Raises:
+        OSError: the file cannot be loaded.
+    """
     context = ssl.create_default_context(cafile=ca_file)
-    # Python 3.13 refuses an authority without keyUsage, as `openssl req -x509` makes it. curl accepts it.
+    # By default, Python 3.13 rejects a CA certificate without keyUsage. `openssl req -x509` creates such
+    # certificates, and curl accepts them.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context
 

@@ -1,4 +1,9 @@
-"""The errors of all clients of the daemon."""
+"""
+The exceptions that the daemon's clients raise.
+
+`RefusedError` and its subclasses mean that the daemon rejected a request, and `UnreachableError` and its
+subclasses mean that no valid response arrived.
+"""
 
 from __future__ import annotations
 
@@ -9,17 +14,25 @@ from weaveipam.client.silent_members import advice_about
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.errors import WeaveipamError
 
-if TYPE_CHECKING:  # slow to import, and commands do not need it
+if TYPE_CHECKING:  # slow to import, and CLI commands do not need it
     from weaveipam.client.results import SilentMember
 
 
 class DaemonError(WeaveipamError):
-    """A request has failed. Decide by the class and the fields, because the wording can change."""
+    """
+    The base class of all errors from a request to the daemon.
+
+    Match on the class and its attributes rather than on the message, because the wording can change.
+    """
 
     reason: str
-    """The `type` of a problem document, such as `in-use`. Later releases can have more than `Reason`."""
+    """
+    A machine-readable error code, such as `in-use`. Later releases may add codes.
+
+    It is the `type` field of the API's problem document (RFC 9457).
+    """
     detail: str
-    """A sentence for the user."""
+    """A human-readable explanation."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         # By default, pickle would call `__init__` with the message.
@@ -28,14 +41,14 @@ class DaemonError(WeaveipamError):
 
 class RefusedError(DaemonError):
     """
-    The daemon has refused. The message is `REASON: DETAIL`.
+    The daemon rejected the request. The message has the form `REASON: DETAIL`.
 
     Attributes:
-        reason: Such as `in-use`. Later releases can have reasons for which there is no subclass.
-        detail: A sentence that says what to do.
-        cause: A special case of the reason, such as `node-limit`; or empty.
-        subject: The member or address that the cause is about; or empty.
-        errors: One sentence for each problem, if there are several.
+        reason: The error code, such as `in-use`. Later releases may add codes that have no subclass.
+        detail: A human-readable explanation that says what to do.
+        cause: A more specific error code, such as `node-limit`. Empty if there is none.
+        subject: The member or address that `cause` refers to. Empty if there is none.
+        errors: One message for each problem, if the daemon found several.
     """
 
     def __init__(
@@ -50,62 +63,62 @@ class RefusedError(DaemonError):
 
     @staticmethod
     def of(problem: Mapping[str, Any]) -> RefusedError:
-        """The error for a problem document of the HTTP API."""
+        """Converts a problem document from the HTTP API to an instance of the matching subclass."""
         optional = {name: problem[name] for name in ("cause", "subject", "errors") if name in problem}
         reason = str(problem.get("type"))
         return _KINDS.get(reason, RefusedError)(reason, str(problem.get("detail")), **optional)
 
 
 class ExhaustedError(RefusedError):
-    """No daemon that can be reached has a matching free address."""
+    """No reachable daemon has a free address that matches the request."""
 
 
 class InUseError(RefusedError):
-    """Another key has the address, or something uses what you want to delete."""
+    """The address is allocated to another key, or the resource that you want to delete is still in use."""
 
 
 class NotOwnerError(RefusedError):
-    """Another daemon owns the address, and does not give it away or cannot be reached."""
+    """Another daemon owns the address, and that daemon is unreachable or will not transfer it."""
 
 
 class ConflictError(RefusedError):
-    """The key has other addresses, or the pool exists with other settings."""
+    """The key already has different addresses, or the pool already exists with different settings."""
 
 
 class NoSuchPoolError(RefusedError):
-    """There is no pool of this name, or none that serves the request."""
+    """The specified pool does not exist, or no pool matches the request."""
 
 
 class NotFoundError(RefusedError):
-    """The address is in no pool, or there is no member of this name."""
+    """The address is not in any pool, or the specified member does not exist."""
 
 
 class InvalidRequestError(RefusedError):
-    """The request has an error. `detail` names the field."""
+    """The request is invalid. `detail` identifies the field."""
 
 
 class UnauthorizedError(RefusedError):
-    """The token is missing, wrong or revoked."""
+    """The API token is missing, invalid or revoked."""
 
 
 class ForbiddenError(RefusedError):
-    """The request is outside the scope of the token."""
+    """The scope of the API token does not permit this request."""
 
 
 class OverloadedError(RefusedError):
-    """Too many requests wait at the daemon. Try again later."""
+    """The daemon has too many pending requests. Retry later."""
 
 
 class NotReadyError(RefusedError):
-    """The daemon starts, leaves or stops, or another daemon did not answer. Try again later."""
+    """The daemon is starting, leaving or stopping, or another daemon did not respond. Retry later."""
 
 
 class IncompleteError(NotReadyError):
     """
-    Some members did not answer, so a list may lack allocations, or a release may not have happened.
+    Some members did not respond, so a result may be incomplete, or a release may not have happened.
 
     Attributes:
-        unanswered: These members.
+        unanswered: The members that did not respond.
     """
 
     def __init__(self, unanswered: Sequence[SilentMember]) -> None:
@@ -116,11 +129,11 @@ class IncompleteError(NotReadyError):
 
 class UnreachableError(DaemonError):
     """
-    No daemon answers. The request may have been carried out all the same.
+    The daemon could not be reached, or did not respond. It may still have executed the request.
 
     Attributes:
-        endpoint: The path of the socket, or HOST:PORT.
-        detail: A sentence that says what to do.
+        endpoint: The path of the Unix socket, or HOST:PORT.
+        detail: A human-readable explanation that says what to do.
     """
 
     reason = "not-ready"
@@ -132,11 +145,11 @@ class UnreachableError(DaemonError):
 
 
 class NoAnswerError(UnreachableError):
-    """The timeout has ended. Repeat the request to find out what the daemon has done."""
+    """The request timed out. Repeat it to find out whether the daemon has executed it."""
 
 
 class TlsError(UnreachableError):
-    """The port has no TLS, or its certificate is refused. Nothing was sent."""
+    """The port does not use TLS, or its certificate failed verification. The request was not sent."""
 
 
 _KINDS: Mapping[str, type[RefusedError]] = {

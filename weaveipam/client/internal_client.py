@@ -1,4 +1,9 @@
-"""The client of our own processes with asyncio. The daemon's `openapi.json` describes each request."""
+"""
+The asyncio client that weaveipam's own processes, such as the controller, use to call the daemon.
+
+It adds the requests that are not part of the public Python API. The daemon's `openapi.json` documents each
+request.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +20,7 @@ from weaveipam.client.results import Allocation, SilentMember, allocation_of, si
 
 
 class Listed(NamedTuple):
-    """The allocations of all members that have answered."""
+    """A cluster-wide list of allocations, and the members that are missing because they did not respond."""
 
     allocations: list[Allocation]
     unanswered: list[SilentMember]
@@ -23,75 +28,76 @@ class Listed(NamedTuple):
 
 class InternalClient(AsyncClient):
     """
-    `AsyncClient` for a socket or an endpoint, with the requests that are not public.
+    An `AsyncClient` with additional, non-public requests. It takes an `Endpoint` or a socket path.
 
-    It does not wait for a daemon that is away, because the work queues and callers of our processes do.
-    `wait_s` is how long the daemon may wait for other members; None leaves this to the daemon.
+    It does not retry while the daemon is unreachable, because its callers and their work queues already do.
+    In all methods, `wait_s` is how many seconds the daemon may wait before it responds, usually for other
+    members. None selects the daemon's default.
     """
 
     def __init__(self, endpoint: Endpoint | str) -> None:
         super().__init__(retry_for=0)
-        # Its messages name flags.
+        # Replace the transport with one whose error messages refer to CLI flags, not Python arguments.
         self._transport = AsyncTransport(Endpoint(endpoint) if isinstance(endpoint, str) else endpoint)
 
     # State
 
     async def status(self) -> responses.Status:
-        """The state of the daemon, with all pools."""
+        """Returns the daemon's status, including all pools."""
         return cast("responses.Status", await self._call("GET", "status"))
 
     async def require_ready(self) -> None:
-        """Raises unless the daemon can allocate."""
+        """Raises a DaemonError unless the daemon is ready to allocate addresses."""
         await self.ask("GET", "/readyz")
 
     async def last_event(self, after: int | None = None, wait_s: float = 0.0) -> int:
-        """The id of the daemon's latest event. With `after`, it first waits for a later one."""
+        """Returns the ID of the daemon's latest event, waiting up to `wait_s` for one newer than `after`."""
         events: responses.Events = await self._call("GET", "events", after=after, wait_s=wait_s)
         return events["last"]
 
     async def announcements(self) -> responses.Announcements:
-        """The nodes that announce the addresses of Services."""
+        """Returns which node announces each Service address."""
         return cast("responses.Announcements", await self._call("GET", "announcements"))
 
     async def changes(
         self, after: str | None = None, wait_s: float | None = None
     ) -> responses.AllocationChanges:
-        """The changes of this daemon's allocations after a position, and `last`, the next position."""
+        """Returns the changes to this daemon's allocations after a position, and the next position."""
         return await self._run(watch.changes(after, wait_s))
 
     async def ring(self, network: str | None = None) -> list[responses.Run]:
-        """The owners of addresses, in one network or in all."""
+        """Returns the owner of each address range in one network, or by default in all networks."""
         return cast("list[responses.Run]", await self._call("GET", "ring", network=network))
 
     # Members
 
     async def members(self) -> list[responses.Member]:
-        """All members that the daemon knows, including removed ones."""
+        """Returns all members that the daemon knows of, including removed ones."""
         return cast("list[responses.Member]", await self._call("GET", "members"))
 
     async def decisions(self) -> responses.RollCall:
-        """The progress of removals and of changes of pools: a roll call."""
+        """Returns the progress of the cluster's decisions, such as removals and pool changes."""
         return cast("responses.RollCall", await self._call("GET", "decisions"))
 
     async def remove_members(self, names: Sequence[str], survivors: Sequence[str] = ()) -> responses.RollCall:
         """
-        Begins or repeats the removal of at least one identity, and returns `decisions`.
+        Starts or retries the removal of one or more members, and returns the progress of the decision.
 
-        `survivors` are the names of all other daemons. They are needed if most electors are removed.
+        If the removal leaves no quorum of electors, `survivors` must list the names of all remaining daemons.
         """
         body = {"also": names[1:], **({"survivors": survivors} if survivors else {})}
         return cast("responses.RollCall", await self._call("POST", "peers", names[0], "remove", body=body))
 
     async def replace_electors(self, names: Sequence[str]) -> None:
-        """Chooses other electors than these members."""
+        """Replaces these electors with other members."""
         await self._call("POST", "electors", "replace", body={"names": names})
 
     # Allocations
 
-    release = method_of(operations.release_at)  # our processes know where their keys are
+    release = method_of(operations.release_at)  # internal callers know which daemon holds each key
 
     async def listing(self, **arguments: Any) -> Listed:
-        """All of `allocations` at once. It is no error if members do not answer."""
+        """Returns the result of `allocations` as one list. Members that do not respond cause no error."""
         response: responses.ClusterAllocations = await self.document(
             operations.allocations(**arguments).request()
         )
@@ -102,7 +108,11 @@ class InternalClient(AsyncClient):
         return Listed([*found], [*silent])
 
     async def release_by(self, key: str = "", wait_s: float | None = None, **query: str | None) -> Document:
-        """As `release`, with the whole answer. `query` has `network`, `node`, or `address` for no key."""
+        """
+        Releases an allocation like `release`, but returns the raw response.
+
+        `query` can contain `network` and `node`, and `address` to release by address instead of by key.
+        """
         path = ("cluster", "allocations") if query.get("node") else ("allocations",)
         return cast(
             "Document", await self._call("DELETE", *path, *filter(None, [key]), wait_s=wait_s, **query)
@@ -111,23 +121,28 @@ class InternalClient(AsyncClient):
     # Pools
 
     async def networks(self) -> list[responses.Network]:
-        """All networks, with the names of their pools."""
+        """Returns all networks, with the names of their pools."""
         return cast("list[responses.Network]", await self._call("GET", "networks"))
 
     async def pool_documents(self) -> list[responses.Pool]:
-        """As `pools`, with the blocks and counts of this daemon."""
+        """Returns the raw response of `pools`, which includes the node blocks and this daemon's counts."""
         return cast("list[responses.Pool]", await self.document(operations.pools()))
 
     async def usage_document(self, wait_s: float | None = None) -> responses.ClusterPools:
-        """As `usage`, with the counts of each member in `pools`, and with `unanswered`."""
+        """Returns the raw response of `usage`, which includes per-member counts and `unanswered`."""
         return cast("responses.ClusterPools", await self.document(operations.usage(wait=wait_s)))
 
     async def pool_changes(self, after: str | None = None) -> responses.PoolChanges:
-        """The changes after `last` of an earlier answer, or after `ALL_POOLS`. None: only the state."""
+        """
+        Returns the daemon's state and the pools that have changed after a position.
+
+        `after` is the `last` field of an earlier response, or `ALL_POOLS`. If it is None, the response
+        contains no pools.
+        """
         return cast("responses.PoolChanges", await self._call("GET", "changes", "pools", after=after))
 
     async def report_netbox(self, details: Mapping[str, str], ttl_s: int) -> None:
-        """Replaces the NetBox problems that the daemon's checks list. `details` has a text for each kind."""
+        """Replaces the NetBox problems in `weaveipam check`. `details` maps each kind to a message."""
         await self._call("PUT", "netbox", "problems", body={"problems": dict(details), "ttl": ttl_s})
 
     async def report_unserved(self, details: Sequence[str], objects: int) -> None:
@@ -137,7 +152,7 @@ class InternalClient(AsyncClient):
     # Any request
 
     async def document(self, call: Call[Any]) -> Any:
-        """The whole answer to an operation, for callers that pass it on, or need more than the result has."""
+        """Returns an operation's raw response, for callers that forward it or need more fields."""
         return await self._answer(call)
 
     async def _answer(self, call: Call[Any]) -> Any:
@@ -149,5 +164,9 @@ class InternalClient(AsyncClient):
         return await self._answer(operations.call(dict, method, *path, body=body, wait=wait_s, **query))
 
     async def ask(self, method: str, target: str, body: object = None, *, waits_s: float = 0.0) -> Any:
-        """As `Transport.ask`. All requests pass here, except that of `allocations`."""
+        """
+        Sends a request once and returns the decoded response, like `Transport.ask`.
+
+        Every request goes through this method, except the streamed request of `allocations`.
+        """
         return await self._transport.ask(method, target, body, waits_s)

@@ -1,8 +1,9 @@
 """
-Finds the allocations of sticky names and of cluster-wide keys.
+Looks up the allocations of sticky names and cluster-wide keys.
 
-Each name has a hidden address, and the owner of that address has its allocation. So these requests need
-answers only from owners of names. Callers need not know which addresses these are.
+Internally, each name is hashed to a hidden IPv6 address, its *name address*, and the daemon that owns that
+address holds the name's allocation. A query by name address therefore needs responses only from those owners,
+not from every member. This module hides the name addresses from its callers.
 """
 
 from __future__ import annotations
@@ -12,36 +13,45 @@ from typing import TYPE_CHECKING, Any
 from ring.address import Family, format_address, format_range
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAMES
 
-if TYPE_CHECKING:  # so that commands start sooner
+if TYPE_CHECKING:  # not imported at run time, so that CLI commands start faster
     from weaveipam.client.internal_client import InternalClient, Listed
 
 NAMED_RANGE = format_range(Family.V6, NAMES)
-"""The parameter `range` of the HTTP API that selects the allocations with a name."""
+"""The range of all name addresses. As the HTTP API's `range` filter, it selects the named allocations."""
 
 
 def place_of(name: str) -> tuple[Family, int]:
-    """The `address` for a request to a node that finds a name. A cluster-wide key has its `cluster_name`."""
-    from weaveipam.core.state.sticky_names import name_address  # noqa: PLC0415 - it slows the start of commands
+    """
+    Returns the name address of `name`, for use as the `address` of a lookup request to a node.
+
+    For a cluster-wide key, pass `cluster_name(key)`.
+    """
+    from weaveipam.core.state.sticky_names import name_address  # noqa: PLC0415 - keeps CLI startup fast
 
     return Family.V6, name_address(name).start
 
 
 async def list_named(daemon: InternalClient, **filters: Any) -> Listed:
-    """The allocations of one network that have a name. The filters are those of `InternalClient.listing`."""
+    """Lists the named allocations in one network. `filters` are passed to `InternalClient.listing`."""
     return await daemon.listing(within=NAMED_RANGE, **filters)
 
 
 async def ask_owner(daemon: InternalClient, name: str, **filters: Any) -> Listed:
     """
-    As `list_named`, for one name. Only its owner must answer.
+    Lists the allocations at one name's address, so that only the name's owner has to respond.
 
-    Two names can have the same place, so check the name or the key of the result.
+    `filters` are passed to `InternalClient.listing`. Two names can hash to the same address, so the caller
+    must check the name or key of each result.
     """
     return await daemon.listing(within=format_address(*place_of(name)), **filters)
 
 
 async def list_named_everywhere(daemon: InternalClient, name: str | None = None) -> Listed:
-    """As `list_named`, or as `ask_owner` if a name is given, for all networks. It asks once for each."""
+    """
+    Lists the named allocations in all networks, with one request for each network.
+
+    If `name` is given, the list is limited to that name's address, as in `ask_owner`.
+    """
     within = NAMED_RANGE if name is None else format_address(*place_of(name))
     listed = await daemon.listing(within=within)
     for network in await daemon.networks():

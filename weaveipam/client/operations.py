@@ -1,9 +1,12 @@
 """
-Each public operation, once and without I/O: its arguments, its request, and how its answer is read.
+The public client operations: their arguments, their HTTP requests, and how their responses are parsed.
 
-`Client` and `AsyncClient` make a method of each function, with the same signature and docstring.
-Every request here can be repeated safely. That is why none releases by address alone: after the first
-attempt, another key could have the address.
+This module performs no I/O. Each operation is a function that returns a description of its request. `Client`
+and `AsyncClient` turn each function into a method with the same signature and docstring, so the docstrings
+describe what the method does.
+
+Every request here is safe to retry. That is why there is no release by address alone: after the first
+attempt, the address could have been allocated to another key.
 """
 
 from __future__ import annotations
@@ -38,16 +41,16 @@ from weaveipam.client.results import (
 from weaveipam.client.sync_transport import target_of
 from weaveipam.core.protocol.refusals import Reason
 
-if TYPE_CHECKING:  # so that the client starts sooner
+if TYPE_CHECKING:  # not imported at run time, so that the client loads faster
     from weaveipam.client import responses
 
 T = TypeVar("T")
 WAIT_S_MAX = 86_400.0
-"""The daemon refuses a longer wait at once."""
+"""The longest `wait` that the daemon accepts, in seconds. It rejects a longer one immediately."""
 
 
 class Call(NamedTuple, Generic[T]):
-    """One request, and how to read its answer."""
+    """An HTTP request, together with the function that parses its response."""
 
     method: str
     target: str
@@ -55,7 +58,7 @@ class Call(NamedTuple, Generic[T]):
     """Returns the result, or the next request."""
     body: object = None
     wait_s: float | None = None
-    """How long the daemon may wait, if the request says so."""
+    """The `wait` parameter of the request in seconds, or None if the daemon uses its default."""
     not_found: T | None = None
     """The result in place of the refusal `not-found`. None: it is raised."""
     instead: Call[T] | None = None
@@ -63,7 +66,7 @@ class Call(NamedTuple, Generic[T]):
 
     @property
     def waits_s(self) -> float:
-        """The time that is added to the timeout."""
+        """Seconds to add to the client's timeout, because the daemon may spend them waiting."""
         return self.wait_s if self.wait_s and 0 < self.wait_s <= WAIT_S_MAX else 0.0
 
 
@@ -75,7 +78,7 @@ def call(
     wait: float | None,
     **query: object,
 ) -> Call[T]:
-    """The request for a path below `/v1`. Parameters that are None are left out."""
+    """Builds a request for a path under `/v1`. Query parameters that are None are omitted."""
     if not all(path):
         raise InvalidRequestError(Reason.INVALID.value, "the key or name is empty")
     return Call(method, target_of(*path, wait_s=wait, **query), read, plain(body), wait)
@@ -86,7 +89,7 @@ def _own_name(status: responses.Status) -> str:
 
 
 OWN_NAME: Call[str] = Call("GET", target_of("status"), _own_name)
-"""The name of the daemon that is asked."""
+"""The request for the name of the daemon that the client is connected to."""
 
 
 # Allocations
@@ -113,31 +116,37 @@ def allocate(  # noqa: PLR0913 - one keyword for each field of the request
     wait: float | None = None,
 ) -> Call[Allocation]:
     """
-    Allocates an address for a key. If the key has one already, returns that and renews its `ttl`.
+    Allocates an address for a key, and returns the allocation.
+
+    If the key already has an allocation, that allocation is returned and its `ttl` is renewed.
 
     Args:
-        key: Names the user of the address: 1 to 512 bytes of UTF-8.
-        pool: Only from this pool, or from the first of these that has a free address.
-        network: The address space. Default: `default`.
-        family: 4, 6, or `dual` for one address of each. Default: 4 if the pools have it, otherwise 6.
-        within: Only from this range of the pools. It also decides the family.
-        prefix_length: An aligned block of this length, in place of one address.
-        selector: Only from pools with these labels, such as `zone=a,!gpu`.
-        fallback: Use other pools if the named ones are full.
-        kind: What the address is for, in nested pools.
-        index: The address at this position in the pool, from 0.
-        name: The name for which an address is pre-allocated or kept.
-        sticky: After a release, keep the address for the name or key, at any daemon.
-        cluster_key: The key is the same one at every daemon. Otherwise each daemon has its own keys.
-        durable: The allocation also survives a power cut, and the loss of its daemon.
-        labels: Stored with the allocation.
-        ttl: Seconds after which it is released, unless you ask again. Default: never.
-        wait: Seconds that the daemon may wait for other daemons. Default: 8.
+        key: Your ID for the allocation, such as `web-1`: 1 to 512 bytes of UTF-8.
+        pool: The pool to allocate from, or a list of pools. The first pool with a free address is used.
+        network: The network (address space) to allocate in. Defaults to `default`.
+        family: 4, 6, or `dual` for one address of each family. Defaults to 4 if the pools have IPv4
+            addresses, and to 6 otherwise.
+        within: Allocate only from this part of the pools. The range also determines the family.
+        prefix_length: Allocate an aligned block with this prefix length instead of a single address.
+        selector: Use only pools that match this label selector, such as `zone=a,!gpu`.
+        fallback: Whether to use other pools if the specified pools are full.
+        kind: With nested pools, the purpose of the address, which determines the kinds of pool to use.
+        index: Allocate the address at this zero-based position in the pool.
+        name: The name for which an address is preallocated, or kept by `sticky`.
+        sticky: Whether to keep the address after a release, so that the same name or key gets it again on any
+            daemon.
+        cluster_key: Whether the key is cluster-wide, and so refers to the same allocation on every daemon. By
+            default, keys are local to each daemon.
+        durable: Whether the allocation must also survive a power failure and the loss of its daemon.
+        labels: Labels to store with the allocation.
+        ttl: Seconds until the allocation is released automatically, unless you renew it by repeating the
+            request. By default, it never expires.
+        wait: Seconds that the daemon may wait for other daemons. Defaults to 8.
 
     Raises:
-        ExhaustedError: no address is free.
-        NoSuchPoolError: no pool serves the request.
-        ConflictError: the key has an allocation that does not fit the request.
+        ExhaustedError: no matching address is free.
+        NoSuchPoolError: no pool matches the request.
+        ConflictError: the key already has an allocation that does not match the request.
     """
     source = {"pool" if isinstance(pool, str) else "pools": pool, "selector": selector, "fallback": fallback}
     what = {"family": family, "within": within, "prefix_length": prefix_length, "kind": kind, "index": index}
@@ -161,15 +170,16 @@ def claim(  # noqa: PLR0913 - one keyword for each field of the request
     wait: float | None = None,
 ) -> Call[Allocation]:
     """
-    Allocates exactly this address, this block such as `10.0.0.16/28`, or all of these addresses.
+    Allocates a specific address (a static IP) for a key, and returns the allocation.
 
-    The other arguments are those of `allocate`.
+    `address` is a single address, a block such as `10.0.0.16/28`, or a list of addresses that are all
+    allocated to the key. The other arguments are the same as for `allocate`.
 
     Raises:
-        InUseError: another key has it.
-        NotOwnerError: the daemon that owns it cannot be reached.
-        NotFoundError: it is in no pool.
-        ConflictError: the key has other addresses.
+        InUseError: the address is allocated to another key.
+        NotOwnerError: the daemon that owns the address is unreachable.
+        NotFoundError: the address is not in any pool.
+        ConflictError: the key already has different addresses.
     """
     source = {"pool" if isinstance(pool, str) else "pools": pool, "kind": kind, **_exactly(address)}
     user = {"key": key, "network": network, "name": name, "sticky": sticky, "cluster_key": cluster_key}
@@ -177,6 +187,7 @@ def claim(  # noqa: PLR0913 - one keyword for each field of the request
 
 
 def _exactly(address: object) -> Document:
+    """Converts the `address` argument of `claim` to request fields."""
     if isinstance(address, list | tuple):
         return {"addresses": address}
     if "/" not in str(address):
@@ -191,7 +202,7 @@ def _exactly(address: object) -> Document:
 
 
 def allocation(fields: Document, wait: float | None) -> Call[Allocation]:
-    """The request for an allocation, from the fields of the HTTP API."""
+    """Builds an allocation request from the fields of the HTTP API's request body."""
     # Omit defaults, so that adding a field does not break requests to daemons that would reject it.
     body = {name: value for name, value in fields.items() if value is not None and value is not False}
     return call(allocation_of, "POST", "allocations", body=body, wait=wait)
@@ -201,17 +212,18 @@ def release(
     key: str | Allocation, *, network: str | None = None, node: str | None = None, wait: float | None = None
 ) -> Call[Allocation | None]:
     """
-    Releases the addresses of a key. Returns what it had, or None if it had nothing.
+    Releases the addresses of a key. Returns the released allocation, or None if there was none.
 
     Args:
-        key: An allocation is released at the daemon that has it, and only if its key still has its address.
-            A text is a key of the daemon that you ask, or else a cluster-wide key.
-        network: Default: `default`.
-        node: The daemon that has the key, if that is a text.
-        wait: Seconds that another daemon has to answer. Default: 2.
+        key: An `Allocation` or a key. An `Allocation` is released on whichever daemon holds it, and only if
+            its key still has the same address. A string releases that key on the daemon that you are
+            connected to, or else the cluster-wide key with that name.
+        network: The key's network. Defaults to the allocation's network, or to `default` for a string.
+        node: The daemon that holds the key. It applies only if `key` is a string.
+        wait: Seconds that the daemon waits for another daemon to respond. Defaults to 2.
 
     Raises:
-        IncompleteError: `node`, or the daemon that may have the allocation, did not answer.
+        IncompleteError: `node`, or a daemon that may hold the `Allocation`, did not respond.
     """
     if isinstance(key, Allocation):
         exactly = {"network": network or key.network, "address": key.addresses[0].address}
@@ -244,7 +256,12 @@ def _release_at_holder(allocation: Allocation, network: str, wait: float | None)
 def release_at(
     key: str | Allocation, *, network: str | None = None, node: str | None = None, wait: float | None = None
 ) -> Call[Allocation | None]:
-    """As `release`, of whatever a key has at one daemon: `node`, that of the allocation, or the asked one."""
+    """
+    Releases whatever a key has on one daemon. Returns the released allocation, or None if there was none.
+
+    The daemon is `node` if that is given, otherwise the node of the `Allocation`, and otherwise the daemon
+    that the client is connected to. Unlike `release`, this does not search for a cluster-wide key.
+    """
     if isinstance(key, Allocation):
         network, node, key = network or key.network, node or key.node, key.key
     if not node:
@@ -253,6 +270,7 @@ def release_at(
 
 
 def _released(response: responses.ClusterReleased) -> Allocation | None:
+    """Returns the released allocation, if any. Raises IncompleteError if a member did not respond."""
     if response["unanswered"]:
         raise IncompleteError([*map(silent_member_of, response["unanswered"])])
     return _first_released(response)
@@ -271,19 +289,21 @@ def lookup(
     wait: float | None = None,
 ) -> Call[Lookup]:
     """
-    Finds the allocations of an address, a key or `NAMESPACE/POD`, in the whole cluster.
+    Looks up the allocations of an address, a key or a pod in the whole cluster.
 
     Args:
-        subject: The address, key or pod.
-        network: Default: `default` for an address, and all networks for a key.
-        local: Ask no other daemon. This finds no pods, and keys only in one network.
-        partial: For the case that nothing is found while members do not answer. False: it is an error.
-            True: you read `unanswered` yourself. Default: a RuntimeWarning.
-        wait: Seconds that the other daemons have to answer. Default: 2.
+        subject: An IP address, a key, or a pod as `NAMESPACE/POD`.
+        network: The network to search. Defaults to `default` for an address, and to all networks for a key.
+        local: Whether to query only the daemon that you are connected to. A local lookup cannot find pods,
+            and searches for a key in only one network.
+        partial: What to do if nothing is found but some members did not respond. False raises
+            IncompleteError. True returns the result, and you must check its `unanswered` yourself. By
+            default, the result is returned and a RuntimeWarning is issued.
+        wait: Seconds that the daemon waits for other daemons to respond. Defaults to 2.
 
     Raises:
-        NotFoundError: the address is in no pool.
-        IncompleteError: see `partial`.
+        NotFoundError: the address is not in any pool.
+        IncompleteError: `partial` is False, nothing was found, and some members did not respond.
     """
 
     def read(response: responses.ClusterFinding) -> Lookup:
@@ -301,7 +321,7 @@ def lookup(
     try:
         ip_address(str(subject))
     except ValueError:
-        return here._replace(not_found=Lookup())  # as the cluster answers for a key that has nothing
+        return here._replace(not_found=Lookup())  # like a cluster-wide lookup of an unknown key
     return here
 
 
@@ -314,14 +334,15 @@ def history(
     wait: float | None = None,
 ) -> Call[History]:
     """
-    Finds the present and the ended allocations of an address, a key, `NAMESPACE/NAME` or a container.
+    Returns the current and past allocations of an address, a key, a pod or a container.
 
     Args:
-        subject: It is sought at all daemons, in all networks.
-        at: Only those that existed in this second, or on this day. Without a zone, it is local time.
-        until: Only those that existed at any time from `at` to this one.
-        local: Ask only this daemon.
-        wait: Seconds that the other daemons have to answer. Default: 2.
+        subject: An IP address, a key, `NAMESPACE/NAME` or a container. All networks are searched.
+        at: Return only allocations that existed during this second, or on this day for a `date`. A value
+            without a time zone is in local time.
+        until: Return only allocations that existed at any time between `at` and this time.
+        local: Whether to query only the daemon that you are connected to, instead of the whole cluster.
+        wait: Seconds that the daemon waits for other daemons to respond. Defaults to 2.
     """
     end = until or at
     first, last = at and _moment(at, time.min), end and _moment(end, time.max)
@@ -330,29 +351,34 @@ def history(
 
 
 def _moment(when: date, of_day: time) -> str:
-    """A time as the daemon reads it. A day stands for this local time on it."""
+    """Formats a time in UTC for the API. A plain date is first combined with the local time `of_day`."""
     moment = when if isinstance(when, datetime) else datetime.combine(when, of_day)
     return moment.astimezone(UTC).isoformat()
 
 
 class Listing:
-    """One list of allocations. The runner sends `request`, and passes each entry of the answer to `read`."""
+    """
+    The state of one streamed list of allocations.
+
+    The client sends the call that `request` returns, passes each entry of the response to `read`, and finally
+    calls `end`.
+    """
 
     def __init__(self, query: Document, wait: float | None, *, local: bool, partial: bool) -> None:
         self.is_local = local
-        """Whether `request` needs `OWN_NAME`."""
+        """Whether the client must first get the daemon's name with `OWN_NAME`, and pass it to `request`."""
         self.has_begun = False
-        """Whether an allocation was read, so that the request cannot be repeated."""
+        """Whether an allocation has been yielded. From then on, the request cannot be retried."""
         self._query, self._wait, self._partial = query, wait, partial
         self._unanswered: dict[SilentMember, None] = {}
 
     def request(self, own_name: str = "") -> Call[Document]:
-        """The request. Its result is the whole answer."""
+        """Returns the list request, limited to the daemon `own_name` if given. Its result is not parsed."""
         query = {**self._query, "node": own_name} if own_name else self._query
         return call(dict, "GET", "cluster", "allocations", wait=self._wait, **query)
 
     def read(self, name: str, entry: Any) -> Iterator[Allocation]:
-        """The allocation, if an entry of the list of this name is one."""
+        """Processes an entry of the response's list `name`, and yields it if it is an allocation."""
         if name == "allocations":
             self.has_begun = True
             yield allocation_of(entry)
@@ -360,7 +386,7 @@ class Listing:
             self._unanswered[silent_member_of(entry)] = None
 
     def end(self) -> None:
-        """Raises IncompleteError if the list may lack allocations, and the caller wants all."""
+        """Raises IncompleteError if any member did not respond, unless the caller accepts a partial list."""
         if self._unanswered and not self._partial:
             raise IncompleteError([*self._unanswered])
 
@@ -378,21 +404,26 @@ def allocations(  # noqa: PLR0913 - one keyword for each filter
     wait: float | None = None,
 ) -> Listing:
     """
-    Iterates over the allocations of the whole cluster. They arrive page by page, so any number works.
+    Iterates over the allocations in the whole cluster.
+
+    The results are streamed page by page, so there is no limit on their number.
 
     Args:
-        pool: Only those with an address of this pool.
-        network: Default: all networks; with `within`, `default`.
-        label: Only those with this label, as `NAME=VALUE`.
-        namespace: Only those of this namespace of Kubernetes.
-        within: Only those with an address in this range. Only daemons with addresses there are asked.
-        node: Only those of this daemon.
-        local: Only those of the daemon that you ask.
-        partial: It is no error if members do not answer.
-        wait: Seconds that the other daemons have for each page. Default: 2.
+        pool: List only allocations with an address from this pool.
+        network: List only allocations in this network. Defaults to all networks, or to `default` if you pass
+            `within`.
+        label: List only allocations with this label, written as `NAME=VALUE`.
+        namespace: List only allocations in this Kubernetes namespace.
+        within: List only allocations with an address in this range. Only the daemons that have addresses in
+            the range are queried.
+        node: List only the allocations of the daemon with this name.
+        local: Whether to list only the allocations of the daemon that you are connected to.
+        partial: Whether to accept an incomplete list if some members do not respond.
+        wait: Seconds that the daemon waits for each page from other daemons. Defaults to 2.
 
     Raises:
-        IncompleteError: after the last allocation, if members did not answer.
+        IncompleteError: some members did not respond, and `partial` is False. The error is raised after the
+            last allocation.
     """
     if local and node:
         raise InvalidRequestError(Reason.INVALID.value, "use either `node` or `local`")
@@ -404,12 +435,12 @@ def allocations(  # noqa: PLR0913 - one keyword for each filter
 
 
 def pools() -> Call[list[Pool]]:
-    """All pools, sorted by name."""
+    """Returns all pools, sorted by name."""
     return call(lambda response: [*map(pool_of, response)], "GET", "pools", wait=None)
 
 
 def pool(name: str) -> Call[Pool]:
-    """One pool. Raises NoSuchPoolError if there is none of this name."""
+    """Returns the pool with this name. Raises NoSuchPoolError if it does not exist."""
 
     def read(response: Sequence[responses.Pool]) -> Pool:
         for document in response:
@@ -422,7 +453,12 @@ def pool(name: str) -> Call[Pool]:
 
 
 def usage(*, wait: float | None = None) -> Call[list[PoolUsage]]:
-    """How full each pool is, in each family. The other daemons have `wait` seconds to answer; default: 2."""
+    """
+    Returns the cluster-wide usage of each pool, with one entry for each address family.
+
+    Args:
+        wait: Seconds that the daemon waits for other daemons to respond. Defaults to 2.
+    """
 
     def read(response: responses.ClusterPools) -> list[PoolUsage]:
         return [*map(usage_of, response["pools"])]
@@ -432,17 +468,19 @@ def usage(*, wait: float | None = None) -> Call[list[PoolUsage]]:
 
 def create_pool(name: str, ranges: object, *, wait: float | None = None, **settings: object) -> Call[Pool]:
     """
-    Creates a pool. It is no error if it exists with the same settings.
+    Creates a pool and returns it. This also succeeds if the pool already exists with the same settings.
 
     Args:
-        name: Unique in the cluster.
-        ranges: One range or a list, as strings or `ipaddress` objects. `/26` is a free block of `parent`.
-        wait: Seconds for the decision of the members. Default: 8.
-        settings: Other keys of a pool in the configuration, such as `gateway`, `exclude` or `labels`.
+        name: The name of the pool, which must be unique in the cluster.
+        ranges: An address range or a list of ranges, as strings or `ipaddress` objects. A bare prefix length
+            such as `/26` selects a free block of the pool in the `parent` setting.
+        wait: Seconds to wait for the members to agree on the change. Defaults to 8.
+        settings: Other pool settings, such as `gateway`, `exclude` or `labels`. They have the same names as
+            in the configuration file.
 
     Raises:
-        ConflictError: it exists with other settings.
-        InvalidRequestError: a setting is unknown or wrong.
+        ConflictError: the pool already exists with different settings.
+        InvalidRequestError: a setting is unknown or invalid.
     """
     return call(_changed, "POST", "pools", body={"name": name, "ranges": ranges, **settings}, wait=wait)
 
@@ -451,17 +489,19 @@ def update_pool(
     name: str, *, drain: bool = False, wait: float | None = None, **settings: object
 ) -> Call[Pool]:
     """
-    Changes some settings of a pool, such as `disabled=True`. None returns a setting to its default.
+    Changes some settings of a pool, such as `disabled=True`, and returns the updated pool.
 
     Args:
-        name: Of the pool.
-        drain: Stop giving out the addresses that the pool loses, and wait until they are free.
-        wait: Seconds for that, and for the decision of the members. Default: 8.
-        settings: Keys of a pool. With `ranges`, repeat those that belong to them, such as `gateway`.
+        name: The name of the pool.
+        drain: Whether to stop allocating the addresses that the change removes from the pool, and to wait
+            until they are free.
+        wait: Seconds to wait for the drain, and for the members to agree on the change. Defaults to 8.
+        settings: The settings to change. None resets a setting to its default. If you pass `ranges`, also
+            repeat the settings that belong to the ranges, such as `gateway`.
 
     Raises:
-        NoSuchPoolError: it does not exist.
-        InUseError: it would lose addresses that are in use.
+        NoSuchPoolError: the pool does not exist.
+        InUseError: the change would remove addresses that are in use.
     """
     return call(_changed, "PATCH", "pools", name, body=settings, drain=_switch(drain), wait=wait)
 
@@ -469,22 +509,32 @@ def update_pool(
 def replace_pool(
     name: str, settings: Mapping[str, object], *, drain: bool = False, wait: float | None = None
 ) -> Call[Pool]:
-    """Replaces all settings of a pool. Other arguments and errors are those of `update_pool`."""
+    """
+    Replaces all settings of a pool, and returns the updated pool.
+
+    `settings` has the same form as `Pool.settings`. The other arguments and the errors are the same as for
+    `update_pool`.
+    """
     return call(_changed, "PUT", "pools", name, body=settings, drain=_switch(drain), wait=wait)
 
 
 def delete_pool(name: str, *, drain: bool = False, wait: float | None = None) -> Call[None]:
-    """Deletes a pool, if it exists. Raises InUseError while addresses are in use; see `update_pool`."""
+    """
+    Deletes a pool, if it exists. `drain` and `wait` are the same as for `update_pool`.
+
+    Raises:
+        InUseError: some of the pool's addresses are in use.
+    """
     return call(_nothing, "DELETE", "pools", name, drain=_switch(drain), wait=wait)
 
 
 def create_network(name: str, *, wait: float | None = None) -> Call[None]:
-    """Creates a network, unless it exists. Pools of different networks can have the same addresses."""
+    """Creates a network unless it already exists. Pools in different networks can overlap."""
     return call(_nothing, "POST", "networks", body={"name": name}, wait=wait)
 
 
 def delete_network(name: str, *, wait: float | None = None) -> Call[None]:
-    """Deletes a network, if it exists. Raises InUseError while it has pools."""
+    """Deletes a network, if it exists. Raises InUseError if the network still has pools."""
     return call(_nothing, "DELETE", "networks", name, wait=wait)
 
 

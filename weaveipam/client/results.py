@@ -1,7 +1,8 @@
 """
-The results of `Client` and `AsyncClient`, and how they are read from the daemon's answers.
+The immutable result types of `Client` and `AsyncClient`, and their conversion from API responses.
 
-Unknown fields of later releases are ignored. Fields that the release before lacks have a default.
+For compatibility between releases, unknown fields in a response are ignored, and fields that the previous
+release does not send have a default.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from ipaddress import (
 )
 from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias
 
-if TYPE_CHECKING:  # so that the client starts sooner
+if TYPE_CHECKING:  # not imported at run time, so that the client loads faster
     from weaveipam.client import responses
 
 IPAddress: TypeAlias = IPv4Address | IPv6Address
@@ -32,7 +33,12 @@ IPNetwork: TypeAlias = IPv4Network | IPv6Network
 
 @dataclass(frozen=True, slots=True)
 class AddressRange:
-    """The addresses from `first` to `last`. `address in range` works, and `str` gives a CIDR if it is one."""
+    """
+    An inclusive range of IP addresses, from `first` to `last`.
+
+    It supports the `in` operator. `str` returns a single address or a CIDR if possible, and `FIRST-LAST`
+    otherwise.
+    """
 
     first: IPAddress
     last: IPAddress
@@ -55,7 +61,7 @@ class AddressRange:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Dns:
-    """The settings for the resolver that a pool gives with its addresses."""
+    """The DNS resolver settings that a pool provides with its addresses."""
 
     nameservers: tuple[IPAddress, ...] = ()
     domain: str | None = None
@@ -65,7 +71,7 @@ class Dns:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Route:
-    """A route that a pool gives with its addresses."""
+    """A route that a pool provides with its addresses."""
 
     destination: IPNetwork
     gateway: IPAddress | None = None
@@ -74,12 +80,12 @@ class Route:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Address:
     """
-    One address or block of an allocation, with the settings of its pool.
+    An allocated address or block, with the network settings of its pool.
 
     Attributes:
-        address: The address, or the first one of the block.
-        block: All that was allocated. For one address, this is a /32 or /128.
-        prefix_length: Of the subnet.
+        address: The address, or the first address of the block.
+        block: The allocated block. For a single address, this is a /32 or /128.
+        prefix_length: The prefix length of the subnet that contains the address.
     """
 
     address: IPAddress
@@ -98,12 +104,12 @@ class Address:
 
     @property
     def interface(self) -> IPv4Interface | IPv6Interface:
-        """The address with the length of its subnet, as `ip address add` takes it."""
+        """The address with its subnet's prefix length, in the form that `ip address add` expects."""
         return ip_interface(f"{self.address}/{self.prefix_length}")
 
 
 class _Table(dict[str, Any]):
-    """A `dict` that cannot be changed. Unlike `MappingProxyType`, it works with `hash`, json and pickle."""
+    """An immutable `dict`. Unlike `MappingProxyType`, it works with `hash`, `json` and `pickle`."""
 
     __slots__ = ()
 
@@ -122,14 +128,18 @@ class _Table(dict[str, Any]):
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Allocation:
     """
-    The addresses of a key.
+    The addresses that are allocated to a key.
 
     Attributes:
-        node: The daemon that has it. None: the one that you have asked.
-        name: The name that the addresses stay with.
-        ttl: In seconds. None: for ever.
-        since: When the key got the addresses, by the clock of its host. None: not known.
-        expires_at: When it ends unless it is renewed, by the same clock. None: never.
+        key: The ID of the allocation, chosen by the client.
+        node: The daemon that holds the allocation. None means the daemon that you are connected to.
+        name: The name for which the addresses are preallocated or kept (sticky), if any.
+        durable: Whether the allocation survives a power failure and the loss of its daemon.
+        cluster_key: Whether the key is cluster-wide rather than local to one daemon.
+        ttl: The time to live in seconds, or None if the allocation never expires.
+        since: When the addresses were allocated, by the clock of the daemon's host. None if unknown.
+        expires_at: When the allocation expires unless it is renewed, by the same clock. None if it never
+            expires.
     """
 
     key: str
@@ -148,12 +158,14 @@ class Allocation:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SilentMember:
     """
-    A member that did not answer, and may know more.
+    A member that did not respond, and whose allocations may therefore be missing from a result.
 
     Attributes:
+        incarnation: The number that distinguishes successive identities of a daemon with the same name.
         state: `alive`, `suspect`, `dead` or `left`.
-        earlier: Whether it is an earlier identity of a daemon, which may run.
-        advice: What to do about a dead member, as the end of a sentence; or empty.
+        why: A human-readable reason for the missing response.
+        earlier: Whether the member is an earlier identity of a daemon that may still be running.
+        advice: What to do about a dead member, worded as the end of a sentence. Empty if there is no advice.
     """
 
     name: str
@@ -170,12 +182,13 @@ class SilentMember:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Lookup:
     """
-    An address, a key or a pod, as the members know it.
+    The result of looking up an address, a key or a pod.
 
     Attributes:
-        pool: The pool of the address.
-        owner: The daemon that owns the address. None: no daemon yet.
-        unanswered: If it is empty, `allocations` is complete.
+        allocations: The matching allocations.
+        pool: The pool that contains the address.
+        owner: The daemon that owns the address, or None if it has no owner yet.
+        unanswered: The members that did not respond. If there are none, `allocations` is complete.
     """
 
     allocations: tuple[Allocation, ...] = ()
@@ -187,11 +200,11 @@ class Lookup:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HistoryEntry:
     """
-    An allocation that a daemon has or had.
+    A current or past allocation.
 
     Attributes:
-        until: When it ended, by the clock of its host. None: it has not.
-        ended: Why, such as `released` or `expired`.
+        until: When the allocation ended, by the clock of the daemon's host. None if it still exists.
+        ended: Why the allocation ended, such as `released` or `expired`. None if it still exists.
     """
 
     allocation: Allocation
@@ -202,11 +215,13 @@ class HistoryEntry:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class History:
     """
-    Present and ended allocations, newest first.
+    The result of a history query.
 
     Attributes:
-        more: Whether older entries are left out.
-        known_since: How far back each member that has answered knows, by its name.
+        entries: The current allocations, followed by the past ones, newest first.
+        more: Whether older entries were omitted.
+        known_since: Maps the name of each member that responded to the time at which its history starts.
+        unanswered: The members that did not respond, and whose entries are therefore missing.
     """
 
     entries: tuple[HistoryEntry, ...]
@@ -217,7 +232,7 @@ class History:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """An event of `watch`. After a release, `allocation` is what the key had."""
+    """An event from `watch`. For a `released` event, `allocation` is the allocation that has ended."""
 
     kind: Literal["present", "allocated", "changed", "released"]
     allocation: Allocation
@@ -225,7 +240,15 @@ class Change:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pool:
-    """A pool. `settings` has all keys of its configuration, as `replace_pool` takes them."""
+    """
+    A named set of address ranges.
+
+    Attributes:
+        excluded: Addresses that are never allocated.
+        reserved: Addresses that are allocated only when a request specifies them.
+        disabled: Whether the pool has stopped allocating new addresses.
+        settings: The pool's complete configuration, in the form that `replace_pool` accepts.
+    """
 
     name: str
     network: str
@@ -240,13 +263,16 @@ class Pool:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PoolUsage:
     """
-    The counts of addresses of one pool and family, in the whole cluster.
+    The cluster-wide usage of a pool in one address family.
 
     Attributes:
-        size: How many the cluster can give out.
-        cooling: Released a short time ago.
-        set_apart: Reserved, gateways, or withheld because of a conflict.
-        unreachable: Owned by members that have not answered, or being transferred.
+        size: The number of allocatable addresses.
+        used: The number of allocated addresses.
+        free: The number of addresses that are available to any request.
+        cooling: The number of recently released addresses that are still in their cooldown.
+        set_apart: The number of addresses that are reserved, are gateways, or are withheld because of a
+            conflict.
+        unreachable: The number of addresses whose owner did not respond, or that are being transferred.
     """
 
     name: str
@@ -260,7 +286,7 @@ class PoolUsage:
 
 
 def allocation_of(document: responses.Allocation) -> Allocation:
-    """Reads an *allocation*."""
+    """Converts an allocation in an API response to an `Allocation`."""
     return Allocation(
         key=document["key"],
         addresses=tuple(map(_address_of, document["addresses"])),
@@ -302,7 +328,7 @@ def _dns_of(document: responses.Dns) -> Dns:
     )
 
 
-@lru_cache(maxsize=64)  # long lists have few gateways
+@lru_cache(maxsize=64)  # a long list repeats the same few gateways
 def _gateway_of(text: str | None) -> IPAddress | None:
     return ip_address(text) if text else None
 
@@ -312,7 +338,7 @@ def _time_of(text: str | None) -> datetime | None:
 
 
 def silent_member_of(document: responses.SilentMember) -> SilentMember:
-    """Reads an entry of `unanswered`."""
+    """Converts an entry of a response's `unanswered` list to a `SilentMember`."""
     return SilentMember(
         name=document["name"],
         incarnation=document["incarnation"],
@@ -324,7 +350,7 @@ def silent_member_of(document: responses.SilentMember) -> SilentMember:
 
 
 def lookup_of(document: responses.ClusterFinding) -> Lookup:
-    """Reads a *finding* of the whole cluster."""
+    """Converts the response to a cluster-wide lookup to a `Lookup`."""
     return Lookup(
         allocations=tuple(map(allocation_of, document["found"])),
         pool=document["pool"],
@@ -334,12 +360,12 @@ def lookup_of(document: responses.ClusterFinding) -> Lookup:
 
 
 def local_lookup_of(document: responses.Finding) -> Lookup:
-    """Reads a *finding* of one daemon."""
+    """Converts the response to a local lookup to a `Lookup`."""
     return lookup_of({**document, "found": [*filter(None, [document["allocation"]])], "unanswered": []})
 
 
 def history_of(document: responses.History) -> History:
-    """Reads a *history*."""
+    """Converts the response to a history query to a `History`."""
     entries = (
         HistoryEntry(
             allocation=allocation_of(each["allocation"]), until=_time_of(each["until"]), ended=each["ended"]
@@ -355,7 +381,7 @@ def history_of(document: responses.History) -> History:
 
 
 def pool_of(document: responses.ChangedPool) -> Pool:
-    """Reads a *pool*."""
+    """Converts a pool in an API response to a `Pool`."""
     return Pool(
         name=document["name"],
         network=document["network"],
@@ -369,7 +395,7 @@ def pool_of(document: responses.ChangedPool) -> Pool:
 
 
 def usage_of(document: responses.ClusterPool) -> PoolUsage:
-    """Reads a *cluster pool*."""
+    """Converts a pool's cluster-wide counts in an API response to a `PoolUsage`."""
     return PoolUsage(
         name=document["name"],
         family=document["family"],
@@ -397,7 +423,7 @@ def _frozen(value: Any) -> Any:
 
 
 def plain(value: Any) -> Any:
-    """A value as JSON has it: with lists, dictionaries, and addresses as strings."""
+    """Makes a value JSON-serializable: mappings become dicts, tuples lists, and addresses strings."""
     if isinstance(value, Mapping):
         return {name: plain(item) for name, item in value.items()}
     if isinstance(value, list | tuple):

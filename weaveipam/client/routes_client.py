@@ -1,4 +1,4 @@
-"""The client of `weaveipam routes`: `Client`, with the requests that are not public."""
+"""The blocking client that `weaveipam routes` uses to call the local daemon."""
 
 from __future__ import annotations
 
@@ -9,39 +9,48 @@ from weaveipam.client.operations import release_at
 from weaveipam.client.sync_client import Client, method_of
 from weaveipam.client.sync_transport import Transport, target_of
 
-if TYPE_CHECKING:  # so that the client starts sooner
+if TYPE_CHECKING:  # not imported at run time, so that the client loads faster
     from weaveipam.client import responses
 
 
 class RoutesClient(Client):
-    """It repeats no request, because the loops of the process do."""
+    """
+    A `Client` with the non-public requests that the routes process needs.
+
+    It does not retry requests, because the loops in that process already do.
+    """
 
     def __init__(self, socket: str) -> None:
         super().__init__(socket, retry_for=0)
-        self._transport = Transport(socket)  # its messages name flags
+        self._transport = Transport(socket)  # so that error messages refer to CLI flags
 
-    release = method_of(release_at)  # its keys are at no other daemon
+    release = method_of(release_at)  # this process only has keys on the local daemon
 
     def status(self) -> responses.Status:
-        """The state of the daemon."""
+        """Returns the daemon's status."""
         return cast("responses.Status", self._transport.ask("GET", target_of("status")))
 
     def config(self) -> responses.Configuration:
-        """The daemon's configuration."""
+        """Returns the daemon's effective configuration."""
         return cast("responses.Configuration", self._transport.ask("GET", target_of("config")))
 
     def routes(self, pools: str | None, after: str | None, wait_s: float) -> responses.RoutingView:
-        """The routing view of some pools, or of all. With `after`, it first waits for another version."""
+        """
+        Returns the routing view of the given pools, or of all pools if `pools` is None.
+
+        If `after` is the version of an earlier response, the daemon first waits up to `wait_s` seconds for
+        the view to change.
+        """
         target = target_of("routes", pools=pools, after=after, wait_s=wait_s if after else None)
         return cast("responses.RoutingView", self._transport.ask("GET", target, waits_s=wait_s))
 
     def announcements(self, after: str | None, wait_s: float) -> responses.Announcements:
-        """The nodes that announce the addresses of Services. `after` is as in `routes`."""
+        """Returns which node announces each Service address. `after` and `wait_s` work as in `routes`."""
         target = target_of("announcements", after=after, wait_s=wait_s)
         return cast("responses.Announcements", self._transport.ask("GET", target, waits_s=wait_s))
 
     def report_profile(self, report: Document) -> responses.Announcements:
-        """Tells the daemon which addresses this host can announce, and returns `announcements`."""
+        """Reports which addresses this node can announce, and returns the current announcements."""
         return cast(
             "responses.Announcements", self._transport.ask("POST", target_of("announcements"), report)
         )

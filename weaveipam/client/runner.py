@@ -1,4 +1,4 @@
-"""The common part of `Client` and `AsyncClient`: their arguments, their retries, and their methods."""
+"""The code that `Client` and `AsyncClient` share: argument validation, retries and method metadata."""
 
 from __future__ import annotations
 
@@ -21,8 +21,9 @@ from weaveipam.client.errors import (
 F = TypeVar("F", bound=Callable[..., Any])
 
 RETRY_S = 5.0
-"""Enough for the restart of a daemon."""
+"""The default for `retry_for`, in seconds. It is long enough for a daemon to restart."""
 PAUSE_FIRST_S, PAUSE_MAX_S = 0.05, 1.0
+"""The first and the longest delay between two attempts, in seconds."""
 
 
 def endpoint_of(
@@ -31,7 +32,7 @@ def endpoint_of(
     token: str | None,
     ca_file: str | os.PathLike[str] | None = None,
 ) -> Endpoint:
-    """The endpoint for the arguments of a client. Raises ValueError if they do not fit together."""
+    """Returns the endpoint for a client's arguments. Raises ValueError if they are invalid or conflict."""
     if host is None:
         if token is not None:
             raise ValueError("a token is for a port. Also pass host='HOST:PORT', or leave the token out")
@@ -45,7 +46,7 @@ def endpoint_of(
 
 
 def check_times(timeout: float, retry_for: float) -> None:
-    """Raises ValueError if a client cannot work with these times."""
+    """Raises ValueError if a client's `timeout` or `retry_for` is out of range."""
     if not 0 < timeout < float("inf"):
         raise ValueError(f"timeout must be a number of seconds above 0, not {timeout}")
     if not retry_for >= 0:
@@ -53,17 +54,25 @@ def check_times(timeout: float, retry_for: float) -> None:
 
 
 class Retries:
-    """Decides whether one request is sent again. Create it before the first attempt."""
+    """
+    The retry state of one request, with exponential backoff. Create it before the first attempt.
+
+    Args:
+        retry_s: Seconds for which to retry while the daemon is unreachable, not ready or overloaded.
+        wait_s: The request's `wait`, if it has one. It also limits the retries for a daemon that is not ready
+            or overloaded.
+    """
 
     def __init__(self, retry_s: float, wait_s: float | None) -> None:
         self._retry_s = retry_s
-        # The daemon has waited itself before it says that it is not ready, so this time begins now.
+        # The daemon has already waited by the time it reports that it is not ready, so this deadline counts
+        # from the first attempt. The deadline for an unreachable daemon counts from the first failure.
         self._busy_until = time.monotonic() + (retry_s if wait_s is None else min(retry_s, wait_s))
         self._away_until: float | None = None
         self._pause_s = PAUSE_FIRST_S / 2
 
     def pause_s(self, error: DaemonError) -> float:
-        """How long to wait before the next attempt. Raises the error if there is none."""
+        """Returns the seconds to wait before the next attempt, or raises `error` if there is no retry."""
         now = time.monotonic()
         if isinstance(error, UnreachableError) and not isinstance(error, NoAnswerError | TlsError):
             until = self._away_until = self._away_until or now + self._retry_s
@@ -78,7 +87,12 @@ class Retries:
 
 
 def described(method: F, operation: Callable[..., object], owner: str, result: str = "") -> F:
-    """Gives a method the name, docstring and signature of its operation, for `help` and editors."""
+    """
+    Copies an operation's name, docstring and signature to a method, for `help` and editors.
+
+    `owner` is the name of the method's class. `result` is the return annotation, which defaults to the `T` of
+    the operation's `Call[T]`.
+    """
     signature = inspect.signature(operation)
     own = inspect.Parameter("self", inspect.Parameter.POSITIONAL_OR_KEYWORD)
     result = result or signature.return_annotation.removeprefix("Call[").removesuffix("]")

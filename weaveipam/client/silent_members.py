@@ -1,16 +1,25 @@
-"""Words for the entries of `unanswered` in the answers below `/v1/cluster`, for clients of the API."""
+"""
+Formats messages about silent members.
+
+A silent member is one that did not respond to a cluster-wide query. The responses under `/v1/cluster` list
+these members in `unanswered`.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-if TYPE_CHECKING:  # slow to import, and commands do not need it
+if TYPE_CHECKING:  # slow to import, and CLI commands do not need it
     from weaveipam.client.results import SilentMember
 
 
 def name_of(member: Mapping[str, Any]) -> str:
-    """The name of a member; `NAME#INCARNATION` for an earlier identity, because its daemon may run."""
+    """
+    Returns a member's name for display.
+
+    An earlier identity is shown as `NAME#INCARNATION`, because a daemon with the same name may be running.
+    """
     return f"{member['name']}#{member['incarnation']}" if member.get("earlier") else str(member["name"])
 
 
@@ -21,7 +30,7 @@ def advice_for(unanswered: Sequence[Mapping[str, Any]]) -> str:
 
 
 def advice_about(unanswered: Sequence[SilentMember]) -> str:
-    """As `advice_for`, for members in results."""
+    """Returns the same advice as `advice_for`, but takes `SilentMember` objects instead of raw JSON."""
     return _first(member.advice for member in unanswered)
 
 

@@ -1,4 +1,9 @@
-"""`Client`, which runs the operations on the blocking transport."""
+"""
+The public blocking client.
+
+Its methods are generated from the functions in `operations`, which describe each request without performing
+I/O. This module sends those requests through a `Transport`, and retries them.
+"""
 
 from __future__ import annotations
 
@@ -31,23 +36,30 @@ def _method(
 
 
 def method_of(operation: Callable[P, Call[T]]) -> Callable[Concatenate[Client, P], T]:
-    """The method that runs an operation."""
-    return _method(operation, lambda client, call: client._run(call))  # noqa: SLF001 - it becomes a method
+    """Returns a `Client` method that sends an operation's request and returns its result."""
+    return _method(operation, lambda client, call: client._run(call))  # noqa: SLF001 - this becomes a method of Client
 
 
 class Client:
     """
-    A client of one daemon. Threads can share it. It connects for each request.
+    A blocking client for one weaveipam daemon.
 
-    Each method can raise a `RefusedError` or an `UnreachableError`, and can be repeated safely.
+    The client is thread-safe, and opens a new connection for each request. Every method is safe to retry. A
+    method raises `RefusedError` if the daemon rejects the request, and `UnreachableError` if the daemon does
+    not respond.
 
     Args:
-        socket: The path of the unix socket. Default: `$WEAVEIPAM_SOCKET`, or `/run/weaveipam/api.sock`.
-        host: `HOST:PORT` of a daemon's option `--http`, in place of a socket. For TLS: `https://HOST:PORT`.
-        token: For `host`: one of `weaveipam token create`, or its `http.token`. Default: `$WEAVEIPAM_TOKEN`.
-        ca_file: Use TLS, and trust only the authorities in this PEM file. Default: those of the system.
-        timeout: Seconds for an answer. The `wait` of a request is added.
-        retry_for: For how many seconds a request is repeated while the daemon is away or not ready.
+        socket: The path of the daemon's Unix socket. Defaults to `$WEAVEIPAM_SOCKET`, or else to
+            `/run/weaveipam/api.sock`.
+        host: Connect over TCP instead, to the `HOST:PORT` that the daemon serves with `--http`. For TLS, use
+            `https://HOST:PORT`.
+        token: The API token for `host`, either from `weaveipam token create` or from the daemon's
+            `http.token` file. Defaults to `$WEAVEIPAM_TOKEN`.
+        ca_file: A PEM file with the only CAs to trust. Passing it enables TLS. By default, TLS uses the
+            system's CAs.
+        timeout: Seconds to wait for a response. If a request has a `wait` argument, that time is added.
+        retry_for: Seconds for which to retry a request while the daemon is unreachable, not ready or
+            overloaded. 0 disables retries.
     """
 
     def __init__(
@@ -74,10 +86,15 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Ends all watches. Running and later requests raise RuntimeError. Allocations stay."""
+        """
+        Closes the client and ends its watches. No addresses are released.
+
+        Requests that are in progress, and all later requests, raise RuntimeError.
+        """
         self._transport.close()
 
     def _run(self, call: Call[T]) -> T:
+        """Executes a call and returns its parsed result."""
         try:
             result = call.read(self._answer(call))
         except NotFoundError:
@@ -89,6 +106,7 @@ class Client:
         return self._run(result) if isinstance(result, Call) else result
 
     def _answer(self, call: Call[T]) -> Any:
+        """Sends one request, retrying after temporary errors, and returns the decoded response."""
         retries = Retries(self._retry_s, call.wait_s)
         while True:
             try:
@@ -97,6 +115,7 @@ class Client:
                 time.sleep(retries.pause_s(error))
 
     def _list(self, listing: Listing) -> Generator[Allocation, None, None]:
+        """Streams a listing. The request is retried only until the first allocation has been yielded."""
         call = listing.request(self._run(operations.OWN_NAME) if listing.is_local else "")
         retries = Retries(self._retry_s, call.wait_s)
         while True:
@@ -112,6 +131,7 @@ class Client:
         listing.end()
 
     def _follow(self, following: Watch) -> Generator[Change, None, None]:
+        """Sends the requests of a watch and yields its changes until the client is closed."""
         while not self._transport.is_closed:
             try:
                 changes = self._run(following.next)

@@ -1,7 +1,7 @@
 """
-The blocking transport: below `Client`, and for commands, which print whole answers.
+The blocking HTTP transport. `Client` is built on it, and CLI commands use it to get raw responses.
 
-It needs only the standard library, and loads no types of results, so that commands start quickly.
+It needs only the standard library and does not import the result types, so that commands start quickly.
 """
 
 from __future__ import annotations
@@ -21,22 +21,29 @@ from weaveipam.client.errors import InvalidRequestError, RefusedError
 from weaveipam.core.protocol.refusals import Reason
 
 TIMEOUT_S = 20.0
-"""Seconds for an answer. An allocation waits up to 8 s for addresses, and a host may be busy."""
+"""
+The default response timeout in seconds. An allocation can wait 8 s for addresses, and hosts can be busy.
+"""
 CHUNK_BYTES = 1 << 16
-"""Bytes that are read at a time of a long answer."""
+"""How many bytes of a streamed response are read at a time."""
 CLOSED = "the client is closed. Create a new one"
 LINE_BYTES_MAX = 8190
-"""The daemon reads no longer URL or header."""
+"""The longest URL or header that the daemon accepts."""
 TOO_LONG = f"the URL or a header has over {LINE_BYTES_MAX} bytes. A key can have at most 512 bytes of UTF-8"
 
 _DECODER = json.JSONDecoder()
 _OUTSIDE = re.compile(r"[\s{,]*")
+"""Matches the characters to skip before the name of a list."""
 _IN_LIST = re.compile(r"[\s:\[,]*")
-"""Characters before the name of a list, and before its next entry."""
+"""Matches the characters to skip before the next entry of a list."""
 
 
 class Transport:
-    """Sends requests to an endpoint or unix socket, each once and on its own connection, from any thread."""
+    """
+    Sends HTTP requests to a daemon, given its `Endpoint` or the path of its Unix socket.
+
+    The transport is thread-safe. It opens a new connection for each request, and never retries.
+    """
 
     def __init__(self, endpoint: Endpoint | str, timeout_s: float = TIMEOUT_S) -> None:
         self.endpoint = Endpoint(endpoint) if isinstance(endpoint, str) else endpoint
@@ -45,34 +52,36 @@ class Transport:
         self._sockets: set[socket.socket] = set()
 
     def close(self) -> None:
-        """Ends the requests of all threads. They and later ones raise RuntimeError."""
+        """Aborts the requests of all threads. Those requests, and all later ones, raise RuntimeError."""
         self.is_closed = True
         for connected in self._sockets.copy():
-            with suppress(OSError):  # its request has just ended
-                socket.socket.shutdown(connected, socket.SHUT_RDWR)  # that of TLS would first end encryption
+            with suppress(OSError):  # the request has just finished
+                # Call the base class's method, because `SSLSocket.shutdown` would first turn off encryption.
+                socket.socket.shutdown(connected, socket.SHUT_RDWR)
 
     def ask(self, method: str, target: str, body: object = None, waits_s: float = 0.0) -> Any:
         """
-        Sends a request, and returns the decoded JSON of the answer.
+        Sends a request and returns the decoded JSON response.
 
         Args:
-            method: Such as `GET`.
-            target: Path and query, quoted.
-            body: Sent as JSON, unless it is None.
-            waits_s: How long the daemon may wait before it answers, in addition to the timeout.
+            method: The HTTP method, such as `GET`.
+            target: The URL-encoded path and query.
+            body: The value to send as JSON, or None for no body.
+            waits_s: Seconds that the daemon may wait before it responds. They are added to the timeout.
 
         Raises:
-            RefusedError: the daemon refused the request.
-            UnreachableError: nothing answers, or another program does.
+            RefusedError: the daemon rejected the request.
+            UnreachableError: there was no response, or it did not come from a weaveipam daemon.
         """
         with self._response(method, target, body, waits_s) as response:
             return json.loads(response.read())
 
     def entries(self, target: str, waits_s: float = 0.0) -> Generator[tuple[str, Any], None, None]:
         """
-        The entries of an answer that consists of lists, each with the name of its list.
+        Streams a response whose values are lists, and yields each list's name with each of its entries.
 
-        They are returned while the answer arrives, so it can be larger than the memory. Raises as `ask` does.
+        Entries are yielded as they arrive, so the response does not have to fit in memory. The errors are the
+        same as for `ask`.
         """
         with self._response("GET", target, None, waits_s) as response:
             parser = ListParser()
@@ -80,7 +89,7 @@ class Transport:
                 yield from parser.feed(response.read(CHUNK_BYTES))
 
     def fetch(self, target: str) -> bytes:
-        """Returns the answer to a GET request as it was sent. Raises as `ask` does."""
+        """Sends a GET request and returns the undecoded response body. The errors are as for `ask`."""
         with self._response("GET", target, None, 0.0) as response:
             return response.read()
 
@@ -88,7 +97,7 @@ class Transport:
     def _response(
         self, method: str, target: str, body: object, waits_s: float
     ) -> Iterator[http.client.HTTPResponse]:
-        """Sends a request. Errors while the answer is being read are converted as well."""
+        """Sends a request and yields the response. Errors from reading it are also converted."""
         check_length(target)
         payload = None if body is None else json.dumps(body).encode()
         headers = self.endpoint.headers | ({} if body is None else {"Content-Type": "application/json"})
@@ -118,7 +127,7 @@ class Transport:
         try:
             connection.connect()
             self._sockets.add(connected := connection.sock)
-            self._require_open()  # only now, so that `close` misses no socket
+            self._require_open()  # checked after registering, so that `close` misses no socket
             yield connection
         finally:
             self._sockets.discard(connected)
@@ -130,20 +139,20 @@ class Transport:
 
 
 class ListParser:
-    """Reads a JSON object whose values are lists of objects, piece by piece."""
+    """An incremental parser for a JSON object whose values are lists of objects."""
 
     def __init__(self) -> None:
         self._rest = ""
         self._name = ""
-        """The name of the list that is being read; empty between lists."""
+        """The name of the list that is being parsed. Empty between lists."""
         self.is_done = False
 
     def feed(self, piece: bytes) -> Iterator[tuple[str, Any]]:
         """
-        Yields the entries that the next piece in ASCII completes, each with the name of its list.
+        Parses the next chunk of ASCII JSON, and yields each completed entry with the name of its list.
 
         Raises:
-            ValueError: the piece is empty, so the object ends too early or has another form.
+            ValueError: the chunk is empty, which means that the input was truncated or malformed.
         """
         if not piece:
             raise ValueError("the answer ends too early")
@@ -166,34 +175,39 @@ class ListParser:
 
 
 def path_of(*parts: str) -> str:
-    """Joins parts to a path. Slashes inside a part are quoted."""
+    """Joins segments into a URL path. Each segment is percent-encoded, including any slashes in it."""
     return "".join(f"/{quote(part, safe='', errors='surrogateescape')}" for part in parts)
 
 
 def query_of(**parameters: str | None) -> str:
-    """The query of a URL with its question mark; empty if all values are None."""
+    """Returns a query string with its leading `?`, omitting None values. Empty if nothing remains."""
     given = {name: value for name, value in parameters.items() if value is not None}
     return "?" + urlencode(given, errors="surrogateescape") if given else ""
 
 
 def target_of(*path: str, wait_s: float | None = None, **query: object) -> str:
-    """The path below `/v1`, with the parameters that are not None."""
+    """Returns the request target for a path under `/v1`. Query parameters that are None are omitted."""
     query["wait"] = None if wait_s is None else f"{wait_s:g}"
     texts = {name: str(value) for name, value in query.items() if value is not None}
     return path_of("v1", *path) + query_of(**texts)
 
 
 def check_length(target: str) -> None:
-    """Raises the daemon's refusal of a long URL. The daemon may hang up before such a request is sent."""
+    """
+    Raises InvalidRequestError if the URL is too long for the daemon.
+
+    The client checks this itself, because the daemon may close the connection before it has received the
+    whole request.
+    """
     if len(target) > LINE_BYTES_MAX:
         raise InvalidRequestError(Reason.INVALID.value, TOO_LONG)
 
 
 def refusal_of(status: int, body: bytes) -> RefusedError:
-    """The error for an answer that is no success. Raises ValueError if it has no problem document."""
+    """Converts an error response to an exception. Raises ValueError if it is not a problem document."""
     problem = json.loads(body)
     if not isinstance(problem, dict):
-        raise ValueError(f"HTTP status {status} without a problem document")  # noqa: TRY004 - not the type but the answer is wrong
+        raise ValueError(f"HTTP status {status} without a problem document")  # noqa: TRY004 - invalid data, not a programming error
     return RefusedError.of(problem)
 
 

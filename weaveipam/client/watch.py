@@ -1,4 +1,10 @@
-"""Follows the allocations of one daemon, also through its restarts. It has no I/O."""
+"""
+Watches the allocations of one daemon, even across its restarts. This module performs no I/O.
+
+The daemon keeps a feed of recent changes, in which a *position* marks how far a client has read. A watch
+reads the current position, lists all allocations, applies the changes that happened during the listing, and
+then long-polls for further changes.
+"""
 
 from __future__ import annotations
 
@@ -18,41 +24,51 @@ from weaveipam.client.operations import Call
 from weaveipam.client.results import Allocation, Change, allocation_of
 from weaveipam.core.protocol.refusals import Reason
 
-if TYPE_CHECKING:  # so that the client starts sooner
+if TYPE_CHECKING:  # not imported at run time, so that the client loads faster
     from weaveipam.client import responses
 
 POLL_S = 30.0
-"""How long one request waits at the daemon. A host that has lost its power is noticed a timeout later."""
+"""
+Seconds that each long poll waits at the daemon.
+
+If the daemon's host loses power, the watch notices after this time plus the client's timeout.
+"""
 PAUSE_S = 0.5
-"""Between two attempts while the daemon is away."""
+"""Seconds between attempts while the daemon is unavailable."""
 
 _Copy: TypeAlias = dict[tuple[str, str], Allocation]
-"""By network and key."""
+"""Allocations by network and key."""
 
 
 def changes(after: str | None = None, wait: float | None = None) -> Call[responses.AllocationChanges]:
-    """The changes after a position, and `last`, the next position."""
+    """Returns the request for the changes after a position. The response's `last` is the next position."""
     return operations.call(lambda response: response, "GET", "changes", after=after, wait=wait)
 
 
 class Watch:
     """
-    The runner sends `next` again and again, and yields the changes in its results.
+    The state machine of a watch. The client repeatedly sends the request in `next`, and yields its changes.
 
-    The watch keeps a copy of the allocations. If the daemon no longer knows the position, the watch lists
-    them again, and reports the difference.
+    Parsing a response also sets `next` to the following request. The watch keeps a copy of the allocations,
+    so that if the daemon no longer knows the position, it can list them again and report only the
+    differences.
     """
 
     def __init__(self, pool: str | None, network: str | None) -> None:
         self._pool, self._network = pool, network
         self._node = self._position = ""
         self._told: _Copy | None = None
-        """The state that the caller has got. None: none yet."""
+        """The allocations as they were last reported to the caller. None until the first report."""
         self._listed: _Copy = {}
         self.next = self._begin()
 
     def pause_s(self, error: DaemonError) -> float:
-        """How long to wait before `next` after an error. Raises the error if the watch ends with it."""
+        """
+        Restarts the watch after an error, and returns the seconds to wait before sending `next`.
+
+        Raises the error if it ends the watch. A ConflictError means that the daemon no longer knows the
+        position, and never ends it.
+        """
         is_away = isinstance(error, UnreachableError | NotReadyError | OverloadedError)
         if not isinstance(error, ConflictError) and (not is_away or self._told is None):
             raise error
@@ -60,7 +76,7 @@ class Watch:
         return PAUSE_S if is_away else 0.0
 
     def _begin(self) -> Call[list[Change]]:
-        # The position comes before the list, so that no change is between them.
+        # Get the position before listing, so that no change can be missed between the two requests.
         return _step(changes(), self._read_position)
 
     def _read_position(self, response: responses.AllocationChanges) -> list[Change]:
@@ -70,7 +86,8 @@ class Watch:
 
     def _read_name(self, name: str) -> list[Change]:
         self._node = name
-        # At first the daemon refuses an unknown pool. Later the pool may have been deleted.
+        # The first listing filters by pool, so that the daemon rejects an unknown pool. Later listings must
+        # not, because the pool may have been deleted in the meantime.
         listing = operations.allocations(pool=self._pool if self._told is None else None, node=name)
         self.next = _step(listing.request(), self._read_list)
         return []
@@ -84,7 +101,11 @@ class Watch:
         return []
 
     def _catch_up(self, response: responses.AllocationChanges) -> list[Change]:
-        """Applies the changes during the list. They can be older than the list, so they are not reported."""
+        """
+        Applies the changes that happened during the listing, and then reports the resulting state.
+
+        These changes are not reported individually, because they can be older than the list.
+        """
         self._apply(response, self._listed)
         if response["more"]:
             self.next = _step(changes(self._position, 0.0), self._catch_up)
@@ -93,7 +114,7 @@ class Watch:
         self.next = _step(changes(self._position, POLL_S), self._follow)
         if before is None:
             return [Change("present", allocation) for allocation in self._told.values()]
-        # Releases come first, because other keys may have these addresses now.
+        # Report releases first, because their addresses may now belong to other keys.
         keys = [key for key in before if key not in self._told] + [*self._told]
         return [change for key in keys for change in _difference(before.get(key), self._told.get(key))]
 
@@ -103,6 +124,7 @@ class Watch:
         return found
 
     def _apply(self, response: responses.AllocationChanges, copy: _Copy) -> list[Change]:
+        """Applies a batch of changes to `copy`, advances the position, and returns the events."""
         found: list[Change] = []
         for change in response["changes"]:
             key = change["network"], change["key"]
@@ -114,29 +136,35 @@ class Watch:
         return found
 
     def _selected(self, document: responses.Allocation | None) -> Allocation | None:
+        """Converts an allocation from a response. Returns None if it does not match the watch's filters."""
         if document is None or self._network not in {None, document["network"]}:
             return None
         if self._pool is not None and all(given["pool"] != self._pool for given in document["addresses"]):
             return None
-        # The daemon does not report renewals, so the time would be wrong soon.
+        # The daemon does not report renewals, so `expires_at` would soon be out of date.
         return replace(allocation_of(document), node=self._node, expires_at=None)
 
 
 def watch(*, pool: str | None = None, network: str | None = None) -> Watch:
     """
-    Iterates over the allocations of this daemon as `present`, and then over each change, until you close.
+    Iterates over the changes to the allocations of the daemon that you are connected to.
 
-    Once it has begun, it waits for a daemon that is away. Then it reports the difference to what you know.
-    Renewals are no changes, and `expires_at` is None.
+    The watch first yields each existing allocation as `present`. It then yields `allocated`, `changed` and
+    `released` events until you leave the loop or close the client. Renewals do not count as changes, and
+    `expires_at` is always None.
+
+    If the daemon becomes unavailable after the watch has started, the watch waits for it to return, and then
+    yields what has changed in the meantime.
 
     Args:
-        pool: Only allocations with an address of this pool.
-        network: Only those in this network. Default: all networks.
+        pool: Watch only allocations with an address from this pool.
+        network: Watch only allocations in this network. Defaults to all networks.
     """
     return Watch(pool, network)
 
 
 def _step(call: Call[Any], then: Callable[[Any], list[Change]]) -> Call[list[Change]]:
+    """Returns a call that sends the same request, and passes its result to `then`."""
     return Call(call.method, call.target, lambda response: then(call.read(response)), wait_s=call.wait_s)
 
 

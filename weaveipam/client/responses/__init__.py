@@ -5,11 +5,11 @@ The response types of the HTTP API, shared by the daemon and its clients.
 `$causes`. A daemon of the previous release omits the newest fields, so read those with `get`.
 """
 
-from weaveipam.client.responses.allocations import *  # noqa: F403 - no second list of the names
-from weaveipam.client.responses.cluster import *  # noqa: F403 - no second list of the names
-from weaveipam.client.responses.common import *  # noqa: F403 - no second list of the names
-from weaveipam.client.responses.configuration import *  # noqa: F403 - no second list of the names
-from weaveipam.client.responses.members import *  # noqa: F403 - no second list of the names
-from weaveipam.client.responses.pools import *  # noqa: F403 - no second list of the names
-from weaveipam.client.responses.routing import *  # noqa: F403 - no second list of the names
-from weaveipam.client.responses.state import *  # noqa: F403 - no second list of the names
+from weaveipam.client.responses.allocations import *  # noqa: F403 - avoids repeating every name
+from weaveipam.client.responses.cluster import *  # noqa: F403 - avoids repeating every name
+from weaveipam.client.responses.common import *  # noqa: F403 - avoids repeating every name
+from weaveipam.client.responses.configuration import *  # noqa: F403 - avoids repeating every name
+from weaveipam.client.responses.members import *  # noqa: F403 - avoids repeating every name
+from weaveipam.client.responses.pools import *  # noqa: F403 - avoids repeating every name
+from weaveipam.client.responses.routing import *  # noqa: F403 - avoids repeating every name
+from weaveipam.client.responses.state import *  # noqa: F403 - avoids repeating every name

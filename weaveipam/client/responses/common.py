@@ -4,19 +4,19 @@ from typing import Annotated, Any, NamedTuple, NotRequired, TypeAlias, TypedDict
 
 
 class OneOf(NamedTuple):
-    """The values that the schema allows."""
+    """An annotation that lists a type's allowed values in the OpenAPI schema."""
 
     values: tuple[str | int, ...]
 
 
 class Format(NamedTuple):
-    """The format of a string in the schema."""
+    """An annotation that sets the `format` of a string in the OpenAPI schema."""
 
     name: str
 
 
 class Named(NamedTuple):
-    """The name of a schema that has another source, such as the table of the settings of pools."""
+    """An annotation that refers to an OpenAPI schema from another source, such as the pool settings table."""
 
     name: str
 

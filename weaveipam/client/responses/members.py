@@ -31,7 +31,7 @@ class Member(Identity):
     closed: bool
     """Whether the member's removal is decided, but is waiting for other members."""
     interface_addresses: list[str]
-    """Its node's own addresses. Empty unless Services are turned on."""
+    """The IP addresses of the member's node. Empty unless Services are enabled."""
 
 
 class RollCall(TypedDict):

@@ -61,7 +61,7 @@ class Pool(ChangedPool):
     spare: int
     """With `per_node`, the number of addresses outside the node's own block."""
     blocks: dict[str, list[str]] | None
-    """The blocks of each node, by its name."""
+    """The blocks of each node, by node name."""
 
 
 class PoolChanged(TypedDict):

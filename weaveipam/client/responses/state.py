@@ -63,7 +63,7 @@ class Run(Place):
 
 
 class Problem(TypedDict):
-    """Something that needs attention."""
+    """A problem that needs the operator's attention."""
 
     kind: str
     """
@@ -71,10 +71,10 @@ class Problem(TypedDict):
     `decisions-split`, `foreign-cluster`, `pod-gone`, `pod-unallocated`, `in-use-twice`, `foreign`,
     `foreign-unadopted`, `name-lost`, `allocation-lost`, `records-may-be-lost`, `store-cut`, `store-damaged`,
     `unreplicated`, `restore-unfinished`, `previous-allocations`, `no-quorum`, `requests-refused`,
-    `object-unserved`, or a finding about the network, Kubernetes or NetBox. Later releases can have more.
+    `object-unserved`, or a finding about the network, Kubernetes or NetBox. Later releases may add kinds.
     """
     detail: str
-    """A sentence with the problem and its remedy."""
+    """A human-readable description of the problem and its fix."""
 
 
 class Holder(TypedDict):

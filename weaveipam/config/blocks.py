@@ -1,4 +1,4 @@
-"""Reads how a pool is divided into blocks: `per_node`, `pod_cidr` and `block_size`."""
+"""Parses the pool settings that divide a pool into blocks: `per_node`, `pod_cidr` and `block_size`."""
 
 from __future__ import annotations
 
@@ -10,17 +10,19 @@ from weaveipam.core.protocol.requests.allocation import first_of_link
 from weaveipam.core.protocol.values import BlockSize, NodeBlock, PoolRange
 
 POD_CIDR_LENGTHS = {Family.V4: 24, Family.V6: 64}
-"""The prefix lengths of `podCIDRs`, unless Kubernetes is configured otherwise."""
+"""Kubernetes' default prefix lengths for a Node's `podCIDRs`."""
 
 
 def read_per_node(table: Table, ranges: Sequence[PoolRange]) -> tuple[NodeBlock, ...]:
     """
-    Reads `per_node`, a list with one prefix length for each family of the pool's ranges.
+    Parses `per_node`, which lists one prefix length for each address family in the pool.
+
+    If `pod_cidr` is set, `per_node` defaults to the prefix lengths that Kubernetes uses.
 
     Args:
-        table: The pool's table, which also collects the problems. With `pod_cidr`, the default is the one of
-            Kubernetes.
-        ranges: The pool's ranges.  If they have a gateway, each block has one too: its first usable address.
+        table: The pool's table, which also collects any problems.
+        ranges: The pool's ranges. If they have a gateway, each block gets its own gateway, which is the
+            block's first usable address.
     """
     by_family = _lengths(table, "per_node", ranges)
     if table.get("pod_cidr") is True and not table.get("per_node"):
@@ -38,7 +40,7 @@ def read_per_node(table: Table, ranges: Sequence[PoolRange]) -> tuple[NodeBlock,
 
 
 def read_block_size(table: Table, ranges: Sequence[PoolRange]) -> tuple[BlockSize, ...]:
-    """Reads `block_size`, a list like `per_node`."""
+    """Parses `block_size`, which lists one prefix length for each address family in the pool."""
     by_family = _lengths(table, "block_size", ranges)
     if by_family:
         for part in ranges:
@@ -51,12 +53,12 @@ def read_block_size(table: Table, ranges: Sequence[PoolRange]) -> tuple[BlockSiz
 
 
 def _lengths(table: Table, key: str, ranges: Sequence[PoolRange]) -> dict[Family, int]:
-    """One prefix length for each family of the ranges; empty if the key is absent or wrong."""
+    """Returns the prefix length that `key` sets for each family. Empty if the key is absent or invalid."""
     lengths = table.parsed(key, _length)
     if not lengths or not ranges:
         return {}
     families = sorted({part.family for part in ranges})
-    by_family = dict(zip(families, sorted(lengths), strict=False))  # IPv6 prefixes are the longer ones
+    by_family = dict(zip(families, sorted(lengths), strict=False))  # the longer prefix is for IPv6
     if len(lengths) == len(families) and all(length <= family.bits for family, length in by_family.items()):
         return by_family
     names = " and ".join(f"IPv{int(version)}" for version in families)
@@ -73,6 +75,7 @@ def _length(text: str) -> int:
 
 
 def _check_size(table: Table, key: str, part: PoolRange, length: int) -> None:
+    """Records a problem unless the range contains at least one aligned block with this prefix length."""
     size = 1 << (part.family.bits - length)
     text = format_range(part.family, part.range)
     if -(-part.range.start // size) * size + size > part.range.stop:
@@ -80,6 +83,7 @@ def _check_size(table: Table, key: str, part: PoolRange, length: int) -> None:
 
 
 def _check_gateway(table: Table, part: PoolRange) -> None:
+    """Records a problem if the range has a gateway other than the first usable address of its subnet."""
     first = first_of_link(part.family, part.range.start, part.prefix_length)
     if part.gateway not in (None, first):
         gateway = format_address(part.family, part.gateway)

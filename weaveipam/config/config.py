@@ -1,7 +1,8 @@
 """
-The whole configuration as one immutable value.
+The daemon's configuration: declares its options, and loads them into an immutable `Config`.
 
-All errors are found and listed at once, each with the flag, variable or key that caused it.
+Loading does not stop at the first error. All errors are reported together, each with the flag, environment
+variable or file setting that caused it.
 """
 
 from __future__ import annotations
@@ -45,15 +46,15 @@ from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.errors import ConfigError
 
 SOCKET_PATH_BYTES_MAX = 107
-"""Most bytes of the path of a unix socket (unix(7): 108, less the final zero)."""
-WILDCARDS = ("0.0.0.0", "::")  # noqa: S104 - named, not bound
-"""Hosts that stand for every address of this host, so peers cannot send to them."""
+"""The longest path of a Unix socket: the 108 bytes in unix(7), minus the terminating NUL."""
+WILDCARDS = ("0.0.0.0", "::")  # noqa: S104 - only a constant; nothing binds here
+"""The wildcard addresses. A daemon can bind to them, but peers cannot send to them."""
 HOST_LABEL = "kubernetes.io/hostname"
-"""The label with which Kubernetes identifies a node. Pools can select nodes by it."""
+"""The Kubernetes label that holds a node's name. Pools can use it to select nodes."""
 FIRST_WAIT = "asking the API server whether there is a cluster"
-"""The first reason for which a daemon on Kubernetes is not ready."""
+"""The initial reason that a daemon on Kubernetes reports for not being ready."""
 NODE_ADDRESS = "NODE_ADDRESS"
-"""The variable in which a manifest passes the node's address to a pod."""
+"""The environment variable through which the manifests pass the node's IP address to the pod."""
 HISTORY_DAYS, HISTORY_MB = 30.0, 64.0
 
 _NAME_CHARACTERS_MAX = 253
@@ -66,7 +67,7 @@ def parse_endpoint(text: str, port_min: int = 1) -> Endpoint:
     Parses `HOST:PORT` or `[IPv6]:PORT`.
 
     Raises:
-        ValueError: the text has another format. The message says what is missing.
+        ValueError: the text is malformed. The message explains what was expected.
     """
     match = re.fullmatch(r"\[([0-9A-Fa-f:.]+)\]:(\d+)|([^\s:\[\]]+):(\d+)", text.strip(), re.ASCII)
     if match is None:
@@ -120,7 +121,7 @@ def _history_limit(value: float) -> float:
 
 
 def _ip_version(host: str) -> int | None:
-    """4 or 6, or None for a name."""
+    """Returns the IP version of a host (4 or 6), or None if it is a host name."""
     try:
         return ipaddress.ip_address(host).version
     except ValueError:
@@ -160,28 +161,28 @@ def _socket_path(text: str) -> Path:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
-    """All settings of a daemon, in the order of the reference."""
+    """The daemon's complete configuration. The options are in the same order as in the reference manual."""
 
     name: str = option(
         "", _node_name, "NAME", "The daemon's name, unique in the cluster. Default: the hostname."
     )
     data_dir: Path = option(Path("/var/lib/weaveipam"), _path, "DIR", "Data directory. Default: {}.")
     socket: Path = option(Path(DEFAULT_SOCKET), _socket_path)
-    """The socket of the API. The CNI socket is beside it. All commands have its flag."""
+    """The API socket. The CNI socket is in the same directory. `--socket` is a flag of every command."""
     bind: Endpoint = option(
         Endpoint(WILDCARDS[0], 6783),
         _bind,
         "HOST:PORT",
         "Listen address for gossip (UDP and TCP). Default: {}.",
     )
-    """With port 0, any free port is used."""
+    """Port 0 selects any free port."""
     advertise: Endpoint | None = option(
         None,
         _reachable,
         "HOST:PORT",
         "The address at which peers reach this daemon. Default: derived from --bind.",
     )
-    """None: the daemon derives it from `bind` and the host's addresses."""
+    """If this is None, the daemon derives the address from `bind` and the host's addresses."""
     join: tuple[Endpoint, ...] = option(
         (),
         tuple,
@@ -198,7 +199,7 @@ class Config:
     kubernetes: bool = switch(
         "Discover peers and bootstrap the cluster through the Kubernetes API server. Default: off."
     )
-    """Whether the daemon runs in a pod of Kubernetes, and may ask the API server."""
+    """Whether the daemon runs in a Kubernetes pod, and may contact the API server."""
     pools: tuple[Pool, ...] = option(
         (),
         tuple,
@@ -207,11 +208,11 @@ class Config:
         kind="pools",
         key="pool",
     )
-    """Sorted by name."""
+    """The configured pools, sorted by name."""
     labels: tuple[tuple[str, str], ...] = option(
         (), tuple, "KEY=VALUE", "A node label for pool selectors. Can be repeated.", key="label"
     )
-    """Sorted, with the node's name as one of them."""
+    """The node's labels, sorted. They include `HOST_LABEL`, which defaults to the daemon's name."""
     preset: str = choice("lan", ("lan", "wan", "test"), "Gossip timing profile. Default: {}.")
     sync_wait: float | None = option(
         None,
@@ -254,7 +255,7 @@ class Config:
     history_mb: float = option(
         HISTORY_MB, _history_limit, "MB", "Maximum disk space for allocation history. Default: {:g}."
     )
-    """If one of these limits is zero, there is no history."""
+    """History is disabled if either `history_days` or `history_mb` is zero."""
     log_allocations: bool = switch("Log every allocation and release. Default: off.")
     log_format: str = choice(
         "json", LOG_FORMATS, "Log format. Default: console on a terminal, otherwise json."
@@ -262,19 +263,23 @@ class Config:
     log_level: str = choice("info", LOG_LEVELS, "Log level. Default: {}.")
     uvloop: bool = switch("Use the faster uvloop event loop. Default: on, if it is installed.", default=True)
     options: Mapping[str, OptionValue] = field(default_factory=dict, compare=False, repr=False)
-    """Each option as it was set, with its source."""
+    """The unparsed value and the source of each option, by key."""
     warnings: tuple[str, ...] = field(default=(), compare=False)
-    """Settings that are valid, but probably a mistake, as sentences."""
+    """Messages about settings that are valid, but are probably a mistake."""
     pool_problems: tuple[str, ...] = field(default=(), compare=False)
-    """Why the configured pools are left out. Only a daemon with a stored cluster may run without them."""
+    """
+    The errors that caused the configured pools to be ignored.
+
+    If there are any, the daemon may run only if its store already contains a cluster.
+    """
 
     @property
     def cni_socket(self) -> Path:
-        """The socket for CNI calls."""
+        """The path of the socket for CNI calls."""
         return self.socket.with_name(CNI_SOCKET_NAME)
 
     def settings(self, endpoint: Endpoint) -> NodeSettings:
-        """The settings of the node. `endpoint` is where peers reach the daemon."""
+        """Returns the settings for the core's `Node`. `endpoint` is where peers can reach the daemon."""
         allocation = AllocationSettings.preset(self.preset)
         allocation = replace(allocation, node_labels=self.labels)
         if self.sync_wait is not None:
@@ -308,19 +313,20 @@ def load(
     at_start: bool = False,
 ) -> Config:
     """
-    Reads flags, environment and file, and checks them together.
+    Loads and validates the configuration from flags, environment variables and a file.
 
     Args:
-        flags: Values by option key. None and empty tuples mean that the flag is absent.
-        environ: The whole environment.
-        file: In the format of `file_formats.read_table`. None: there is no file.
-        host_name: The default of `name`.
-        on_terminal: Whether logs go to a terminal.
-        check: Returns further problems, a sentence each.
-        at_start: Whether a daemon starts with it. On Kubernetes, wrong pools then become `pool_problems`.
+        flags: The flag values by option key. None or an empty tuple means that the flag was not given.
+        environ: The process's environment.
+        file: A TOML, JSON or YAML configuration file, or None if there is none.
+        host_name: The default for the `name` option.
+        on_terminal: Whether the log goes to a terminal, which changes the default log format.
+        check: Performs additional validation, and returns one message for each problem.
+        at_start: Whether a daemon is starting with this configuration. If so, invalid pools are not fatal on
+            Kubernetes, and are reported in `Config.pool_problems` instead.
 
     Raises:
-        ConfigError: one line for each problem.
+        ConfigError: the configuration is invalid. The message has one line for each problem.
     """
     problems: list[str] = []
     checks = {section.name: section.problems for section in (ROUTES, NETBOX)}
@@ -331,7 +337,7 @@ def load(
     bind = options["bind"].value
     if is_ipv6 and bind is None:
         options["bind"] = OptionValue(f"${NODE_ADDRESS}", "[::]:6783")
-    elif isinstance(bind, str) and re.fullmatch(r":[0-9]+", bind):  # the default address, with another port
+    elif isinstance(bind, str) and re.fullmatch(r":[0-9]+", bind):  # only a port: keep the default address
         options["bind"] = options["bind"]._replace(value=("[::]" if is_ipv6 else WILDCARDS[0]) + bind)
     config = _Reader(options, problems).config()
     if on_terminal and options["log_format"].value is None:
@@ -350,10 +356,13 @@ def load(
 
 def pools_in(text: str, where: str) -> tuple[Pool, ...]:
     """
-    The pools in the text of a configuration file, sorted by name.
+    Parses the text of a configuration file, and returns its pools sorted by name.
+
+    `where` identifies the file in error messages.
 
     Raises:
-        ConfigError: one line for each problem. An unknown option is one, as it may be a misspelled `pool`.
+        ConfigError: the file is invalid. The message has one line for each problem. Unknown options count as
+            problems, because they may be misspellings of `pool`.
     """
     try:
         table = read_table(text.encode())
@@ -370,20 +379,20 @@ def pools_in(text: str, where: str) -> tuple[Pool, ...]:
 
 
 def same_host(host: str, other: str) -> bool:
-    """Whether two host names are equal apart from their domain and letter case."""
+    """Returns whether two host names are equal, ignoring their domains and letter case."""
     first, second = (name.lower().split(".")[0] for name in (host, other))
     return first == second
 
 
 class _Reader:
-    """Converts texts to values. An invalid text is added to the problems, and replaced by the default."""
+    """Parses raw option values. It records each invalid value in `problems`, and uses the default instead."""
 
     def __init__(self, options: Mapping[str, OptionValue], problems: list[str]) -> None:
         self._options = options
         self._problems = problems
 
     def config(self) -> Config:
-        """The configuration. Do not use it if there are problems."""
+        """Builds the configuration, which must not be used if any problems were recorded."""
         name, bind, join = self._value("name"), self._value("bind"), self._join()
         advertise, http = self._value("advertise"), self._value("http")
         self._check_http(bind, http)
@@ -402,7 +411,7 @@ class _Reader:
         return self._parsed(key).get(OPTIONS[key].field, OPTIONS[key].default)
 
     def _parsed(self, key: str) -> dict[str, Any]:
-        """The option's field with its value. Empty if it is unset or invalid."""
+        """Returns `{field: value}` for one option, or an empty dict if the option is unset or invalid."""
         return parsed([(self._options[key].where, key, self._options[key].value)], self._problems, OPTIONS)
 
     def _join(self) -> tuple[Endpoint, ...]:
@@ -416,14 +425,14 @@ class _Reader:
         return tuple(dict.fromkeys(endpoints))
 
     def _pools(self, problems: list[str]) -> tuple[Pool, ...]:
-        """The valid pools. The empty list `problems` also gets their problems."""
+        """Returns the valid pools. Their errors are also added to `problems`, which must be empty."""
         option = self._options["pool"]
         pools = parse_pools(option.where, option.value or [], problems)
         self._problems += problems
         return pools
 
     def _labels(self, name: str) -> tuple[tuple[str, str], ...]:
-        """The labels of this node. Its name is always one of them."""
+        """Returns the node's labels, which include `HOST_LABEL` if the name is a valid label value."""
         option = self._options["label"]
         labels = {} if value_problem(name) else {HOST_LABEL: name}
         for text in option.value or ():
@@ -435,14 +444,18 @@ class _Reader:
         return tuple(sorted(labels.items()))
 
     def _init(self, name: str, join: tuple[Endpoint, ...]) -> Init:
-        """The daemons that form the cluster, from `init`, or from whether there are peers to join."""
+        """
+        Returns how to bootstrap the cluster.
+
+        If `init` is not set, the daemon forms a cluster on its own, unless it can find peers to join.
+        """
         finds_others = bool(join) or self._value("kubernetes")
         if self._options["init"].value is None:
             return NOT_TO_FORM if finds_others else Init((name,))
         init: Init | None = self._parsed("init").get("init")
         alone = init is not None and not join and [same_host(seed, name) for seed in init.seeds] == [True]
         if alone and self._options["name"].source == "default":
-            return Init((name,))  # the host's name has got or lost its domain since
+            return Init((name,))  # the host name may have gained or lost its domain
         if init is not None and init not in {Init((name,)), Init(consensus=1)} and not finds_others:
             others = " or ".join(seed for seed in init.seeds if seed != name) or "a member of the cluster"
             if init.consensus:
@@ -451,7 +464,12 @@ class _Reader:
         return init or NOT_TO_FORM
 
     def _check_families(self, bind: Endpoint, advertise: Endpoint | None, join: tuple[Endpoint, ...]) -> None:
-        """A socket of one family cannot send to addresses of the other. A name may have addresses of both."""
+        """
+        Checks that `advertise` and `join` are usable with the address family of `bind`.
+
+        A socket cannot send to addresses of the other family. Host names are accepted, because they may
+        resolve to either family.
+        """
         family = _ip_version(bind.host)
         for key, endpoints in (("advertise", () if advertise is None else (advertise,)), ("join", join)):
             versions = {_ip_version(endpoint.host) for endpoint in endpoints}

@@ -1,4 +1,9 @@
-"""Reads a configuration file in TOML, JSON or YAML, as its content shows. Also reads the JSON in requests."""
+"""
+Parses configuration files and JSON request bodies.
+
+A configuration file can be TOML, JSON or YAML. The format is detected from the content, not from the file
+name.
+"""
 
 from __future__ import annotations
 
@@ -13,19 +18,19 @@ from weaveipam.core.protocol.text import decode_utf8
 from weaveipam.errors import RequestError
 
 _YAML_START = re.compile(r"""(?:---(?:\s|$)|%YAML|-\s|(?:[\w.-]+|"[^"]*"|'[^']*')\s*:(?:\s|$))""")
-"""The beginnings of YAML documents that no TOML document has."""
+"""Matches the ways in which a YAML document can start, but a TOML document cannot."""
 _JSON_START = re.compile(r"""\{|\[\s*(?:\{|$)""")
 
 
 def read_table(content: bytes) -> dict[str, Any]:
     """
-    The table in a file. A file without settings gives an empty one.
+    Parses a configuration file, and returns its top-level table. An empty file gives an empty table.
 
-    All formats have the same keys.
+    The keys are the same in all formats.
 
     Raises:
-        ValueError: the text has none of these formats, or is not UTF-8. The message says where, and what was
-            expected.
+        ValueError: the content is not UTF-8, or is not valid TOML, JSON or YAML. The message gives the
+            location, and says what was expected.
     """
     text = decode_utf8(content)
     start = next(_statements(text), "")
@@ -43,22 +48,23 @@ def read_table(content: bytes) -> dict[str, Any]:
         raise ValueError(f"not valid {name}: nested too deeply") from None
     if not isinstance(table, dict):
         found = "a list" if isinstance(table, list) else table
-        raise ValueError(f"expected keys and values, not {found}")  # noqa: TRY004 - the message is about a value
+        raise ValueError(f"expected keys and values, not {found}")  # noqa: TRY004 - invalid input, not a programming error
     return table
 
 
 def _statements(text: str) -> Iterator[str]:
-    """Lines without comments, empty lines and surrounding blanks."""
+    """Returns the stripped lines of the text, skipping comments and blank lines."""
     lines = (line.strip() for line in text.split("\n"))
     return (line for line in lines if line and not line.startswith(("#", "//")))
 
 
 def parse_body(body: bytes) -> dict[str, Any]:
     """
-    Decodes the JSON object in a request.
+    Decodes a request body, which must be a JSON object.
 
     Raises:
-        RequestError: not UTF-8, not an object, NaN or infinity, a repeated field, or nested too deeply.
+        RequestError: the body is not UTF-8, is not a JSON object, contains NaN, infinity or a duplicate
+            field, or is nested too deeply.
     """
     try:
         document = json.loads(body.decode(), object_pairs_hook=no_doubles, parse_constant=_no_constants)
@@ -76,7 +82,7 @@ def _no_constants(name: str) -> object:
 
 
 def no_doubles(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Creates a JSON object. Raises ValueError if a key appears twice."""
+    """Builds a JSON object as an `object_pairs_hook`. Raises ValueError for a duplicate key."""
     table: dict[str, Any] = {}
     for key, value in pairs:
         if key in table:

@@ -1,10 +1,13 @@
 """
-The gateways of a pool's addresses.
+Determines the gateway of each range in a pool, and converts the gateways back to settings.
 
-A gateway that the configuration names is excluded from allocation.  The default is the first usable address
-of a link, if one of the link's ranges is a CIDR that sets addresses aside.  This address is reserved, so that
-the gateway can claim it.
-An existing pool gets no gateway from a table without gateways.
+A *link* is the subnet that a range lies in, and several ranges can share one. There are two kinds of gateway:
+
+- An *explicit* gateway is specified in the configuration, and is excluded from allocation.
+- The *default* gateway is the first usable address of a link. A link has one if any of its ranges is a CIDR
+  with `set_aside` enabled. The address is reserved rather than excluded, so that the gateway can claim it.
+
+When an existing pool is changed, settings that specify no gateway never add one to a pool that had none.
 """
 
 from __future__ import annotations
@@ -19,15 +22,15 @@ from weaveipam.config.tables import Table
 from weaveipam.core.protocol.values import NAMES, Pool, PoolRange, is_default
 
 NO_GATEWAY = "none"
-"""Value of a table for no gateway. JSON may also use null."""
+"""The value of the `gateway` setting that disables the gateway. In JSON, null has the same meaning."""
 
 Address: TypeAlias = tuple[Family, int]
 _Link: TypeAlias = tuple[Family, int, int]
-"""Family, prefix length and first address of a link."""
+"""Identifies a link by its address family, prefix length and first address."""
 
 
 def gateways_in(table: Table) -> tuple[Address, ...] | None:
-    """The gateways in a table: empty for no gateway, None if the table does not mention any."""
+    """Returns the gateways that a table specifies: empty for no gateway, or None if the key is absent."""
     if "gateway" not in table:
         return None
     if table.get("gateway") in (None, NO_GATEWAY, [NO_GATEWAY], []):
@@ -39,14 +42,14 @@ def set_gateways(
     table: Table, drafts: Sequence[Draft], *, subnets: bool, current: Pool | None, kept: Collection[Address]
 ) -> None:
     """
-    Sets the gateway of each range that has none of its own: that of the pool's table, or the default.
+    Assigns the pool's explicit gateway, or else the default gateway, to each range without its own.
 
     Args:
-        table: The pool's table, which also collects the problems.
-        drafts: All ranges of the pool, sorted.
+        table: The pool's table, which also collects any problems.
+        drafts: All ranges of the pool, sorted. They are modified in place.
         subnets: Whether the pool's CIDRs are subnets, which have a gateway by default.
-        current: The present pool; None for a new one.
-        kept: Addresses that the pool keeps for names, which cannot be the default gateway of a new pool.
+        current: The existing pool, or None if the pool is new.
+        kept: The preallocated addresses, which cannot become the default gateway of a new pool.
     """
     named = gateways_in(table)
     if named is not None:
@@ -75,7 +78,7 @@ def set_gateways(
 
 
 def _name(table: Table, gateways: Sequence[Address], drafts: Sequence[Draft]) -> None:
-    """Assigns the pool's gateways to ranges on their links, and to those without a configured link."""
+    """Assigns each pool-level gateway to the ranges on its link, and to ranges with no configured link."""
     named, used = sorted(gateways), set[Address]()
     for draft in drafts:
         link = Range(0, draft.family.size) if _is_open(draft) else draft.link
@@ -92,7 +95,7 @@ def _name(table: Table, gateways: Sequence[Address], drafts: Sequence[Draft]) ->
 
 
 def _gateway_of(link: _Link, members: Sequence[Draft], *, subnets: bool) -> tuple[int | None, bool]:
-    """The gateway of a link's ranges without their own, and whether the configuration names it."""
+    """Returns the gateway for a link's ranges that lack their own, and whether it is explicit."""
     for member in members:
         if member.gateway is not None:
             return member.gateway, True
@@ -100,7 +103,7 @@ def _gateway_of(link: _Link, members: Sequence[Draft], *, subnets: bool) -> tupl
 
 
 def _has_default(members: Iterable[Draft], *, subnets: bool) -> bool:
-    """Whether the ranges of a link get a gateway in a new pool if their tables name none."""
+    """Returns whether a link with these ranges would get a default gateway in a new pool."""
     return subnets and any(
         member.is_cidr and member.aside and _is_subnet(member.family, member.range, member.length)
         for member in members
@@ -108,17 +111,17 @@ def _has_default(members: Iterable[Draft], *, subnets: bool) -> bool:
 
 
 def _is_subnet(family: Family, cidr: Range, length: int) -> bool:
-    """Whether a CIDR is on a link with room for a gateway. A CIDR with addresses for names is not."""
+    """Returns whether a CIDR's link has room for a gateway. CIDRs of name addresses never get one."""
     return cidr.size > 1 and has_edges(family, length) and not (family is Family.V6 and NAMES.covers(cidr))
 
 
 def _is_open(draft: Draft) -> bool:
-    """Whether the link of a range is not configured."""
+    """Returns whether a range has no configured link, so that its gateway can be any address."""
     return draft.length == draft.family.bits
 
 
 def _by_link(drafts: Iterable[Draft]) -> dict[_Link, list[Draft]]:
-    """The ranges of each link. Ranges without a configured link are left out."""
+    """Groups the ranges by link, omitting those that have no configured link."""
     links: dict[_Link, list[Draft]] = {}
     for draft in drafts:
         if not _is_open(draft):
@@ -127,7 +130,7 @@ def _by_link(drafts: Iterable[Draft]) -> dict[_Link, list[Draft]]:
 
 
 class _Existing:
-    """The gateways of the present pool, if there is one."""
+    """The gateways that a pool had before the change. There are none if the pool is new."""
 
     def __init__(self, pool: Pool | None, *, subnets: bool) -> None:
         self._subnets = subnets
@@ -137,14 +140,16 @@ class _Existing:
         self._default_gateways = {(part.family, part.gateway) for part in self._defaults}
 
     def is_default(self, family: Family, gateway: int | None) -> bool:
-        """Whether an address is a default gateway."""
+        """Returns whether the address is a default gateway of the existing pool."""
         return (family, gateway) in self._default_gateways
 
     def stays_default(self, members: Sequence[Draft], gateway: int) -> bool:
         """
-        Whether a named gateway of a link stays the default one.
+        Returns whether an explicitly specified gateway should remain the link's default gateway.
 
-        If a new pool would not get it, before or after the change, a table must name it to describe the pool.
+        If the link would not get this gateway by default, before or after the change, then a table that
+        describes the pool has to specify it. Specifying it must therefore not turn it into an explicit
+        gateway.
         """
         if not self.is_default(members[0].family, gateway):
             return False
@@ -153,17 +158,22 @@ class _Existing:
         return not (was_silent and _has_default(members, subnets=self._subnets))
 
     def keeps(self, members: Sequence[Draft], first: int) -> bool:
-        """Whether the first address of a link stays its default gateway, though a new pool gets none."""
+        """Returns whether a link keeps `first` as its default gateway, even if a new pool would get none."""
         return self.is_default(members[0].family, first) and any(
             member.is_cidr and self.has(member, first) for member in members
         )
 
     def has(self, draft: Draft, gateway: int) -> bool:
-        """Whether this is the gateway of a range."""
+        """Returns whether an existing range that overlaps `draft` already has this gateway."""
         return any(part.gateway == gateway for part in overlapping(self._ranges, draft.family, draft.range))
 
     def may_get(self, draft: Draft, *, is_named: bool) -> bool:
-        """Whether a range without a configured gateway may get one that its addresses did not have."""
+        """
+        Returns whether a range with no gateway setting may get a gateway that it did not have before.
+
+        In an existing pool, only a completely new range may, and only if the gateway is explicit or the pool
+        already has a default gateway.
+        """
         if self._is_new:
             return True
         is_fresh = not overlapping(self._ranges, draft.family, draft.range)
@@ -171,9 +181,10 @@ class _Existing:
 
     def lost(self, drafts: Sequence[Draft]) -> Iterator[tuple[str, Draft]]:
         """
-        Default gateways that would be lost, each with the range that loses it.
+        Yields each default gateway that the change would implicitly drop, with the affected range.
 
-        Either the gateway becomes an ordinary address of this range, or the range stays and has none.
+        A gateway is dropped if it becomes an ordinary address of a range, or if its range stays in the pool
+        but no longer has a gateway.
         """
         for part in self._ranges:
             if part.gateway is None or not self.is_default(part.family, part.gateway):
@@ -190,10 +201,10 @@ def gateway_entries(
     ranges: Sequence[PoolRange], *, subnets: bool
 ) -> tuple[dict[str, Any], list[dict[str, Any]]]:
     """
-    The `gateway` entries for the table of a pool and for those of its ranges, which describe the same pool.
+    Returns the `gateway` settings that reproduce these ranges: one table for the pool, and one per range.
 
-    An empty list stands for no gateway.  Programs may expect a list there, and every format and every release
-    can express it, unlike null and `none`.
+    A table is empty if the default applies. An empty list means no gateway, because programs may expect a
+    list there, and because every file format and every release can express it, unlike null and `none`.
     """
     links: dict[_Link, list[PoolRange]] = {}
     for part in ranges:
@@ -216,7 +227,7 @@ def gateway_entries(
 
 
 def for_people(table: Mapping[str, Any]) -> dict[str, Any]:
-    """A table of a pool or range for people: `none` replaces an empty list of gateways."""
+    """Returns a pool's or range's table for display, with `none` instead of an empty gateway list."""
     return {key: NO_GATEWAY if key == "gateway" and not value else value for key, value in table.items()}
 
 
@@ -225,7 +236,7 @@ def _link(part: PoolRange) -> _Link:
 
 
 def _is_silent(members: Sequence[PoolRange], *, subnets: bool) -> tuple[bool, bool]:
-    """Whether a link's tables can omit `gateway`: for ranges without a gateway, and for those with one."""
+    """Returns whether `gateway` can be omitted on a link: for ranges without a gateway, and with one."""
     gateways = {member.gateway for member in members} - {None}
     defaults = len(gateways) == 1 and any(is_default(member) for member in members)
     cidrs = [

@@ -1,4 +1,8 @@
-"""The settings of `weaveipam netbox`: the table `[netbox]` of the configuration file, variables and flags."""
+"""
+The options of `weaveipam netbox`.
+
+They come from flags, environment variables, and the `[netbox]` table of the configuration file.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +21,14 @@ from weaveipam.errors import ConfigError
 
 Network: TypeAlias = IPv4Network | IPv6Network
 _BLOCK = {4: 24, 6: 64}
-"""The default length of a block, by family."""
+"""The default prefix length of a block, by IP version."""
 _ADDRESS_FIELDS = ("custom_fields", "role", "dns_name", "owner", "comments")
 _PREFIX_FIELDS = ("custom_fields", "role", "scope_type", "scope_id", "site", "vlan", "owner", "comments")
-"""Fields of NetBox that we do not set ourselves. NetBox would ignore a misspelt one."""
+"""
+The NetBox fields that users may set on addresses and prefixes, because weaveipam does not set them.
+
+The names are validated here, because NetBox would silently ignore a misspelt field.
+"""
 
 
 def _text(value: object) -> str:
@@ -28,7 +36,7 @@ def _text(value: object) -> str:
 
 
 def _name(value: object) -> str:
-    from weaveipam.config.pool_settings import name_problem  # noqa: PLC0415 - help must be quick
+    from weaveipam.config.pool_settings import name_problem  # noqa: PLC0415 - keeps --help fast
 
     if problem := name_problem(value):
         raise ValueError(problem)
@@ -92,12 +100,12 @@ def _names(value: object) -> tuple[str, ...]:
 def _fields(known: tuple[str, ...], value: object) -> dict[str, Any]:
     expected = """expected a table such as {"custom_fields": {"team": "platform"}}, not """ + repr(value)
     try:
-        # TOML has dates, which NetBox takes as text.
+        # Convert TOML's date values to strings, which is how NetBox expects them.
         table = json.loads(value if isinstance(value, str) else json.dumps(value, default=str))
     except ValueError:
         raise ValueError(expected) from None
     if not isinstance(table, dict) or not isinstance(table.get("custom_fields", {}), dict):
-        raise ValueError(expected)  # noqa: TRY004 - the message is about a value
+        raise ValueError(expected)  # noqa: TRY004 - invalid input, not a programming error
     if problems := check_keys(table, known):
         raise ValueError("; ".join(problems))
     return table
@@ -105,20 +113,20 @@ def _fields(known: tuple[str, ...], value: object) -> dict[str, Any]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Source:
-    """A prefix in NetBox from which a pool takes blocks."""
+    """A NetBox prefix from which a pool gets blocks of addresses."""
 
     pool: str = option(REQUIRED, _name)
     prefix: Network = option(REQUIRED, _prefix)
     block: int = option(REQUIRED, _count)
-    """The prefix length of a block."""
+    """The prefix length of each block."""
     low: int = option(REQUIRED, _count)
-    """With fewer free addresses, the pool takes another block."""
+    """The pool gets another block when it has fewer free addresses than this."""
     subnet: str = choice("block", ("block", "prefix", "none"))
-    """The subnet of an address: its `block`, the whole `prefix`, or `none`."""
+    """Which subnet an address belongs to: its `block`, the whole `prefix`, or `none`."""
     gateway: str | None = option(None, _gateway)
-    """The gateway of the whole prefix. None: its first usable address."""
+    """The gateway for the whole prefix. None selects the first usable address of the prefix."""
     network: str = option(REQUIRED, _name)
-    """This and `manual` only apply to a pool that does not exist yet."""
+    """The pool's network. Like `manual`, it applies only if the pool does not exist yet."""
     manual: bool = switch()
 
 
@@ -132,7 +140,7 @@ def _sources(value: object) -> tuple[Source, ...]:
 
 
 def _source(entry: object) -> Source:
-    from weaveipam.core.protocol.values import DEFAULT_NETWORK  # noqa: PLC0415 - as above
+    from weaveipam.core.protocol.values import DEFAULT_NETWORK  # noqa: PLC0415 - keeps --help fast
 
     example = "pool=NAME,prefix=CIDR"
     table = entry if isinstance(entry, dict) else _pairs(_text(entry).split(","), example)
@@ -160,7 +168,7 @@ def _source(entry: object) -> Source:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NetBoxConfig(SharedConfig):
-    """All settings of the process."""
+    """The configuration of the `weaveipam netbox` process."""
 
     url: str = option(REQUIRED, _text, "URL", "Base URL of NetBox.")
     token_file: Path | None = option(
@@ -213,14 +221,21 @@ class NetBoxConfig(SharedConfig):
     )
 
     def vrf_of(self, network: str) -> str:
-        """The name of the VRF of a network. Empty: the global table."""
-        from weaveipam.core.protocol.values import DEFAULT_NETWORK  # noqa: PLC0415 - as above
+        """Returns the name of the NetBox VRF for a network, or an empty string for the global table."""
+        from weaveipam.core.protocol.values import DEFAULT_NETWORK  # noqa: PLC0415 - keeps --help fast
 
         return self.vrfs.get(network, "" if network == DEFAULT_NETWORK else network)
 
 
 def load_netbox(flags: Mapping[str, object], environ: Mapping[str, str], file: Path | None) -> NetBoxConfig:
-    """As `Section.read`, but raises ConfigError for problems. Empty variables count as absent."""
+    """
+    Loads the configuration from flags, environment variables and a file, in that order of precedence.
+
+    Empty environment variables are treated as unset.
+
+    Raises:
+        ConfigError: the configuration is invalid. The message has one line for each problem.
+    """
     problems: list[str] = []
     variables = {name: text for name, text in environ.items() if text}
     values = NETBOX.read(flags, variables, file, problems)

@@ -1,7 +1,8 @@
 """
-How options are declared, and their values from flags, environment and file.
+Declares options, and collects their values from flags, environment variables and the configuration file.
 
-An option is a field of a dataclass. Its key, flag, variable and help follow from that field.
+An option is a dataclass field that is declared with `option`, `switch` or `choice`. Its key in the file, its
+flag, its environment variable and its help text are all derived from that field.
 """
 
 from __future__ import annotations
@@ -19,37 +20,37 @@ from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar
 T = TypeVar("T")
 
 DEFAULT_SOCKET = "/run/weaveipam/api.sock"
-"""The socket of the API, for the daemon and its clients."""
+"""The default path of the API socket, for both the daemon and its clients."""
 
 ROUTES_SOCKET_NAME = "net.sock"
-"""The socket of the routes process, beside that of the API."""
+"""The file name of the routes process's socket, in the same directory as the API socket."""
 CNI_SOCKET_NAME = "cni.sock"
-"""Name of the CNI socket, in the same directory."""
+"""The file name of the CNI socket, in the same directory as the API socket."""
 
 CNI_VERSIONS = ("0.4.0", "1.1.0")
-"""Choices for the latest version in the installed network configuration. The first is the default."""
+"""The choices for the highest CNI version in the installed conflist. The first one is the default."""
 LOG_FORMATS = ("json", "console")
 LOG_LEVELS = ("debug", "info", "warning", "error")
 
 OptionKind: TypeAlias = Literal["text", "texts", "number", "switch", "pools"]
-"""`texts` and `pools` may be repeated. `normal` describes the form in each source."""
+"""The type of an option's raw value. `texts` and `pools` are repeatable. `normal` parses each kind."""
 _KINDS: Mapping[type, OptionKind] = {tuple: "texts", float: "number", bool: "switch"}
 REQUIRED: Any = MISSING
-"""In place of the default of an option that has none."""
+"""Pass this as the default of an option that has no default."""
 _OF_OTHERS = ("WEAVEIPAM_CNI_", "WEAVEIPAM_ROUTES_", "WEAVEIPAM_NETBOX_")
-"""Prefixes of the variables for the CNI program, `weaveipam routes` and `weaveipam netbox`."""
+"""The prefixes of environment variables that belong to the CNI plugin and to the other processes."""
 
 _OF_KUBERNETES = re.compile(
     r"WEAVEIPAM_(.*_)?(SERVICE_HOST|SERVICE_PORT(_.*)?|PORT(_\d+_(TCP|UDP|SCTP)(_.*)?)?)"
 )
-"""Variables that Kubernetes sets in a namespace with a Service called weaveipam-something."""
+"""Matches the variables that Kubernetes injects for a Service whose name starts with `weaveipam`."""
 
 
 Origin: TypeAlias = Literal["flag", "environment", "file", "default"]
 
 
 class Option(NamedTuple):
-    """A field that was declared with `option`."""
+    """The declaration of an option. `option` stores it in the metadata of a dataclass field."""
 
     field: str
     key: str
@@ -61,7 +62,7 @@ class Option(NamedTuple):
     help: str
 
     def variable(self, table: str = "") -> str:
-        """The environment variable. `table` is the table of the file that has the key."""
+        """Returns the option's environment variable. `table` is its section in the file, if any."""
         return "_".join(filter(None, ("weaveipam", table, self.key))).upper()
 
 
@@ -76,10 +77,16 @@ def option(
     flag: str = "",
 ) -> T:
     """
-    Declares a field of a dataclass as an option. `parse` converts its value, or raises ValueError.
+    Declares a dataclass field as an option.
 
-    `metavar` and `text` are the help, with `{}` for the default. Without `text`, no flag is created.
-    Unless they are given, `kind` follows from the default, `key` from the field, and `flag` from the key.
+    Args:
+        default: The default value, or `REQUIRED`.
+        parse: Converts the raw value, and raises ValueError if it is invalid.
+        metavar: The placeholder for the value in the help.
+        text: The help text, in which `{}` is replaced by the default. If it is empty, no flag is created.
+        kind: The type of the raw value. By default, it is inferred from `default`.
+        key: The key in the configuration file. Defaults to the name of the field.
+        flag: The command-line flag. By default, it is derived from the key.
     """
     kind = kind or _KINDS.get(type(default), "text")
     metadata = {Option: Option("", key, flag, kind, default, parse, metavar, text.format(default))}
@@ -88,12 +95,12 @@ def option(
 
 
 def switch(text: str = "", *, default: bool = False) -> bool:
-    """Declares an option that is on or off. `text` is its help."""
+    """Declares a boolean option, with `text` as its help."""
     return option(default, partial(normal, "switch"), "", text)
 
 
 def choice(default: T, choices: Sequence[str], text: str = "") -> T | str:
-    """Declares an option that is one of these strings. `text` is its help."""
+    """Declares an option whose value must be one of `choices`, with `text` as its help."""
 
     def choose(value: object) -> Any:
         if value in choices:
@@ -104,7 +111,7 @@ def choice(default: T, choices: Sequence[str], text: str = "") -> T | str:
 
 
 def options_of(settings: type) -> dict[str, Option]:
-    """The options of a dataclass by their keys, in the order of its fields."""
+    """Returns the options of a dataclass by key, in the order of its fields."""
     options = {}
     for member in fields(settings):
         if found := member.metadata.get(Option):
@@ -115,19 +122,20 @@ def options_of(settings: type) -> dict[str, Option]:
 
 
 class OptionValue(NamedTuple):
-    """The value of an option, from the source that takes precedence."""
+    """The raw value of an option, from the source with the highest precedence."""
 
     where: str
-    """The place for messages: `--bind`, `$WEAVEIPAM_BIND` or `config.toml: bind`."""
+    """The source as shown in messages: `--bind`, `$WEAVEIPAM_BIND` or `config.toml: bind`."""
     value: Any
     """
-    A string, a list of strings, a boolean or a list of tables, depending on the option's kind.
+    The value, or None if the option is not set.
 
-    None: the option is not set.
+    Depending on the option's kind, it is a string, a number, a boolean, a list of strings or a list of
+    tables.
     """
     source: Origin = "default"
     overridden: Any = None
-    """The value in the file, if a flag or variable overrides it."""
+    """The value in the file, if a flag or an environment variable overrides it."""
 
 
 def gather(
@@ -139,16 +147,18 @@ def gather(
     checks: Mapping[str, Callable[[object, str], Iterable[str]]] | None = None,
 ) -> dict[str, OptionValue]:
     """
-    The value of each option. Flags override variables, and variables override the file.
+    Returns the raw value of each option, by key.
+
+    Flags override environment variables, which override the file.
 
     Args:
-        options: Those of the daemon.
-        flags: Values by option key. None and empty tuples mean that the flag is absent.
-        environ: The whole environment.
-        file: In the format of `file_formats.read_table`. None: there is no file.
-        problems: Gets a sentence for each unknown name and each value of a wrong type.
-        checks: Return the problems of the tables for other commands, by their key. The second argument is the
-            place of the table.
+        options: The daemon's options, by key.
+        flags: The flag values by option key. None or an empty tuple means that the flag was not given.
+        environ: The process's environment.
+        file: A TOML, JSON or YAML configuration file, or None if there is none.
+        problems: Receives a message for each unknown name, and for each value of the wrong type.
+        checks: The validators for the file's sections that belong to other commands, by section name. Each
+            takes the section and its location, and returns the problems in it.
     """
     table = {} if file is None else read_file(file, problems)
     for key, check in (checks or {}).items():
@@ -179,24 +189,28 @@ def gather(
 
 
 def check_keys(table: Iterable[str], known: Collection[str]) -> list[str]:
-    """A sentence for each unknown key of a table."""
+    """Returns a message for each key in `table` that is not in `known`."""
     return [_unknown(key, known) for key in table if key not in known]
 
 
 def _is_ours(variable: str) -> bool:
-    """Whether a variable is meant for the daemon."""
+    """Returns whether an environment variable is meant for the daemon."""
     others = variable.startswith(_OF_OTHERS) or _OF_KUBERNETES.fullmatch(variable)
     return variable.startswith("WEAVEIPAM_") and not others
 
 
 def read_file(file: Path, problems: list[str]) -> dict[str, Any]:
-    """The table in a configuration file. If it cannot be read: an empty one, and a new problem."""
-    from weaveipam.config.file_formats import read_table  # noqa: PLC0415 - help must be quick
+    """
+    Returns the top-level table of a configuration file.
+
+    If the file is unreadable or invalid, this adds a message to `problems` and returns an empty table.
+    """
+    from weaveipam.config.file_formats import read_table  # noqa: PLC0415 - keeps --help fast
 
     try:
         table = read_table(file.read_bytes())
         pool = table.get("pool")
-        # `[pool]` is allowed for a single pool.
+        # Accept `[pool]` instead of `[[pool]]` for a single pool.
         return {**table, "pool": [pool]} if isinstance(pool, dict) else table
     except OSError as error:
         problems.append(f"{file}: {error.strerror}. Check the path in --config or $WEAVEIPAM_CONFIG")
@@ -206,7 +220,7 @@ def read_file(file: Path, problems: list[str]) -> dict[str, Any]:
 
 
 def _unknown(name: str, known: Collection[str]) -> str:
-    """The message about an unknown name."""
+    """Returns the message for an unknown name, with a suggestion if a known name is similar."""
     meant = difflib.get_close_matches(name.replace("-", "_"), known, n=1, cutoff=0.7)
     hint = f"did you mean {meant[0]}?" if meant else f"use {', '.join(known)}"
     return f"there is no {name!r}; {hint}"
@@ -214,9 +228,10 @@ def _unknown(name: str, known: Collection[str]) -> str:
 
 def normal(kind: OptionKind, value: object) -> Any:
     """
-    Converts the value of a flag, variable or file to its common form.
+    Normalizes a value, so that it has the same form whether it came from a flag, a variable or a file.
 
-    Raises ValueError for a wrong type.
+    Raises:
+        ValueError: the value has the wrong type for this kind of option.
     """
     match kind, value:
         case "text", str():
@@ -249,7 +264,7 @@ def _number(value: object) -> float:
 
 
 def _pool_table(text: str) -> dict[str, object]:
-    """Converts `NAME=RANGE[,RANGE...]` to the table that a file would have."""
+    """Converts `NAME=RANGE[,RANGE...]` to the equivalent `[[pool]]` table."""
     name, equals, ranges = text.partition("=")
     if not equals:
         raise ValueError(f"expected NAME=RANGE[,RANGE...], not {text!r}")

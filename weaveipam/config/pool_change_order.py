@@ -1,4 +1,4 @@
-"""Orders the changes of pools, so that a pool gives up addresses before another one gets them."""
+"""Orders the pool changes of a reload, so that a pool gives up addresses before another pool gets them."""
 
 from __future__ import annotations
 
@@ -12,32 +12,37 @@ from weaveipam.core.protocol.values import Pool, RingId
 
 @dataclass(frozen=True, slots=True)
 class PoolStep:
-    """The change of one pool."""
+    """The creation or change of one pool."""
 
     base: Pool | None
-    """The present pool; None if there is none."""
+    """The existing pool, or None if the pool is new."""
     wanted: Pool
-    """The pool as it should be."""
+    """The desired state of the pool."""
     taken_by: str = ""
-    """Another pool that has some of its addresses, and keeps them; otherwise empty."""
+    """
+    The name of a pool that blocks this step by keeping some of the wanted addresses. Empty if none does.
+    """
 
 
 def in_order(current: Mapping[str, Pool], wanted: Sequence[Pool]) -> tuple[PoolStep, ...]:
     """
-    The changes in order: new pools first, but before them pools that give up addresses for them.
+    Returns the steps in the order in which to apply them.
+
+    New pools come first, except that a pool that gives up addresses precedes the pool that gets them. Steps
+    that cannot succeed come last, and have `taken_by` set.
 
     Args:
-        current: The present pools, by name.
-        wanted: Pools to create and change, which do not overlap.
+        current: The existing pools, by name.
+        wanted: The pools to create or change, which must not overlap each other.
     """
     pools = {pool.name: pool for pool in wanted}
     holders = _holders(current.values(), wanted)
     sorter = TopologicalSorter({name: holders.get(name, ()) for name in pools})
-    with suppress(CycleError):  # the sorter still returns all pools that do not depend on the cycle
+    with suppress(CycleError):  # the sorter still yields the pools that do not depend on the cycle
         sorter.prepare()
     steps: dict[str, PoolStep] = {}
     while ready := sorter.get_ready():
-        possible = [name for name in ready if name in pools]  # the others keep their addresses
+        possible = [name for name in ready if name in pools]  # unchanged pools keep their addresses
         for name in sorted(possible, key=lambda name: (name in current, name)):
             steps[name] = PoolStep(current.get(name), pools[name])
         sorter.done(*possible)
@@ -50,7 +55,7 @@ def in_order(current: Mapping[str, Pool], wanted: Sequence[Pool]) -> tuple[PoolS
 
 
 def _holders(current: Iterable[Pool], wanted: Iterable[Pool]) -> dict[str, set[str]]:
-    """For each wanted pool, the other pools that have some of its addresses now, and must not share them."""
+    """Maps each wanted pool's name to the other pools that currently have addresses that it needs."""
     ranges = [
         (RingId(pool.network, part.family), part.range, pool, is_wanted)
         for is_wanted, pools in ((False, current), (True, wanted))

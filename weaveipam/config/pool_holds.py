@@ -1,4 +1,9 @@
-"""Sets and lists the held addresses of a pool. `weaveipam.core.protocol.holds` explains holds."""
+"""
+Reads and changes the hold of a pool.
+
+A *hold* is a set of addresses that the pool does not allocate until a restore from a backup has claimed them.
+`weaveipam.core.protocol.holds` explains how it is stored.
+"""
 
 from __future__ import annotations
 
@@ -14,16 +19,18 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.node_blocks import block_size
 
 RANGES_MAX = 5000
-"""Ranges that a restore adds to the hold of one pool. Beyond that, it includes larger gaps."""
+"""
+The most ranges that a restore adds to one pool's hold. Beyond that, ranges are merged across wider gaps.
+"""
 
 
 def hold_of(pool: Pool) -> list[tuple[Family, Range]]:
-    """The held addresses of a pool, sorted."""
+    """Returns the held addresses of a pool, sorted."""
     return [(part.family, addresses) for part in pool.ranges for addresses in held_in(part)]
 
 
 def with_hold(pool: Pool, hold: Iterable[tuple[Family, Range]]) -> Pool:
-    """The pool with its hold replaced. Addresses that the pool cannot allocate are ignored."""
+    """Returns the pool with its hold replaced. Addresses that the pool cannot allocate are ignored."""
     hold = list(hold)
     by_family = {family: union(part for other, part in hold if other is family) for family in Family}
     ranges = (_with_held(part, meeting(by_family[part.family], part.range)) for part in pool.ranges)
@@ -31,7 +38,7 @@ def with_hold(pool: Pool, hold: Iterable[tuple[Family, Range]]) -> Pool:
 
 
 def with_held_blocks(pool: Pool, blocks: Iterable[HeldBlock]) -> Pool:
-    """The pool with its `held_blocks` replaced. Ranges that are no block with held addresses are ignored."""
+    """Returns the pool with `held_blocks` replaced, keeping only whole blocks that contain held addresses."""
 
     def is_valid(block: HeldBlock) -> bool:
         size = block_size(pool, block.family)
@@ -46,10 +53,10 @@ def with_held_blocks(pool: Pool, blocks: Iterable[HeldBlock]) -> Pool:
 
 def why_hold_is_lost(current: Pool, wanted: Pool | None) -> str:
     """
-    The reason to reject a change after which a held address is no longer held; otherwise empty.
+    Returns why a pool change must be rejected for dropping held addresses, or an empty string.
 
-    Reserving or excluding the address counts too, because a later change could undo that and free it.
-    `wanted` is None if the pool is deleted.
+    Reserving or excluding a held address also drops it from the hold, because a later change could undo the
+    setting and so free the address. `wanted` is None if the pool is being deleted.
     """
     after = hold_of(wanted) if wanted is not None and wanted.network == current.network else []
     kept = {family: union(part for other, part in after if other is family) for family in Family}
@@ -67,12 +74,16 @@ def why_hold_is_lost(current: Pool, wanted: Pool | None) -> str:
 
 
 def ranges_per_part(pool: Pool) -> int:
-    """The share of `RANGES_MAX` for each range of a pool."""
+    """Returns how many held ranges each of the pool's ranges may have, as its share of `RANGES_MAX`."""
     return max(1, RANGES_MAX // len(pool.ranges))
 
 
 def join_ranges(ranges: Sequence[Range], gap_max: int, count_max: int) -> tuple[Range, ...]:
-    """Joins sorted ranges across gaps of up to `gap_max`, and larger ones until `count_max` remain."""
+    """
+    Merges sorted ranges across all gaps of up to `gap_max` addresses.
+
+    If more than `count_max` ranges would remain, the smallest of the other gaps are closed too.
+    """
     gaps = sorted((Range(a.stop, b.start) for a, b in pairwise(ranges)), key=lambda gap: gap.size)
     excess = len(ranges) - count_max
     return union((*ranges, *(gap for rank, gap in enumerate(gaps) if rank < excess or gap.size <= gap_max)))

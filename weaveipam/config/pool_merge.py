@@ -1,8 +1,9 @@
 """
-Applies the table of a configuration file to an existing pool.
+Merges a pool's table in the configuration file into the existing pool, during a reload.
 
-Keys in the file change the pool.  Keys that were never in the file stay as they are in the cluster.  Keys
-that were removed from the file return to their default.
+This is a three-way merge, like `kubectl apply`. Settings in the file are applied, settings that were never in
+the file keep their values in the cluster, and settings that were removed from the file are reset to their
+defaults.
 """
 
 from __future__ import annotations
@@ -25,15 +26,16 @@ _Place: TypeAlias = tuple[Family, Range]
 
 def merged(current: Pool, settings: _Values, formerly: Sequence[_Values]) -> Pool:
     """
-    The pool after a reload of the file.
+    Returns the pool that results from reloading its table.
 
     Args:
-        current: The present pool.
-        settings: The pool's table in the file, for `parse_pool`.
-        formerly: Earlier tables of this pool in the file. Keys that only these have are reset.
+        current: The existing pool.
+        settings: The pool's table in the file, in the form that `parse_pool` accepts.
+        formerly: The pool's tables in earlier versions of the file. Settings that appear only in these tables
+            are reset.
 
     Raises:
-        ValueError: the file contradicts other settings of the pool, or as `parse_pool`.
+        ValueError: the table is invalid, or conflicts with the pool's other settings.
     """
     tables = (settings, *formerly)
     wanted = {key: value for key, value in settings.items() if key != "ranges"}
@@ -59,12 +61,12 @@ def merged(current: Pool, settings: _Values, formerly: Sequence[_Values]) -> Poo
 
 
 def _entries(table: _Values) -> list[tuple[dict[str, Any], _Place]]:
-    """The settings of each range in a table, with its addresses."""
+    """Returns the settings and the addresses of each range in a pool's table."""
     return [(entry, parse_range(entry["range"])) for entry in range_tables(table["ranges"])]
 
 
 class _Former:
-    """The settings of single ranges in earlier tables."""
+    """The per-range settings that appeared in earlier versions of the file."""
 
     def __init__(self, tables: Sequence[_Values]) -> None:
         found: dict[tuple[str, Family], list[Range]] = {}
@@ -75,13 +77,13 @@ class _Former:
         self._ranges_by_key = {key: union(ranges) for key, ranges in found.items()}
 
     def has(self, key: str, place: _Place) -> bool:
-        """Whether an earlier table had this key for any of these addresses."""
+        """Returns whether an earlier version of the file set `key` for any of these addresses."""
         family, addresses = place
         return bool(meeting(self._ranges_by_key.get((key, family), ()), addresses))
 
 
 class _Present:
-    """The settings of the ranges in a present pool."""
+    """The per-range settings of the existing pool."""
 
     def __init__(self, pool: Pool) -> None:
         self._ranges = pool.ranges
@@ -91,17 +93,17 @@ class _Present:
             for part, entry in zip(pool.ranges, entries, strict=True)
             if entry.get("gateway")
         }
-        """The gateways in the tables of ranges."""
+        """The gateway of each range whose table has to specify it, by family and range."""
         dns_of_ranges = [attributes_table(part.attributes).get("dns") for part in pool.ranges]
         self._dns = dns_of_ranges[0] if all(dns == dns_of_ranges[0] for dns in dns_of_ranges) else None
-        """The DNS settings that all ranges share. New ranges get them too."""
+        """The DNS settings that all ranges share, which new ranges inherit. None if the ranges differ."""
 
     def entry(self, place: _Place, keys: Collection[str]) -> dict[str, Any]:
-        """These settings of the present range at a place, as in a table."""
+        """Returns the existing values of the settings `keys` for the range `place`, as a table."""
         family, wanted = place
         parts = overlapping(self._ranges, family, wanted)
         settings: dict[str, Any] = {"dns": self._dns} if self._dns else {}
-        if parts:  # the first one takes precedence
+        if parts:  # if several existing ranges overlap it, the first takes precedence
             settings = {**attributes_table(parts[0].attributes), **_link_entry(parts[0], wanted)}
             if gateway := self._gateways.get((family, parts[0].range)):
                 settings["gateway"] = gateway
@@ -115,11 +117,11 @@ class _Present:
 
 
 def _link_entry(part: PoolRange, addresses: Range) -> dict[str, Any]:
-    """The link settings of a present range, for a new range with some of its addresses."""
+    """Returns the subnet settings that a new range inherits from an existing range that it overlaps."""
     settings: dict[str, Any] = {}
     length = cidr_length(part.family, part.range)
     usual = part.family.bits if length is None else length
-    if part.range == addresses or part.prefix_length != usual:  # otherwise it follows from the new range
+    if part.range == addresses or part.prefix_length != usual:  # otherwise the new range implies it
         settings["prefix_length"] = part.prefix_length
     edges = written_of(part).set_aside
     if edges is not None:

@@ -1,4 +1,4 @@
-"""Changes single settings of a pool."""
+"""Applies a partial update, or a complete replacement of the settings, to an existing pool."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from weaveipam.config.ranges import LINK_KEYS
 from weaveipam.core.protocol.values import Pool
 
 MERGED_KEYS = ("labels", "preallocate")
-"""Tables that are merged with the present one, not replaced."""
+"""The settings whose entries are merged with the existing entries instead of replacing them."""
 
 
 def replaced(current: Pool, settings: Mapping[str, Any]) -> Pool:
     """
-    The pool of a table that replaces an existing pool.
+    Returns the pool that results from replacing all settings of an existing pool.
 
-    Unless the table sets them, its network, its kind and whether it is disabled stay. It only gets a new
-    gateway if the table names one.
+    The pool keeps its `network`, `kind` and `disabled` unless `settings` specifies them. It gets a new
+    gateway only if `settings` specifies one.
 
     Raises:
-        ValueError: as `parse_pool`.
+        ValueError: the settings are invalid.
     """
     kept = {"network": current.network, "disabled": current.disabled, "kind": current.kind}
     return parse_pool({**kept, **without_unset(settings), "name": current.name}, current)
@@ -31,18 +31,19 @@ def replaced(current: Pool, settings: Mapping[str, Any]) -> Pool:
 
 def patched(current: Pool, settings: Mapping[str, Any]) -> Pool:
     """
-    The pool with some settings changed.
+    Returns the pool with some of its settings changed.
 
-    A setting of the pool replaces those of its ranges.
+    A pool-level setting replaces the same setting in all of the pool's ranges.
 
     Args:
-        current: The present pool.
-        settings: Settings for `parse_pool`. None removes one.
+        current: The existing pool.
+        settings: The settings to change, in the form that `parse_pool` accepts. None removes a setting.
 
     Raises:
-        ValueError: as `parse_pool`, or the table has new ranges, but lacks settings that the old ones had.
+        ValueError: the settings are invalid, or they replace the ranges without repeating settings that the
+            old ranges had.
     """
-    # `services` changes the defaults. The table must then name what the old defaults gave.
+    # Changing `services` changes the defaults, so the table must then state the old defaults explicitly.
     subnets = current.kind not in WHOLE_KINDS and not settings.get("services", current.services)
     table = pool_table(current, subnets=subnets)
     ranges = range_tables(table["ranges"])
@@ -64,7 +65,7 @@ def patched(current: Pool, settings: Mapping[str, Any]) -> Pool:
 
 
 def _refuse_lost(ranges: Sequence[Mapping[str, Any]], settings: Mapping[str, Any]) -> None:
-    """Refuses new ranges if neither they nor the pool have a setting that the old ranges had."""
+    """Raises ValueError if the old ranges had a setting that neither the new ranges nor the pool specify."""
     new = settings["ranges"] if isinstance(settings["ranges"], list) else [settings["ranges"]]
     given = {*settings, *(key for entry in new if isinstance(entry, dict) for key in entry)}
     lost = [key for key in LINK_KEYS if key not in given and any(key in entry for entry in ranges)]
@@ -75,5 +76,5 @@ def _refuse_lost(ranges: Sequence[Mapping[str, Any]], settings: Mapping[str, Any
 
 
 def without_unset(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """The settings of a table that are not None. For `gateway`, None counts, and means no gateway."""
+    """Returns the settings without None values, except for `gateway`, where None means no gateway."""
     return {key: value for key, value in settings.items() if value is not None or key == "gateway"}

@@ -1,4 +1,4 @@
-"""Converts pools to tables. `parse_pool` converts them back to the same pools."""
+"""Converts pools to configuration tables. This is the inverse of `parse_pool`."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ _OF_POOL = {key: setting for key, setting in SETTINGS.items() if setting not in 
 
 def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
     """
-    The table of a pool, as an operator would write it. Defaults are left out.
+    Returns a pool's table as an operator would write it, omitting default values.
 
-    If a new pool would get a gateway by default, but this one has none, `gateway` is an empty list.
+    If the pool has no gateway although a new pool would get one by default, `gateway` is an empty list.
 
     Args:
-        pool: The pool.
-        subnets: Whether the defaults of the table are those for subnets. None: as for this pool.
+        pool: The pool to convert.
+        subnets: Whether to assume the defaults for CIDRs that are subnets. None uses the pool's own defaults.
     """
     subnets = has_subnets(pool) if subnets is None else subnets
     gateway, gateways = gateway_entries(pool.ranges, subnets=subnets)
@@ -59,13 +59,12 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
 
 def _range(part: PoolRange, gateway: Mapping[str, Any], *, subnets: bool) -> str | dict[str, Any]:
     """
-    The table of a range, or only its addresses if it has no settings.
+    Returns the table of a range, or just its addresses as a string if it has no settings.
 
     Args:
-        part: The range.
-        gateway: The gateway setting of its table.
-        subnets: Whether CIDRs of its pool are subnets, which set their first and last address aside by
-            default.
+        part: The range to convert.
+        gateway: A table with the range's `gateway` setting, or an empty table.
+        subnets: Whether the pool's CIDRs are subnets, for which `set_aside` is on by default.
     """
     length = cidr_length(part.family, part.range)
     table: dict[str, Any] = {}
@@ -85,8 +84,8 @@ def _range(part: PoolRange, gateway: Mapping[str, Any], *, subnets: bool) -> str
 
 
 def attributes_table(attributes: Attributes) -> dict[str, Any]:
-    """Routes, name servers and other settings that users get with an address. Empty ones are left out."""
-    if attributes == NO_ATTRIBUTES:  # as most, and lists can be long
+    """Returns the DNS, route and VLAN settings of a range as a table, omitting empty ones."""
+    if attributes == NO_ATTRIBUTES:  # a fast path for the common case, because a pool can have many ranges
         return {}
     dns = {
         "nameservers": list(attributes.nameservers),

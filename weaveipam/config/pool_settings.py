@@ -1,8 +1,8 @@
 """
-The table of all settings of a pool.
+Declares every pool setting.
 
-The reader, the printer, the flags, the definition of WeavePool and the tables of the manual follow from it.
-README.md in this directory says how to add a setting.
+The parser, the printer, the CLI flags, the WeavePool CRD and the tables in the manual are all derived from
+these declarations. `README.md` in this directory explains how to add a setting.
 """
 
 from __future__ import annotations
@@ -42,29 +42,29 @@ class Type(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """One key in the table of a pool."""
+    """The declaration of one setting in a pool's table."""
 
     key: str
     type: Type
     flag: str = ""
-    """Its flag of `pool create` and `pool change`, with the placeholder of the value."""
+    """The flag for `pool create` and `pool change`, followed by the placeholder for its value."""
     help: str = ""
     _: KW_ONLY
     default: Any = None
     bounds: tuple[int, int] = (0, 0)
-    """The least and the greatest number."""
+    """The minimum and maximum value of a number."""
     choices: tuple[str, ...] = ()
-    """The allowed texts. Empty: all."""
+    """The allowed values of a string. If this is empty, any string is allowed."""
     field: str = ""
-    """The field of `Pool`, if its name is not the key."""
+    """The name of the `Pool` field, if it differs from the key."""
 
     @property
     def attribute(self) -> str:
-        """The attribute of `Pool` with the value."""
+        """The name of the `Pool` attribute that holds the value."""
         return self.field or self.key
 
     def read(self, table: Table) -> Any:
-        """The value in a table, or the default. Adds a problem to the table if the value is wrong."""
+        """Returns the setting's value in a table, or its default. Records a problem if it is invalid."""
         match self.type:
             case Type.SWITCH:
                 value: Any = table.switch(self.key)
@@ -90,14 +90,14 @@ class Setting:
         return self.default if value is None else value
 
     def check_choice(self, table: Table, text: str) -> None:
-        """Adds a problem to the table if the text is neither the default nor one of the choices."""
+        """Records a problem in the table if `text` is neither the default nor one of the choices."""
         if self.choices and text not in (*self.choices, self.default or ""):
             *others, last = self.choices if self.default else (*self.choices, "nothing")
             table.wrong(self.key, f"expected {', '.join(others)} or {last}, not {text!r}")
 
 
 def name_problem(value: object, characters_max: int = NAME_CHARACTERS_MAX) -> str:
-    """Why a value cannot be the name of a pool, network or daemon; empty if it can."""
+    """Returns why a value is not a valid pool, network or daemon name, or an empty string if it is valid."""
     if isinstance(value, str) and len(value) <= characters_max and NAME.fullmatch(value):
         return ""
     return f"expected a name of 1 to {characters_max} letters, digits and ._- between them, not {value!r}"
@@ -134,7 +134,7 @@ RANGE_SETTINGS = (
     Setting("routes", Type.ROUTES, "--route DST[=GW]", "A route to return with each allocation."),
     Setting("vlan", Type.NUMBER, "--vlan V", "VLAN ID of the pool.", bounds=(1, 4094)),
 )
-"""Settings that both pools and ranges can have. Each `PoolRange` stores them."""
+"""The settings that can be set on a pool or on a single range. They are stored in each `PoolRange`."""
 _SETTINGS = (
     Setting("name", Type.NAME),
     Setting("network", Type.NAME, default=DEFAULT_NETWORK),
@@ -276,11 +276,11 @@ _SETTINGS = (
     ),
 )
 SETTINGS: Mapping[str, Setting] = {setting.key: setting for setting in _SETTINGS}
-"""By key, in the order of messages and of the help."""
+"""All pool settings by key, in the order in which messages and the help list them."""
 DNS_SETTINGS = (
     Setting("nameservers", Type.TEXTS, "--dns A", "A DNS server to return with each allocation."),
     Setting("domain", Type.TEXT, "--domain D", "The DNS domain to return with each allocation."),
     Setting("search", Type.TEXTS, "--search D", "A DNS search domain to return with each allocation."),
     Setting("options", Type.TEXTS),
 )
-"""The keys in the table `dns`."""
+"""The settings in the nested `dns` table."""

@@ -1,4 +1,4 @@
-"""Warns of a pool that is valid, and probably not what the operator wants."""
+"""Warns about pools that are valid, but are probably not what the operator intended."""
 
 from __future__ import annotations
 
@@ -11,11 +11,13 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 def node_in_pool(table: Mapping[str, Any], members: Iterable[Mapping[str, Any]]) -> str:
     """
-    A warning if a pool serves pods that do not name it, and contains the address of a node. Otherwise empty.
+    Returns a warning if a pool that serves pods by default contains a node's own address.
+
+    The result is an empty string if there is nothing to warn about.
 
     Args:
-        table: The `definition` of the pool in the HTTP API.
-        members: As in the HTTP API.
+        table: The pool's `definition`, as returned by the HTTP API.
+        members: The cluster's members, as returned by the HTTP API.
     """
     is_apart = any(table.get(key) for key in ("manual", "disabled", "services"))
     if (
@@ -29,7 +31,7 @@ def node_in_pool(table: Mapping[str, Any], members: Iterable[Mapping[str, Any]])
         host = member["endpoint"].rpartition(":")[0].strip("[]")
         try:
             family, address = parse_address(host)
-        except ValueError:  # the member is known by a name
+        except ValueError:  # the endpoint is a host name
             continue
         is_inside = any(of is family and span.start <= address < span.stop for of, span in ranges)
         if is_inside and not member.get("removed") and member["state"] != "left":

@@ -1,4 +1,8 @@
-"""Reads pools from tables, and checks them one by one and together."""
+"""
+Parses pool tables into `Pool` objects, and validates the pools individually and against each other.
+
+A *table* is a mapping of settings, as in a `[[pool]]` section of the configuration file or in an API request.
+"""
 
 from __future__ import annotations
 
@@ -35,21 +39,21 @@ from weaveipam.core.protocol.values import (
 
 KEYS = tuple(SETTINGS)
 WHOLE_KINDS = (PrefixKind.AGGREGATE, PrefixKind.POOL, PrefixKind.LOOPBACK)
-"""Kinds of pools that are not subnets. By default they set no addresses aside, and have no gateway."""
+"""The pool kinds that are not subnets. By default, they have no gateway and `set_aside` is off."""
 _NO_SERVICES = "the pool serves no Services. Add services, for example local"
 
 
 def parse_pools(where: str, tables: Sequence[Mapping[str, Any]], problems: list[str]) -> tuple[Pool, ...]:
     """
-    Reads tables as `parse_pool` does. Returns the valid pools, sorted by name.
+    Parses several pool tables, and returns the valid pools sorted by name.
 
     Args:
-        where: The source of the tables, for messages.
-        tables: Their values may be of any type that TOML has.
-        problems: Gets a sentence for each problem.
+        where: The source of the tables, for error messages.
+        tables: The pool tables, whose values may have any TOML type.
+        problems: Receives a message for each problem, including conflicts between pools.
     """
     too_many = _excess(tables)
-    if too_many:  # checked first, because reading very many pools takes long
+    if too_many:  # checked first, because parsing a very large number of pools is slow
         problems.append(f"{where}: {too_many}")
         return ()
     pools: dict[str, Pool] = {}
@@ -69,7 +73,7 @@ def parse_pools(where: str, tables: Sequence[Mapping[str, Any]], problems: list[
 
 
 def _excess(tables: Sequence[Mapping[str, Any]]) -> str:
-    """A message if these are more pools or ranges than a cluster can have, otherwise empty."""
+    """Returns a message if the tables exceed the limit on pools or ranges, and otherwise an empty string."""
     if len(tables) > POOLS_MAX:
         return f"there are {len(tables)} pools. A cluster has at most {POOLS_MAX}."
     lists = [ranges for table in tables if isinstance(ranges := table.get("ranges"), list)]
@@ -84,14 +88,15 @@ def _excess(tables: Sequence[Mapping[str, Any]]) -> str:
 
 def parse_pool(values: Mapping[str, Any], current: Pool | None = None) -> Pool:
     """
-    Reads the table of one pool. docs/reference/config.md describes the keys.
+    Parses the table of one pool. docs/reference/config.md describes the settings.
 
     Args:
-        values: The table, from TOML or JSON.
-        current: The present pool, if there is one. It keeps its hold, and gets no new gateway by default.
+        values: The table, decoded from TOML or JSON.
+        current: The existing pool, if this is a change. The result keeps the existing pool's hold, and does
+            not gain a default gateway.
 
     Raises:
-        ValueError: one line for each problem.
+        ValueError: the table is invalid. The message has one line for each problem.
     """
     problems: list[str] = []
     table = Table(values, KEYS, problems)
@@ -113,7 +118,7 @@ def parse_pool(values: Mapping[str, Any], current: Pool | None = None) -> Pool:
 
 
 def _fields(table: Table, current: Pool | None) -> dict[str, Any]:
-    """The fields of the pool. Those that do not depend on other settings have the value of their key."""
+    """Returns the arguments for `Pool`. Fields that need no special handling are read from their setting."""
     limit, kind = SETTINGS["limit"].read(table), SETTINGS["kind"].read(table)
     named = _preallocated(table)
     labels = _labels(table)
@@ -139,7 +144,7 @@ def _fields(table: Table, current: Pool | None) -> dict[str, Any]:
 
 
 def _labels(table: Table) -> tuple[tuple[str, str], ...]:
-    """The labels of the pool, with the reserved ones that store settings."""
+    """Returns the pool's labels, including the reserved labels in which some settings are stored."""
     labels = table.pairs("labels")
     for problem in labels_problems(labels):
         table.wrong("labels", problem)
@@ -163,7 +168,7 @@ def _labels(table: Table) -> tuple[tuple[str, str], ...]:
 
 
 def _with_announcers(table: Table, labels: Mapping[str, str]) -> Mapping[str, str]:
-    """Adds the labels that store which nodes and interfaces announce the addresses of Services."""
+    """Returns the labels plus those that store which nodes and interfaces announce Service addresses."""
     patterns = SETTINGS["announcer_interfaces"].read(table)
     for pattern in patterns:
         try:
@@ -179,14 +184,15 @@ def _with_announcers(table: Table, labels: Mapping[str, str]) -> Mapping[str, st
     for key, (label, text) in settings.items():
         if text and SERVICES_LABEL not in labels:
             table.wrong(key, _NO_SERVICES)
-        if text:  # COMPAT(0.1.0, stored): a table that it exported has the encoded text among its labels
+        # COMPAT(0.1.0, stored): tables exported by that release have the encoded text in their labels.
+        if text:
             kept = {name: value for name, value in labels.items() if not name.startswith(f"{label}.")}
             labels = kept | text_labels(label, text)
     return labels
 
 
 def _user_selector(table: Table, *, for_services: bool) -> str:
-    """The selector for Services if the pool serves them, otherwise that for pods."""
+    """Returns `service_selector` for a pool that serves Services, and `pod_selector` for any other pool."""
     if for_services and table.text("pod_selector"):
         table.wrong("pod_selector", "a pool for Services serves no pods. Write service_selector")
     if not for_services and table.text("service_selector"):
@@ -195,12 +201,12 @@ def _user_selector(table: Table, *, for_services: bool) -> str:
 
 
 def has_subnets(pool: Pool) -> bool:
-    """Whether the CIDRs of a pool have a gateway and set addresses aside by default."""
+    """Returns whether a pool's CIDRs are subnets, which by default have a gateway and `set_aside` on."""
     return pool.kind not in WHOLE_KINDS and not pool.services
 
 
 def _preallocated(table: Table) -> dict[Address, str]:
-    """The addresses in `preallocate` with their names. A name has one address, or one of each family."""
+    """Parses `preallocate`, and maps each address to its name. A name can have one address per family."""
     inner = table.table("preallocate", table.get("preallocate") or ())
     found: dict[Address, str] = {}
     for name in inner.values:
@@ -217,7 +223,7 @@ def _preallocated(table: Table) -> dict[Address, str]:
 def _preallocations(
     table: Table, named: Mapping[Address, str], ranges: Sequence[PoolRange]
 ) -> tuple[Preallocation, ...]:
-    """The addresses that are kept for names. Each must be in a range."""
+    """Checks that each preallocated address is allocatable in the pool, and returns them sorted."""
     for (family, address), name in named.items():
         text, block = format_address(family, address), Range(address, address + 1)
         homes = [part for part in overlapping(ranges, family, block) if not meeting(part.excluded, block)]

@@ -1,4 +1,10 @@
-"""One range of a pool while its table is read, with its link and the addresses that it sets aside."""
+"""
+The mutable form of a pool range that is used during parsing, and helpers for subnet arithmetic.
+
+A range's *link* is the subnet that it lies in. The link's *edges* are the addresses that hosts do not use:
+the network and broadcast addresses in IPv4, and the subnet-router anycast address in IPv6. The `set_aside`
+setting excludes the edges from allocation.
+"""
 
 from __future__ import annotations
 
@@ -10,30 +16,30 @@ from typing import Any, TypeVar
 from ring.address import Family, Range, format_range, parse_cidr, parse_range, subtract, union
 from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, PoolRange, Written, is_default
 
-# A subnet of this size has no addresses to set aside, because point-to-point links use both (RFC 3021, RFC
-# 6164).
+# The longest prefixes that have edges. Smaller subnets have none, because point-to-point links use both of
+# their addresses (RFC 3021, RFC 6164).
 _LENGTH_MAX = {Family.V4: 30, Family.V6: 126}
 
 
 @dataclass(slots=True, eq=False)
 class Draft:
-    """A range that is being read."""
+    """A pool range that is still being parsed. `finished` converts it to an immutable `PoolRange`."""
 
     family: Family
     range: Range
     length: int
-    """Prefix length of its link. Without a configured one, the bits of the family."""
+    """The prefix length of the link. If none is configured, this is 32 for IPv4 and 128 for IPv6."""
     is_cidr: bool
-    """Whether it is written as a CIDR."""
+    """Whether the range was written as a CIDR."""
     aside: bool
-    """Whether the first and last address of the link are set aside."""
+    """Whether the edges of the link are excluded (`set_aside`)."""
     unusual_aside: bool = False
-    """Whether the table sets `set_aside` to something else than the default."""
+    """Whether the configuration sets `set_aside` to a non-default value."""
     gateway: int | None = None
     silent: bool = True
-    """Whether neither the range nor its pool mentions a gateway."""
+    """Whether neither the range nor its pool specifies a gateway."""
     by_default: bool = False
-    """Whether the gateway is the default one, which is reserved instead of excluded."""
+    """Whether the gateway is the default gateway, which is reserved rather than excluded."""
     excluded: list[Range] = field(default_factory=list)
     reserved: list[Range] = field(default_factory=list)
     attributes: Attributes = NO_ATTRIBUTES
@@ -43,15 +49,15 @@ class Draft:
 
     @property
     def link(self) -> Range:
-        """The addresses of the link on which the range begins."""
+        """The addresses of the link that contains the start of the range."""
         return link_of(self.family, self.range.start, self.length)
 
     def finished(self, *, gateway_in_pool: bool = False) -> PoolRange:
         """
-        The range with all its settings.
+        Returns the `PoolRange` for this draft, with its excluded and reserved addresses computed.
 
         Args:
-            gateway_in_pool: Whether a range of the pool contains its gateway, perhaps another one.
+            gateway_in_pool: Whether this range or any other range of the pool contains the gateway.
         """
         ends = self._inside(edges(self.family, self.length, self.link))
         gateway = () if self.gateway is None else self._inside([Range(self.gateway, self.gateway + 1)])
@@ -69,11 +75,16 @@ class Draft:
         return PoolRange(self.family, self.range, *link, excluded, reserved, self.attributes, written=written)
 
     def _inside(self, ranges: Sequence[Range]) -> tuple[Range, ...]:
+        """Returns the parts of `ranges` that lie within this range."""
         return union(both for addresses in ranges if (both := self.range.meet(addresses))) if ranges else ()
 
 
 def written_of(part: PoolRange) -> Written:
-    """The settings of a range. If it does not store them, its excluded and reserved addresses show them."""
+    """
+    Returns a range's settings as the operator wrote them.
+
+    If the range does not store them, they are inferred from its excluded and reserved addresses.
+    """
     if part.written is not None:
         return part.written
     excluded = subtract(part.excluded, part.beyond_limit) if part.beyond_limit else part.excluded
@@ -81,7 +92,7 @@ def written_of(part: PoolRange) -> Written:
     aside = tuple(both for end in ends if (both := part.range.meet(end)))
     gateway = () if part.gateway is None else (Range(part.gateway, part.gateway + 1),)
     reserved = () if part.reserved == gateway else subtract(part.reserved, gateway)
-    if excluded == aside:  # by far the most frequent case, and fast: a pool can have many ranges
+    if excluded == aside:  # a fast path for the common case, because a pool can have many ranges
         return Written(True if aside else None, (), reserved, is_default(part))
     sets_aside = not subtract(aside, excluded) if aside else None
     others = subtract(excluded, (*(aside if sets_aside else ()), *gateway))
@@ -89,7 +100,7 @@ def written_of(part: PoolRange) -> Written:
 
 
 def compact(part: PoolRange) -> PoolRange:
-    """The range as it is stored: with its settings only if the other fields do not show them."""
+    """Returns the range in its stored form, which omits `written` if the other fields imply it."""
     plain = replace(part, written=None)
     return plain if written_of(plain) == part.written else part
 
@@ -99,16 +110,17 @@ R = TypeVar("R", Draft, PoolRange)
 
 def draft_of(text: str, length: int | None, aside: bool | None) -> Draft:
     """
-    Creates a range from its text alone.
+    Parses the text of a range into a draft.
 
     Args:
-        text: A CIDR, `FIRST-LAST`, or one address.
-        length: Prefix length of its link. None: that of the CIDR, otherwise the bits of the family.
-        aside: Whether addresses are set aside. None: only for a CIDR.
+        text: A CIDR, `FIRST-LAST`, or a single address.
+        length: The prefix length of the link. None selects the CIDR's own length, or the full address length
+            if the range is not a CIDR.
+        aside: Whether to exclude the edges of the link. None excludes them only for a CIDR.
 
     Raises:
-        ValueError: this is not a range, has host bits, or covers more than one link. The message has a
-            correction.
+        ValueError: the text is not a range, has host bits set, or spans more than one link. The message
+            suggests a correction.
     """
     if text.startswith("/"):
         raise ValueError(
@@ -133,32 +145,32 @@ def draft_of(text: str, length: int | None, aside: bool | None) -> Draft:
 
 
 def overlapping(ranges: Sequence[R], family: Family, addresses: Range) -> Sequence[R]:
-    """The ranges of a pool that have some of these addresses. The pool's ranges are sorted and disjoint."""
+    """Returns the ranges that overlap `addresses`. `ranges` must be sorted and disjoint, as in a pool."""
     low = bisect_right(ranges, (family, addresses.start), key=lambda part: (part.family, part.range.stop))
     high = bisect_left(ranges, (family, addresses.stop), key=lambda part: (part.family, part.range.start))
     return ranges[low:high]
 
 
 def range_tables(ranges: str | Sequence[str | dict[str, Any]]) -> list[dict[str, Any]]:
-    """The `ranges` of a pool's table as one table for each range. A range may be only a string."""
+    """Normalizes a pool's `ranges` setting to a list of tables, expanding ranges that are plain strings."""
     entries = [ranges] if isinstance(ranges, str) else ranges
     return [{"range": entry} if isinstance(entry, str) else entry for entry in entries]
 
 
 def link_of(family: Family, address: int, length: int) -> Range:
-    """The addresses of the link with this prefix length that has an address."""
+    """Returns the subnet with this prefix length that contains the address."""
     size = 1 << (family.bits - length)
     start = address // size * size
     return Range(start, start + size)
 
 
 def has_edges(family: Family, length: int) -> bool:
-    """Whether a link is large enough to have addresses that no host uses."""
+    """Returns whether a link is large enough to have addresses that hosts do not use."""
     return length <= _LENGTH_MAX[family]
 
 
 def edges(family: Family, length: int, link: Range) -> list[Range]:
-    """The network and broadcast address of a link (IPv4), or its subnet-router anycast address (IPv6)."""
+    """Returns a link's network and broadcast addresses (IPv4) or subnet-router anycast address (IPv6)."""
     if not has_edges(family, length):
         return []
     first, last = Range(link.start, link.start + 1), Range(link.stop - 1, link.stop)
@@ -166,7 +178,7 @@ def edges(family: Family, length: int, link: Range) -> list[Range]:
 
 
 def cidr_length(family: Family, addresses: Range) -> int | None:
-    """The prefix length of a range that is a CIDR; None for other ranges and for single addresses."""
+    """Returns the prefix length of a range that is a CIDR, or None for single addresses and other ranges."""
     if addresses.size == 1 or addresses.size & (addresses.size - 1) or addresses.start % addresses.size:
         return None
     return family.bits - addresses.size.bit_length() + 1

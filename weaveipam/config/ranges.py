@@ -1,7 +1,7 @@
 """
-Reads the ranges of a pool, with their gateways, routes and name servers.
+Parses the ranges of a pool, with their gateways, routes and DNS settings.
 
-Settings of the pool apply to all ranges that do not have the same setting.
+A pool-level setting applies to every range that does not override it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from weaveipam.config.tables import Table
 from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, Pool, PoolRange, Route, is_default
 
 LINK_KEYS = tuple(setting.key for setting in RANGE_SETTINGS)
-"""Settings that both pools and ranges can have."""
+"""The keys of the settings that can be set on a pool or on a single range."""
 _RANGE_KEYS = ("range", *LINK_KEYS)
 _DNS_KEYS = tuple(setting.key for setting in DNS_SETTINGS)
 
@@ -37,18 +37,18 @@ def read_ranges(
     table: Table, *, subnets: bool, current: Pool | None, kept: Collection[Address], limit: int | None
 ) -> tuple[PoolRange, ...]:
     """
-    The ranges of a pool, with the settings in `LINK_KEYS`; sorted and disjoint.
+    Parses a pool's ranges and their settings, and returns the ranges sorted and disjoint.
 
-    A CIDR sets aside the network and broadcast address of its link (IPv4) or the subnet-router anycast
-    address (IPv6, RFC 4291 section 2.6.1), and has a gateway.  Other ranges and single addresses only do so
-    if the table says it.
+    By default, a CIDR has a gateway, and excludes its subnet's network and broadcast addresses (IPv4) or
+    subnet-router anycast address (IPv6, RFC 4291 section 2.6.1). Other ranges and single addresses do so only
+    if the table says so.
 
     Args:
-        table: The pool's table.
-        subnets: Whether its CIDRs are subnets. Otherwise they are treated as other ranges.
-        current: The present pool; None for a new one.
-        kept: Addresses that the pool keeps for names.
-        limit: How many addresses of each family can be allocated; None for all.
+        table: The pool's table, which also collects any problems.
+        subnets: Whether the pool's CIDRs are subnets. If not, they are treated like any other range.
+        current: The existing pool, or None if the pool is new.
+        kept: The pool's preallocated addresses.
+        limit: How many addresses of each family can be allocated, or None for no limit.
     """
     set_aside, length = SETTINGS["set_aside"].read(table), SETTINGS["prefix_length"].read(table)
     attributes = _attributes(table, NO_ATTRIBUTES)
@@ -71,14 +71,14 @@ def read_ranges(
 
 
 def _has_gateway(drafts: Sequence[Draft], part: Draft) -> bool:
-    """Whether the gateway of a range is in one of the pool's ranges."""
+    """Returns whether the gateway of `part` lies within any of the pool's ranges."""
     if part.gateway is None or part.gateway in part.range:
         return part.gateway is not None
     return bool(overlapping(drafts, part.family, Range(part.gateway, part.gateway + 1)))
 
 
 def _keep_apart(table: Table, drafts: Sequence[Draft]) -> None:
-    """Adds the pool's excluded and reserved addresses to the ranges, which are sorted."""
+    """Distributes the pool-level `exclude` and `reserve` settings to the sorted ranges that they overlap."""
     for key in ("exclude", "reserve"):
         for family, addresses in table.parsed(key, parse_range):
             inside = overlapping(drafts, family, addresses)
@@ -90,9 +90,9 @@ def _keep_apart(table: Table, drafts: Sequence[Draft]) -> None:
 
 def limited(ranges: Sequence[PoolRange], limit: int | None) -> tuple[PoolRange, ...]:
     """
-    The same ranges, but only the first `limit` addresses of each family can be allocated.
+    Returns the ranges with all but the first `limit` allocatable addresses of each family excluded.
 
-    A default gateway does not count.
+    A default gateway does not count towards the limit.
     """
     if limit is None:
         return tuple(ranges)
@@ -115,7 +115,7 @@ def limited(ranges: Sequence[PoolRange], limit: int | None) -> tuple[PoolRange, 
 
 
 def _entries(table: Table) -> list[Table]:
-    """A table for each range. A range that is only a string has no settings."""
+    """Returns a table for each range of the pool, including the ranges that are plain strings."""
     ranges = table.get("ranges")
     listed = [ranges] if isinstance(ranges, str) else ranges
     if not isinstance(listed, list) or not all(isinstance(entry, str | dict) for entry in listed):
@@ -130,6 +130,7 @@ def _entries(table: Table) -> list[Table]:
 def _read(
     entry: Table, length: int | None, attributes: Attributes, *, aside: bool | None, subnets: bool
 ) -> Draft | None:
+    """Parses one range, with the pool-level settings as defaults. Returns None if the range is malformed."""
     own_length, own_aside = SETTINGS["prefix_length"].read(entry), SETTINGS["set_aside"].read(entry)
     aside = aside if own_aside is None else own_aside
     try:
@@ -139,7 +140,7 @@ def _read(
             aside if aside is not None or subnets else False,
         )
     except ValueError as error:
-        entry.problems.append(str(error))  # the message names the range
+        entry.problems.append(str(error))  # the message already identifies the range
         return None
     usual = subnets and cidr_length(draft.family, draft.range) is not None
     draft.unusual_aside = aside not in (None, usual)
@@ -167,7 +168,7 @@ def _read(
 
 
 def _attributes(table: Table, default: Attributes) -> Attributes:
-    """The settings in a table, and the default for missing ones."""
+    """Returns the DNS, route and VLAN settings in a table, taking missing ones from `default`."""
     attributes = default
     if "dns" in table:
         dns = table.table("dns", _DNS_KEYS)

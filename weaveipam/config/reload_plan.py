@@ -1,4 +1,8 @@
-"""Compares the configuration of a running daemon with a new one."""
+"""
+Plans a reload, by comparing a running daemon's configuration with a newly loaded one.
+
+This module performs no I/O. `weaveipam.daemon.reload` executes the plan.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +20,9 @@ from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import Endpoint, Pool, is_identical
 
 AT_RUN_TIME = ("join", "http_public", "log_level")
-"""Options that can change while the daemon runs, besides its pools and the keys in the file of `keyring`."""
+"""The options that can change without a restart. Pools and the contents of the key file can change too."""
 UNTIL_FORMED = ("init",)
-"""Options that can change until the daemon belongs to a cluster, and have no effect afterwards."""
+"""The options that can change until the daemon belongs to a cluster, and that have no effect afterwards."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,31 +34,36 @@ class PoolOutcome:
     """
     `created`, `changed`, `unchanged`, `refused`, `unlisted` or `ignored`.
 
-    The cluster has an unlisted pool, but the configuration does not. An ignored pool is only in the
-    configuration: it comes from a flag or variable, or from a file whose pools a flag or variable overrides.
+    An *unlisted* pool exists in the cluster, but not in the configuration. An *ignored* pool is configured
+    but not applied, because it comes from a flag or an environment variable, or from a file whose pools are
+    overridden by one.
     """
     detail: str = ""
-    """Why the pool was refused or ignored."""
+    """Why the pool was rejected or ignored."""
     differences: tuple[Difference, ...] = field(default=(), compare=False)
-    """The settings that change. Only a preview has them."""
+    """The settings that would change. They are filled in only for a dry run."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReloadPlan:
-    """The changes from the present configuration to a new one."""
+    """The changes that lead from the running configuration to a new one."""
 
     applied: tuple[str, ...]
-    """Options that change at once."""
+    """The options that change immediately."""
     restart: tuple[str, ...]
-    """Options that only change after a restart."""
+    """The options that change only after a restart."""
     steps: tuple[PoolStep, ...] = ()
-    """Pools to create and change, in a possible order if there is one."""
+    """The pools to create or change, in an order that avoids overlaps if there is such an order."""
     others: tuple[PoolOutcome, ...] = ()
-    """All other pools, with outcomes that do not depend on the members."""
+    """The outcomes for all other pools, which are known without consulting other members."""
 
 
 def option_values(config: Config) -> dict[str, Any]:
-    """The value of each option, as in a file and in the order of the reference; None for an unset one."""
+    """
+    Returns each option's value by key, as it would be written in a file, or None if it is unset.
+
+    The options are in the same order as in the reference manual.
+    """
     written = {
         "init": str(config.init),
         "label": [
@@ -70,15 +79,15 @@ def option_values(config: Config) -> dict[str, Any]:
 
 def plan(running: Config, read: Config, cluster_pools: Sequence[Pool] | None) -> ReloadPlan:
     """
-    The changes from one configuration to another.
+    Returns the changes that lead from the running configuration to a new one.
 
-    If there is a cluster, only pools in a file count: flags and variables only say which pools a cluster
-    begins with.
+    Once a cluster exists, only pools from a file are applied, because flags and environment variables specify
+    only a cluster's initial pools.
 
     Args:
-        running: The present configuration of the daemon.
-        read: The new one.
-        cluster_pools: The cluster's pools; None: there is no cluster yet.
+        running: The daemon's current configuration.
+        read: The newly loaded configuration.
+        cluster_pools: The cluster's pools, or None if there is no cluster yet.
     """
     before, after = option_values(running), option_values(read)
     differ = [key for key in before if before[key] != after[key]]
@@ -108,7 +117,11 @@ def plan(running: Config, read: Config, cluster_pools: Sequence[Pool] | None) ->
 
 
 def _ignored(read: Config, late: Collection[str]) -> list[PoolOutcome]:
-    """Pools in flags or variables that have no effect any more, and pools in the file that these override."""
+    """
+    Returns `ignored` outcomes for the pools in `late`, and for overridden pools in the file.
+
+    `late` names the pools in a flag or an environment variable that the cluster does not have.
+    """
     where, in_file = read.options["pool"].where, read.options["pool"].overridden
     tables = in_file if isinstance(in_file, list) else []
     names = [table.get("name") for table in tables if isinstance(table, dict)]
@@ -125,7 +138,7 @@ def _wanted(
     tables: Mapping[str, Sequence[Mapping[str, Any]]],
     formerly: Mapping[str, Sequence[Mapping[str, Any]]],
 ) -> tuple[list[Pool], list[PoolOutcome]]:
-    """The pools as the file describes them, and the outcomes of those that contradict the present ones."""
+    """Merges the file's pools into the existing ones. Returns the results, and the rejected pools."""
     wanted: list[Pool] = []
     impossible: list[PoolOutcome] = []
     for name, pool in listed.items():
@@ -145,20 +158,29 @@ def _wanted(
 
 
 def applied_to(running: Config, read: Config, keys: Sequence[str]) -> Config:
-    """The present configuration with these options changed."""
+    """Returns the running configuration with the options `keys` taken from the new one."""
     options = {key: (read if key in keys else running).options[key] for key in running.options}
     fields = [OPTIONS[key].field for key in keys]
     return replace(running, options=options, **{name: getattr(read, name) for name in fields})
 
 
 def edited_pools(running: Config, read: Config) -> set[str]:
-    """The pools whose table in the file is new or has changed, even if only by a key with its default."""
+    """
+    Returns the names of the pools whose table in the file is new or edited.
+
+    An edit counts even if it has no effect, such as adding a setting with its default value.
+    """
     before = _tables(running)
     return {name for name, tables in _tables(read).items() if tables[:1] != before.get(name, [])[:1]}
 
 
 def with_former(config: Config, before: Config, names: Collection[str]) -> Config:
-    """The configuration, with the earlier tables of pools that are not changed yet."""
+    """
+    Returns `config` with the tables that the pools `names` had in `before` appended to its raw pools.
+
+    These pools have not been changed yet, so the next reload needs their earlier tables to detect which
+    settings were removed from the file.
+    """
     tables, former = _tables(config), _tables(before)
     if not tables or not any(name in former for name in names):
         return config
@@ -168,7 +190,7 @@ def with_former(config: Config, before: Config, names: Collection[str]) -> Confi
 
 
 def _tables(config: Config) -> dict[str, list[Mapping[str, Any]]]:
-    """The tables of each pool in the file, the present one first. Empty if the pools are not from a file."""
+    """Returns each pool's tables by name, the current one first. Empty if the pools are not from a file."""
     option = config.options["pool"]
     tables: dict[str, list[Mapping[str, Any]]] = {}
     if option.source == "file":
@@ -178,7 +200,7 @@ def _tables(config: Config) -> dict[str, list[Mapping[str, Any]]]:
 
 
 def _plain(value: Any) -> Any:
-    """Converts a value to a type of TOML."""
+    """Converts a value to a type that TOML can represent."""
     match value:
         case None | bool() | int() | float() | str():
             return value
@@ -193,21 +215,21 @@ class Difference(NamedTuple):
 
     key: str
     before: Any
-    """The value as in a file; None if it is not set."""
+    """The old value as it would be written in a file, or None if the setting was not set."""
     after: Any
 
 
 def option_differences(running: Config, read: Config, keys: Iterable[str]) -> tuple[Difference, ...]:
-    """The present and new values of some options."""
+    """Returns the current and the new value of each option in `keys`."""
     before, after = option_values(running), option_values(read)
     return tuple(Difference(key, before[key], after[key]) for key in keys)
 
 
 def pool_differences(before: Pool | None, after: Pool) -> tuple[Difference, ...]:
     """
-    The settings of a pool that change. For a new pool, all its settings.
+    Returns the settings of a pool that change, or all of its settings if the pool is new.
 
-    Of the ranges, only those that differ are listed.
+    The entry for `ranges` lists only the ranges that differ.
     """
     old, new = ({} if before is None else _settings(before)), _settings(after)
     old_ranges, new_ranges = old.pop("ranges", []), new.pop("ranges", [])

@@ -1,7 +1,8 @@
 """
-The settings of `weaveipam routes`: the table `[routes]` of the configuration file, variables and flags.
+The options of `weaveipam routes`.
 
-It imports little, because this process runs on every node beside the daemon.
+They come from flags, environment variables, and the `[routes]` table of the configuration file. This module
+keeps its imports to a minimum, because the process runs on every node in addition to the daemon.
 """
 
 from __future__ import annotations
@@ -18,6 +19,8 @@ from weaveipam.errors import ConfigError
 
 
 def _whole(least: int, greatest: int) -> Callable[[object], int]:
+    """Returns a parser for integers in this inclusive range."""
+
     def parse(value: object) -> int:
         text = str(value) if isinstance(value, int | str) and not isinstance(value, bool) else ""
         if re.fullmatch(r"[0-9]{1,10}", text) and least <= int(text) <= greatest:
@@ -70,14 +73,14 @@ def _device(value: object) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoutesConfig(SharedConfig):
-    """All settings of the process. docs/routes.md describes them."""
+    """The configuration of the `weaveipam routes` process. docs/routes.md describes the options."""
 
     pools: tuple[str, ...] = option(
         (), _names, "NAME", "A pool whose addresses to route. Can be repeated.", flag="--pool"
     )
-    """Names of the pools to route, or `*`."""
+    """The names of the pools to route, or `*` for all pools."""
     pod_network: bool = switch("Route pod traffic. If disabled, only announce Services.", default=True)
-    """False if another plugin is the pod network. No pool is routed then, whatever `pools` says."""
+    """False if another CNI plugin provides the pod network. No pool is routed then, regardless of `pools`."""
     mode: str = choice(
         "auto", ("auto", "direct", "vxlan"), "How pod traffic reaches other nodes. Default: {}."
     )
@@ -95,7 +98,7 @@ class RoutesConfig(SharedConfig):
     masquerade: bool = switch(
         "Masquerade (SNAT) pod traffic to other networks behind the node's address.", default=True
     )
-    """The default for pools without this setting."""
+    """The default for pools that have no `masquerade` setting of their own."""
     masquerade_except: tuple[IPv4Network | IPv6Network, ...] = option(
         (), _networks, "CIDR", "Do not masquerade traffic to this CIDR. Can be repeated."
     )
@@ -109,11 +112,15 @@ class RoutesConfig(SharedConfig):
         "N",
         "Export this node's ranges to this routing table, for a BGP daemon. Default: none.",
     )
-    """A routing table for this node's own ranges; None for no such table."""
+    """The routing table to which this node's ranges are exported, or None to disable the export."""
     interfaces: tuple[str, ...] = option(
         (), _patterns, "REGEX", "Announce Services only on matching interfaces. Can be repeated."
     )
-    """Regular expressions for the whole names of interfaces that get addresses of Services. Empty: all."""
+    """
+    Regular expressions for the interfaces that may get Service addresses.
+
+    Each must match a whole interface name. If there are none, all interfaces are eligible.
+    """
     service_device: str = option(
         "kube-lb0", _device, "NAME", "Interface for Service addresses in remote mode. Default: {}."
     )
@@ -134,13 +141,20 @@ class RoutesConfig(SharedConfig):
         CNI_VERSIONS,
         "The highest CNI version for --install-cni, as in cni install. Default: {}.",
     )
-    """The latest version in the network configuration that `--install-cni` writes."""
+    """The highest CNI version in the conflist that `--install-cni` writes."""
 
 
 def load_routes(
     flags: Mapping[str, object], environ: Mapping[str, str], file: Path | None, *, may_be_none: bool = False
 ) -> RoutesConfig:
-    """As `Section.read`, but raises ConfigError for problems. With `may_be_none`, `pools` may be empty."""
+    """
+    Loads the configuration from flags, environment variables and a file, in that order of precedence.
+
+    At least one pool is required, unless `may_be_none` is true or the pod network is disabled.
+
+    Raises:
+        ConfigError: the configuration is invalid. The message has one line for each problem.
+    """
     problems: list[str] = []
     values = ROUTES.read(flags, environ, file, problems)
     needs_pools = values.get("pod_network", True) and not may_be_none

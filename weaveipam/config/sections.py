@@ -1,7 +1,8 @@
 """
-Reads the settings of a process that runs beside the daemon, and has a table in the daemon's file.
+Loads the options of a process that has its own section in the daemon's configuration file.
 
-This module imports little, because `weaveipam routes` runs on every node.
+`weaveipam routes` and `weaveipam netbox` are such processes. This module keeps its imports to a minimum,
+because `weaveipam routes` runs on every node.
 """
 
 from __future__ import annotations
@@ -26,16 +27,16 @@ from weaveipam.config.options import (
 )
 
 _Found: TypeAlias = tuple[str, str, object]
-"""Place for messages, key and value. None and an empty tuple mean that it is not set there."""
+"""A raw setting: its location for messages, its key and its value. None or `()` means that it is unset."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SharedConfig:
-    """Options of the daemon that also apply to other processes."""
+    """The daemon's options that also apply to the other processes."""
 
     socket: str = option(DEFAULT_SOCKET, partial(normal, "text"))
     log_format: str | None = choice(None, LOG_FORMATS)
-    """None: `console` if the log goes to a terminal, otherwise `json`."""
+    """None selects `console` if the log goes to a terminal, and `json` otherwise."""
     log_level: str = choice("info", LOG_LEVELS)
 
 
@@ -43,16 +44,20 @@ _SHARED = options_of(SharedConfig)
 
 
 class Section(NamedTuple):
-    """The table of one process."""
+    """One process's section of the configuration file, such as `[routes]`."""
 
     name: str
-    """The key of the table. It is also a part of the names of variables."""
+    """The section's key in the file. It is also part of the names of the environment variables."""
     options: Mapping[str, Option]
 
     def read(
         self, flags: Mapping[str, object], environ: Mapping[str, str], file: Path | None, problems: list[str]
     ) -> dict[str, Any]:
-        """The values that are set. Flags override variables, and variables override the file."""
+        """
+        Returns the parsed value of each option that is set, by field name, and adds errors to `problems`.
+
+        Flags override environment variables, which override the file.
+        """
         table = {} if file is None else read_file(file, problems)
         settings = self._in_table(table.get(self.name, {}), f"{file}: {self.name}", problems)
         settings += [(f"{file}: {key}", key, table.get(key)) for key in _SHARED]
@@ -63,13 +68,13 @@ class Section(NamedTuple):
         return parsed(settings, problems, self.options)
 
     def problems(self, table: object, where: str) -> list[str]:
-        """A sentence for each problem of the table. `where` is its place in the file."""
+        """Validates the section, and returns a message for each problem. `where` is its location."""
         problems: list[str] = []
         parsed(self._in_table(table, where, problems), problems, self.options)
         return problems
 
     def _in_table(self, table: object, where: str, problems: list[str]) -> list[_Found]:
-        """The settings in the table. Adds a problem for each unknown key."""
+        """Returns the raw settings in the section, and records a problem for each unknown key."""
         if not isinstance(table, dict):
             problems.append(f"{where}: expected a table, not {table!r}")
             return []
@@ -79,7 +84,7 @@ class Section(NamedTuple):
 
 
 def parsed(settings: Iterable[_Found], problems: list[str], options: Mapping[str, Option]) -> dict[str, Any]:
-    """The value of each field. Later settings override earlier ones."""
+    """Parses raw settings, and returns their values by field name. Later settings override earlier ones."""
     values: dict[str, Any] = {}
     for where, key, value in settings:
         if value is not None and value != ():

@@ -1,8 +1,8 @@
 """
-Reads tables of TOML and JSON key by key.
+Type-checked access to the values in a TOML table or JSON object.
 
-A wrong value is added to the list of problems, and reading continues, so that all problems are reported at
-once.
+An invalid value does not raise an exception. It is recorded in a list of problems and parsing continues, so
+that all problems can be reported together.
 """
 
 from __future__ import annotations
@@ -15,24 +15,24 @@ from weaveipam.config.options import check_keys
 T = TypeVar("T")
 
 SHOWN_CHARACTERS_MAX = 80
-"""Most characters of a wrong value in a message."""
+"""The most characters of an invalid value that a message quotes."""
 
 
 class Table:
     """
-    One table.
+    A TOML table or JSON object, with getters that validate the type of each value.
 
     Args:
-        values: Any values that TOML or JSON has.
-        keys: The allowed keys.
-        problems: Gets a sentence for each problem.
-        place: The place of this table in the file. Messages have it before each key.
+        values: The decoded table, whose values may have any TOML or JSON type.
+        keys: The allowed keys. Any other key is recorded as a problem.
+        problems: Receives a message for each problem.
+        place: The table's location in the file, which messages use as a prefix for each key.
     """
 
     noun = "table"
-    """The format's word for a table."""
+    """What error messages call a table. Subclasses for JSON use `object`."""
     takes_single = True
-    """Whether a single string may stand for a list with this string."""
+    """Whether a single string is accepted in place of a list of strings."""
 
     def __init__(
         self, values: Mapping[str, Any], keys: Collection[str], problems: list[str], place: str = ""
@@ -46,26 +46,34 @@ class Table:
         return key in self.values
 
     def get(self, key: str) -> Any:
-        """The value of a key, of any type; None if it is absent."""
+        """Returns the value of a key without checking its type, or None if the key is absent."""
         return self.values.get(key)
 
     def wrong(self, key: str, sentence: str) -> None:
-        """Adds a problem with a key."""
+        """Records a problem with a key."""
         self.problems.append(f"{self.place}{key}: {sentence}")
 
     def text(self, key: str, default: str = "") -> str:
-        """A string."""
+        """Returns a string, or `default` if the key is absent or invalid."""
         value = self._value(key, "a string", str)
         return default if value is None else str(value)
 
     def texts(self, key: str) -> list[str]:
-        """A list of strings. A single string becomes a list, and an empty one an empty list."""
+        """
+        Returns a list of strings, which is empty if the key is absent or invalid.
+
+        If `takes_single` is true, a single string is treated as a list with one item.
+        """
         if self.takes_single and isinstance(self.get(key), str):
             return [self.get(key)]
         return self._value(key, "a list of strings", list, str) or []
 
     def number(self, key: str, least: int, greatest: int | None = None) -> int | None:
-        """An integer from `least` to `greatest`. None: there is no upper limit."""
+        """
+        Returns an integer from `least` to `greatest`, or None if the key is absent or invalid.
+
+        If `greatest` is None, there is no upper limit.
+        """
         value = self.get(key)
         if value is None or (
             type(value) is int and least <= value and (greatest is None or value <= greatest)
@@ -77,25 +85,25 @@ class Table:
         return None
 
     def switch(self, key: str) -> bool | None:
-        """True or false; None if the key is absent."""
+        """Returns a boolean, or None if the key is absent or invalid."""
         value: bool | None = self._value(key, "true or false", bool)
         return value
 
     def pairs(self, key: str) -> dict[str, str]:
-        """A table of strings."""
+        """Returns a mapping of strings, which is empty if the key is absent or invalid."""
         return self._value(key, f"a {self.noun} of strings", dict, str) or {}
 
     def table(self, key: str, keys: Collection[str] = ()) -> Self:
-        """A table in this one. An absent one is empty."""
+        """Returns a nested table with the allowed `keys`. It is empty if the key is absent or invalid."""
         return self.inner(self._value(key, f"a {self.noun}", dict) or {}, keys, f"{self.place}{key}.")
 
     def tables(self, key: str, keys: Collection[str] = ()) -> list[Self]:
-        """A list of tables in this one."""
+        """Returns a list of nested tables, each with the allowed `keys`."""
         tables = self._value(key, f"a list of {self.noun}s", list, dict) or []
         return [self.inner(item, keys, f"{self.place}{key}[{index}].") for index, item in enumerate(tables)]
 
     def _value(self, key: str, expected: str, kind: type, items: type = object) -> Any:
-        """The value of a key; None if it is absent, or is not of this type with such items."""
+        """Returns the value of a key if it is a `kind` that contains only `items`, and otherwise None."""
         value = self.get(key)
         inside = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
         if value is None or (isinstance(value, kind) and all(isinstance(item, items) for item in inside)):
@@ -104,18 +112,18 @@ class Table:
         return None
 
     def expected(self, key: str, expected: str) -> None:
-        """Adds a problem with a key that has an unexpected value."""
+        """Records that a key's value is not what was expected, and quotes the value."""
         shown = repr(self.get(key))
         if len(shown) > SHOWN_CHARACTERS_MAX:
             shown = f"{shown[:SHOWN_CHARACTERS_MAX]}..."
         self.wrong(key, f"expected {expected}, not {shown}")
 
     def inner(self, values: Mapping[str, Any], keys: Collection[str], place: str) -> Self:
-        """A table in this one, with the same list of problems."""
+        """Creates a nested table that shares this table's list of problems."""
         return type(self)(values, keys, self.problems, place)
 
     def parsed(self, key: str, parse: Callable[[str], T]) -> list[T]:
-        """As `texts`, each converted by `parse`, which raises ValueError with a message."""
+        """Returns a list of strings converted by `parse`. A ValueError from it is recorded as a problem."""
         values: list[T] = []
         for text in self.texts(key):
             try:

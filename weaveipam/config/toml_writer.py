@@ -1,4 +1,4 @@
-"""Writes a configuration as a TOML file. Only this module imports tomlkit."""
+"""Formats a configuration as a TOML file. This is the only module that imports tomlkit."""
 
 from __future__ import annotations
 
@@ -14,12 +14,13 @@ _FIRST = ("name", "network", "range", "ranges")
 
 def toml_text(options: Mapping[str, tuple[Any, str]], pools: Sequence[Mapping[str, Any]], note: str) -> str:
     """
-    A file that `load` reads.
+    Returns the text of a configuration file that `config.load` can read.
 
     Args:
-        options: Value and source by key. For None there is only a comment.
-        pools: Tables for `parse_pool`. An empty list of gateways is written as `none`.
-        note: A comment about the pools.
+        options: The value and the source of each option, by key. An option whose value is None appears only
+            as a comment.
+        pools: The pool tables. An empty list of gateways is written as `none`.
+        note: A comment to place above the pools.
     """
     lines = []
     for key, (value, origin) in options.items():
@@ -33,7 +34,7 @@ def toml_text(options: Mapping[str, tuple[Any, str]], pools: Sequence[Mapping[st
 
 
 def _sorted(value: Any) -> Any:
-    """Sorts the keys of tables, but puts the name and the ranges first."""
+    """Recursively sorts the keys of tables alphabetically, except that those in `_FIRST` come first."""
     match value:
         case dict():
             keys = sorted(value, key=lambda key: (_FIRST.index(key) if key in _FIRST else len(_FIRST), key))

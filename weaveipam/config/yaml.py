@@ -1,9 +1,10 @@
 """
-The only reader of YAML: for configurations, Kubernetes objects and the files of `fill`.
+weaveipam's only YAML loader, used for configuration files, Kubernetes objects and the input of `fill`.
 
-It differs from PyYAML's own loader: repeated keys are errors, keys are always text, aliases have a limit, and
-addresses are never numbers. In YAML 1.1, `1:20` is the number 80 and `010` is 8. Building values from the
-parser's events also takes a fifth of the time, and a tenth of the memory.
+It builds values directly from the events of PyYAML's parser, which takes a fifth of the time and a tenth of
+the memory of PyYAML's own loader. It is also stricter: duplicate keys are errors, keys are always strings,
+alias expansion is limited, and addresses are never parsed as numbers. (In YAML 1.1, `1:20` is the number 80,
+and `010` is 8.)
 """
 
 from __future__ import annotations
@@ -17,9 +18,9 @@ import yaml
 
 MERGE = "<<"
 DEPTH_MAX = 100
-"""Deeper documents are refused before Python's stack is full."""
+"""The deepest nesting that is accepted, so that a document cannot overflow Python's stack."""
 REPEATED_CHARACTERS_MAX = 1_000_000
-"""The total length that aliases may stand for. A long text may repeat ten times its own length."""
+"""The most characters that all aliases may expand to. For a long text, the limit is ten times its length."""
 
 _PARSER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _INTEGER = re.compile(r"[-+]?(?:0|[1-9][0-9]{0,40})")
@@ -30,7 +31,7 @@ _WORDS: dict[str, bool | None] = {
     for word in words.split()
     for spelling in (word, word.title(), word.upper())
 } | {"": None}
-"""Words that kubectl reads as something else than text."""
+"""The unquoted words that kubectl parses as booleans or null, with their values."""
 _STANDARD = "tag:yaml.org,2002:"
 _TYPES: dict[str, tuple[type, ...]] = {
     "bool": (bool,),
@@ -38,13 +39,13 @@ _TYPES: dict[str, tuple[type, ...]] = {
     "float": (float, int),
     "null": (type(None),),
 }
-"""By the names of tags."""
+"""The Python types that each standard scalar tag allows, by tag name."""
 _SIGNS = {"an alias": "*", "an anchor": "&", "a tag": "!"}
-"""By the words that the parser has for them."""
+"""Maps the parser's terms in error messages to the indicator characters that they refer to."""
 
 
 class TextError(ValueError):
-    """A text cannot be read or changed. `line` counts from 1, and is not part of the message."""
+    """A YAML text cannot be parsed or edited. `line` starts at 1, and is not included in the message."""
 
     def __init__(self, line: int, problem: str) -> None:
         super().__init__(problem)
@@ -53,13 +54,13 @@ class TextError(ValueError):
 
 def load(text: str) -> object:
     """
-    The value of the only document that is not empty. Without one, an empty table.
+    Parses a text with one non-empty document, and returns its value, or `{}` if there is no such document.
 
     Raises:
-        ValueError: this is not YAML, or it has several documents. The message has the line.
+        ValueError: the text is not valid YAML, or has several documents. The message includes the line.
     """
     try:
-        # The parser in Python is slower than the one in C, but also accepts `{a:, b: 1}`.
+        # The pure Python parser is slower than the C parser, but it also accepts `{a:, b: 1}`.
         stream = events(text, yaml.SafeLoader)
         found = [(line, value) for line, value in _documents(stream, fractions=True) if value is not None]
     except TextError as error:
@@ -70,7 +71,12 @@ def load(text: str) -> object:
 
 
 def first_document(text: str) -> object:
-    """The value as kubectl reads a kubeconfig: of a repeated key, the last counts. Raises as `documents`."""
+    """
+    Parses the first document in the way that kubectl parses a kubeconfig, where the last duplicate key wins.
+
+    Raises:
+        TextError: the document is invalid. See `documents`.
+    """
     stream = events(text)
     for event in stream:
         if isinstance(event, yaml.DocumentStartEvent):
@@ -80,16 +86,17 @@ def first_document(text: str) -> object:
 
 def documents(text: str) -> Iterator[Any]:
     """
-    The value of each document. An empty one is None.
+    Yields the value of each document, or None for an empty document.
 
     Raises:
-        TextError: as `events`; or a key is repeated or no text, or a tag is unknown or does not fit.
+        TextError: `events` rejects the text, a key is a duplicate or not a string, or a tag is unknown or
+            does not match its value.
     """
     return (value for _, value in _documents(events(text), fractions=False))
 
 
 def _documents(stream: Iterator[Any], *, fractions: bool) -> Iterator[tuple[int, Any]]:
-    """The first line and the value of each document."""
+    """Yields the first line number and the value of each document."""
     for event in stream:
         if isinstance(event, yaml.DocumentStartEvent):
             yield _line(event), _Values(stream, fractions=fractions).value(next(stream))
@@ -97,10 +104,12 @@ def _documents(stream: Iterator[Any], *, fractions: bool) -> Iterator[tuple[int,
 
 def events(text: str, parser: Any = _PARSER) -> Iterator[Any]:
     """
-    The events of PyYAML's parser. Each alias has an anchor that ends before it, in the same document.
+    Yields the events of PyYAML's parser, and enforces the limits on nesting and aliases.
+
+    Every alias is guaranteed to refer to a value that has already ended in the same document.
 
     Raises:
-        TextError: this is not YAML, it is nested too deeply, or its aliases repeat too much.
+        TextError: the text is not valid YAML, is nested too deeply, or its aliases expand too much.
     """
     limits = _Limits(max(REPEATED_CHARACTERS_MAX, 10 * len(text)))
     try:
@@ -108,7 +117,7 @@ def events(text: str, parser: Any = _PARSER) -> Iterator[Any]:
             limits.count(event)
             yield event
     except yaml.MarkedYAMLError as error:
-        # A key or a quotation without an end is noticed lines later, so name its beginning.
+        # The parser detects an unterminated key or quoted string only lines later, so report where it starts.
         is_in_word = str(error.context).startswith("while scanning a")
         mark = error.context_mark if is_in_word else error.problem_mark
         problem = " ".join(filter(None, (error.problem, error.context)))
@@ -123,9 +132,10 @@ def events(text: str, parser: Any = _PARSER) -> Iterator[Any]:
 
 def plain(text: str, *, fractions: bool = False) -> Any:
     """
-    The value of a word without quotes and without a tag.
+    Converts an unquoted, untagged scalar to a Python value.
 
-    `1.10` is a number only with `fractions`. In Kubernetes objects it is more likely a name or a version.
+    `1.10` becomes a float only if `fractions` is true, because in Kubernetes objects it is more likely to be
+    a name or a version.
     """
     if text in _WORDS:
         return _WORDS[text]
@@ -135,7 +145,7 @@ def plain(text: str, *, fractions: bool = False) -> Any:
 
 
 def merged(entries: dict[str, Any]) -> dict[str, Any]:
-    """A mapping with the keys that its merge key brings. Its own keys count first."""
+    """Expands a mapping's merge key (`<<`). The mapping's own keys take precedence over merged ones."""
     shared = entries.get(MERGE)
     sources = shared if isinstance(shared, list) else [shared]
     if not all(isinstance(source, dict) for source in sources):
@@ -145,7 +155,7 @@ def merged(entries: dict[str, Any]) -> dict[str, Any]:
 
 
 def repeated_key(line: int, name: str) -> TextError:
-    """The error for a key that a mapping has already."""
+    """Returns the error for a duplicate key in a mapping."""
     return TextError(line, f"the key {name!r} appears twice. Remove one, or add the missing line with ---")
 
 
@@ -155,7 +165,7 @@ def _line(event: Any) -> int:
 
 @dataclass(slots=True)
 class _Extent:
-    """The size of a value, as if its aliases were written out."""
+    """The size that a value would have with all of its aliases expanded."""
 
     anchor: str | None
     characters: int = 1
@@ -163,6 +173,8 @@ class _Extent:
 
 
 class _Limits:
+    """Tracks the nesting depth and the alias expansion of an event stream."""
+
     def __init__(self, repeated_max: int) -> None:
         self._repeated_max = repeated_max
         self._repeated = 0
@@ -170,7 +182,7 @@ class _Limits:
         self._anchors: dict[str, _Extent] = {}
 
     def count(self, event: Any) -> None:
-        """Raises `TextError` if the next event exceeds a limit."""
+        """Accounts for the next event, and raises `TextError` if it exceeds a limit."""
         if isinstance(event, yaml.ScalarEvent):
             self._add(_Extent(event.anchor, 1 + len(event.value)))
         elif isinstance(event, yaml.CollectionStartEvent):
@@ -210,7 +222,7 @@ class _Limits:
 
 
 class _Values:
-    """Builds the value of one document."""
+    """Builds the Python value of one document from the parser's events."""
 
     def __init__(self, stream: Iterator[Any], *, fractions: bool, repeats: bool = False) -> None:
         self._repeats = repeats
@@ -219,7 +231,7 @@ class _Values:
         self._anchors: dict[str, Any] = {}
 
     def value(self, event: Any) -> Any:
-        """The value that begins with this event."""
+        """Returns the value that starts with this event, consuming its remaining events from the stream."""
         if isinstance(event, yaml.AliasEvent):
             return self._anchors[str(event.anchor)]
         if isinstance(event, yaml.ScalarEvent):

@@ -10,10 +10,11 @@ weaveipam: an IP address manager with no central store.
 The names in `__all__` are the only public Python API. All modules of this package are internal.
 """
 
-# After you change it, `make generate` copies it to the manifests and the manual.
+# After changing the version, run `make generate` to copy it to the manifests and the manual.
 __version__ = "0.4.0"
 
-# Every process of weaveipam imports this module, so each name is loaded when it is first used.
+# Maps each public name to its module in `weaveipam.client`. The names are imported lazily, because every
+# weaveipam process imports this package.
 _MODULES = {
     "Address": "results",
     "AddressRange": "results",
@@ -53,7 +54,7 @@ __all__ = list(_MODULES)
 def __getattr__(name: str) -> object:
     if name not in _MODULES:
         raise AttributeError(f"module 'weaveipam' has no attribute {name!r}")
-    import importlib  # noqa: PLC0415 - see above
+    import importlib  # noqa: PLC0415 - keeps importing this package cheap
 
     value = globals()[name] = getattr(importlib.import_module(f"weaveipam.client.{_MODULES[name]}"), name)
     return value

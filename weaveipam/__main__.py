@@ -1,4 +1,4 @@
-"""Runs the program `weaveipam` for `python -m weaveipam`."""
+"""The entry point for `python -m weaveipam`, which runs the CLI."""
 
 from weaveipam.cli import main
 

@@ -1,7 +1,8 @@
 """
-Errors by their cause.
+The exception types that weaveipam's packages share, classified by their cause.
 
-Each message is a sentence for the person who can solve the problem. The HTTP API and the commands show it.
+The HTTP API and the CLI show these exceptions' messages to users, so each message must tell the reader what
+is wrong in terms that they can act on.
 """
 
 from __future__ import annotations
@@ -11,28 +12,28 @@ REPORT_BUG = "open an issue in the weaveipam repository, and attach a support bu
 
 
 class WeaveipamError(Exception):
-    """Any error with such a message."""
+    """The base class for errors whose message is meant for users."""
 
 
 class ConfigError(WeaveipamError):
-    """The operator's flags or configuration cannot work. The daemon does not start."""
+    """The operator's flags or configuration are invalid, so the daemon does not start."""
 
 
 class RequestError(ValueError):
-    """A client's request is invalid. The message names the field."""
+    """A client's request is invalid. The message identifies the field."""
 
 
 class PeerError(WeaveipamError):
-    """Another daemon sent invalid bytes. They are dropped and counted."""
+    """Another daemon sent invalid data, which is dropped and counted."""
 
 
 class StorageError(WeaveipamError):
-    """The disk has failed. The daemon stops before it answers any other request."""
+    """The disk has failed. The daemon stops without responding to any further request."""
 
 
 class DiskFullError(StorageError):
-    """The disk is full. Nothing was written, and the same can be written again once there is room."""
+    """The disk is full. Nothing was written, so the write can be retried once there is space."""
 
 
 class OtherReleaseError(StorageError):
-    """Another release has written the store, and this one cannot read it."""
+    """The store was written by another release, in a format that this release cannot read."""

@@ -1,7 +1,8 @@
 """
-The address of the API server, and the credentials for it: a pod's own account, or a kubeconfig.
+Finds the API server's address and credentials, from a pod's service account or from a kubeconfig.
 
-Files are read again for each request, because the kubelet renews tokens and certificates in place.
+Credential files are read again for each request, because the kubelet rotates tokens and certificates in
+place.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from weaveipam.errors import ConfigError
 from weaveipam.kube import login
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-"""Where the kubelet puts a pod's token, its namespace, and the certificate authority of the API server."""
+"""The directory in which the kubelet mounts a pod's token, its namespace and the API server's CA."""
 _KEYS = {
     "context": ("cluster", "user", "namespace"),
     "cluster": (
@@ -50,52 +51,53 @@ _KEYS = {
         "as-user-extra",
     ),
 }
-"""The keys that are read, for each kind of entry in a kubeconfig."""
+"""The supported keys in each kind of kubeconfig entry."""
 _EXEC_EXTENSION = "client.authentication.k8s.io/exec"
 
 
 @dataclass(slots=True)
 class Access:
     """
-    One API server, and credentials for it.
+    The address of an API server, and the credentials for it.
 
-    Strings are PEM or a token. Paths are files with the same content.
+    The CA, token, certificate and key can each be a string with the content (PEM or a token), or the `Path`
+    of a file with that content.
     """
 
     server: str
-    """URL without a slash at the end."""
+    """The server's URL, without a trailing slash."""
     authority: Path | str | None = None
-    """The authority that signed the server's certificate. None: all those that the host trusts."""
+    """The CA that signed the server's certificate. None selects the system's CAs."""
     token: Path | str | None = None
     certificate: Path | str | None = None
     key: Path | str | None = None
     namespace: str = "default"
-    """Namespace of the pod, or of the kubeconfig's context."""
+    """The namespace of the pod, or of the kubeconfig's current context."""
     verifies: bool = True
-    """Whether the server's certificate is checked."""
+    """Whether to verify the server's certificate."""
     server_name: str | None = None
-    """The name that this certificate must have. None: the host in `server`."""
+    """The name that the server's certificate must have. None selects the host in `server`."""
     proxy: str | None = field(default=None, repr=False)
-    """URL of an HTTP proxy. It may have a password."""
+    """The URL of an HTTP proxy. It is omitted from `repr` because it may contain a password."""
     program: login.Login | None = None
-    """Sets `token`, `certificate` and `key` in `log_in`."""
+    """The exec credential plugin, if any, from which `log_in` gets `token`, `certificate` and `key`."""
     more_headers: Sequence[tuple[str, str]] = field(default=(), repr=False)
-    """A password, and the user to act as."""
+    """Additional headers, for basic authentication and impersonation."""
     _tls: tuple[tuple[str, ...], ssl.SSLContext] | None = field(default=None, repr=False)
 
     async def log_in(self) -> None:
         """
-        Gets valid credentials from the login program, if there is one.
+        Gets valid credentials from the exec credential plugin, if there is one.
 
         Raises:
-            ConfigError: the program fails.
+            ConfigError: the plugin failed.
         """
         if self.program is not None:
             self.token, self.certificate, self.key, _ = await self.program.credentials()
 
     def headers(self) -> list[tuple[str, str]]:
         """
-        The HTTP headers with the credentials.
+        Returns the HTTP headers that authenticate a request.
 
         Raises:
             ConfigError: the token cannot be read.
@@ -105,12 +107,12 @@ class Access:
 
     def tls(self) -> ssl.SSLContext:
         """
-        The settings for TLS.
+        Returns the TLS context for connections to the server.
 
-        The same object is returned until a certificate changes, so that connections are reused.
+        The same object is returned until a certificate changes, so that connections can be reused.
 
         Raises:
-            ConfigError: a certificate or key cannot be read.
+            ConfigError: a certificate or key is unreadable or invalid.
         """
         texts = tuple(_text(part or "") for part in (self.authority, self.certificate, self.key))
         if self._tls is None or self._tls[0] != texts:
@@ -122,14 +124,14 @@ class Access:
 
     def _context(self, authority: str, certificate: str, key: str) -> ssl.SSLContext:
         context = ssl.create_default_context(cadata=authority.encode("ascii", "replace").decode() or None)
-        # Python 3.13 refuses authorities that lack some extensions. Go accepts them, and many clusters have
-        # them.
+        # By default, Python 3.13 rejects CA certificates that lack certain extensions. Go accepts them, and
+        # many clusters use them.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if not self.verifies:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
         if certificate:
-            with tempfile.NamedTemporaryFile("w") as both:  # OpenSSL only reads them from files
+            with tempfile.NamedTemporaryFile("w") as both:  # `ssl` loads certificates only from files
                 both.write(f"{certificate}\n{key}\n")
                 both.flush()
                 context.load_cert_chain(both.name)
@@ -138,10 +140,10 @@ class Access:
 
 def from_pod(environ: Mapping[str, str], account: Path = ACCOUNT) -> Access:
     """
-    The access that Kubernetes gives to each pod.
+    Returns the in-cluster configuration, which uses the pod's service account.
 
     Raises:
-        ConfigError: this is not a pod, or it has no account.
+        ConfigError: the process is not running in a pod, or the pod has no service account.
     """
     host, port = environ.get("KUBERNETES_SERVICE_HOST"), environ.get("KUBERNETES_SERVICE_PORT", "443")
     if not host:
@@ -158,12 +160,12 @@ def from_pod(environ: Mapping[str, str], account: Path = ACCOUNT) -> Access:
 
 def from_kubeconfig(paths: Iterable[Path]) -> Access:
     """
-    The access that kubectl has with these files, at least one.
+    Returns the configuration that kubectl would use with these kubeconfig files.
 
-    If several define the same name, the first one counts.
+    There must be at least one file. If several files define the same name, the first definition wins.
 
     Raises:
-        ConfigError: a file cannot be read, lacks something, or has a misspelt key.
+        ConfigError: a file is unreadable, is incomplete, or has a misspelt key.
     """
     files = [(path, _table(path)) for path in paths]
     names = ":".join(str(path) for path, _ in files)
@@ -193,7 +195,7 @@ def from_kubeconfig(paths: Iterable[Path]) -> Access:
     )
     if "://" not in access.server:  # kubectl then uses plain HTTP, and sends no credentials
         return Access(f"http://{access.server}", namespace=access.namespace, proxy=access.proxy)
-    if user.get("exec") and not (access.token or access.certificate):  # kubectl prefers these too
+    if user.get("exec") and not (access.token or access.certificate):  # static credentials win, as in kubectl
         try:
             access.program = _program(user["exec"], place, cluster, access)
         except ConfigError as error:
@@ -202,7 +204,12 @@ def from_kubeconfig(paths: Iterable[Path]) -> Access:
 
 
 def _token(user: Mapping[str, Any], folder: Path, who: str) -> Path | str | None:
-    """The token of a user. That in a file is the newer one. kubectl stores and renews that of OIDC."""
+    """
+    Returns a kubeconfig user's token, or the path of the token file.
+
+    The file takes precedence, because it is more recent than an inline token. For an OIDC auth provider, this
+    returns the ID token that kubectl stores and refreshes.
+    """
     token, provider = user.get("token"), user.get("auth-provider")
     if user.get("tokenFile") and ((file := folder / str(user["tokenFile"])).exists() or not token):
         return file
@@ -212,6 +219,7 @@ def _token(user: Mapping[str, Any], folder: Path, who: str) -> Path | str | None
 
 
 def _more_headers(user: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yields the headers for a kubeconfig user's basic authentication and impersonation settings."""
     if user.get("username") and not user.get("token"):
         secret = f"{user['username']}:{user.get('password') or ''}"
         yield "Authorization", f"Basic {base64.b64encode(secret.encode()).decode()}"
@@ -223,6 +231,7 @@ def _more_headers(user: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 
 def _program(settings: object, folder: Path, cluster: Mapping[str, Any], access: Access) -> login.Login:
+    """Creates the exec credential plugin from a kubeconfig user's `exec` settings."""
     if not isinstance(settings, dict):
         raise ConfigError("exec must have keys, such as command")
     if problem := misspelling(settings, login.KEYS):
@@ -241,10 +250,12 @@ def _program(settings: object, folder: Path, cluster: Mapping[str, Any], access:
 
 def from_environment(environ: Mapping[str, str]) -> Access:
     """
-    Uses the files that `$KUBECONFIG` names, or else the pod's own account, or else `~/.kube/config`.
+    Returns the configuration from `$KUBECONFIG`, the pod's service account or `~/.kube/config`.
+
+    They are tried in that order.
 
     Raises:
-        ConfigError: none exists, or it cannot be used.
+        ConfigError: none of them exists, or the selected one is invalid.
     """
     paths = [Path(path) for path in environ.get("KUBECONFIG", "").split(os.pathsep) if path]
     if paths:
@@ -279,7 +290,7 @@ def _table(path: Path) -> dict[str, Any]:
 def _named(
     files: Iterable[tuple[Path, Mapping[str, Any]]], kind: str, name: str
 ) -> tuple[Path, dict[str, Any]]:
-    """A context, cluster or user by name, and the directory for relative paths in it."""
+    """Finds a context, cluster or user by name. Returns its file's directory and its settings."""
     for path, table in files:
         for entry in table.get(f"{kind}s") or ():
             if isinstance(entry, dict) and entry.get("name") == name:
@@ -292,7 +303,7 @@ def _named(
 
 
 def _part(table: Mapping[str, Any], key: str, folder: Path) -> Path | str | None:
-    """A value that is in the kubeconfig itself, or in a file that it names."""
+    """Returns the decoded value of `KEY-data`, or else the path in `KEY`, or None if neither is set."""
     if data := table.get(f"{key}-data"):
         try:
             return base64.b64decode("".join(str(data).split()), validate=True).decode()

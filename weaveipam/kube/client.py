@@ -1,7 +1,7 @@
 """
-A small asynchronous client for single requests to the Kubernetes API. `weaveipam.kube.watch` follows changes.
+A small asynchronous client for the Kubernetes API. Watches are in `weaveipam.kube.watch`.
 
-Objects are dictionaries, as decoded from the server's JSON.
+Objects are plain dictionaries, as decoded from the server's JSON.
 """
 
 from __future__ import annotations
@@ -25,44 +25,48 @@ from weaveipam.errors import WeaveipamError
 from weaveipam.kube.access import Access
 
 TIMEOUT_S = 10.0
-"""Seconds for one request, including the waits that a busy server asks for."""
+"""The timeout for one request in seconds, including any `Retry-After` delays of a busy server."""
 
 PAGE = 500
-"""Objects in one answer, the same number as kubectl uses."""
+"""The number of objects in each page of a list, which is the same as kubectl's default."""
 
 ANY_VERSION = "0"
-"""For `Client.listing`: whatever the server's cache has, which may be outdated."""
+"""The resource version that lets `Client.listing` return any cached state, even a stale one."""
 
 KEEPALIVE = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
-"""With these options of sockets, the kernel ends a silent connection to a lost server after 45 seconds."""
+"""TCP keepalive options with which the kernel closes an idle connection to a dead server after 45 seconds."""
 
 Object = dict[str, Any]
 Keep = Callable[[Object], Object]
-"""Removes parts of an object to save memory. Keeps `metadata.uid` and `metadata.resourceVersion`."""
+"""
+A function that strips unneeded fields from an object to save memory.
+
+It must keep `metadata.uid` and `metadata.resourceVersion`.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """A kind of objects, as in URLs."""
+    """A Kubernetes resource type, identified by the group, version and plural name in its URLs."""
 
     plural: str
     group: str = ""
     version: str = "v1"
     name: str = field(default="", compare=False)
-    """In the field `kind` of objects, such as `DaemonSet`. Only events and `ensure` need it."""
+    """The `kind` field of its objects, such as `DaemonSet`. Only events and `Client.ensure` need it."""
 
     @property
     def api_version(self) -> str:
-        """The field `apiVersion` of objects."""
+        """The `apiVersion` field of its objects."""
         return f"{self.group}/{self.version}" if self.group else self.version
 
     def path(self, namespace: str | None = None, name: str | None = None) -> str:
         """
-        The path of one object, or of all.
+        Returns the URL path of one object or of a collection.
 
         Args:
-            namespace: None: all namespaces, or the kind has none.
-            name: None: all objects.
+            namespace: The namespace, or None for all namespaces and for cluster-scoped resources.
+            name: The name of the object, or None for the collection.
         """
         root = f"/apis/{self.api_version}" if self.group else f"/api/{self.version}"
         inside = f"/namespaces/{namespace}" if namespace else ""
@@ -83,27 +87,35 @@ _REVIEWS = Kind("selfsubjectaccessreviews", "authorization.k8s.io")
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """All objects at one moment."""
+    """A consistent snapshot of a list of objects."""
 
     items: list[Object]
     version: str
-    """Start a watch with this version to miss no change."""
+    """The resource version of the list. A watch that starts at this version misses no changes."""
 
 
 class StrategicPatch(dict[str, Any]):
-    """A change for `Client.patch` that merges lists such as `conditions`. Only for Kubernetes' own kinds."""
+    """
+    A strategic merge patch for `Client.patch`, which merges lists such as `conditions`.
+
+    The API server supports it only for built-in resources.
+    """
 
 
 class _Applied(dict[str, Any]):
-    """An object for a server-side apply."""
+    """A request body that is sent as a server-side apply."""
 
 
 class _Connector(aiohttp.TCPConnector):
-    """Can end all its connections at once. After a cancelled request, TLS would wait for the server."""
+    """
+    A connector that enables TCP keepalive, and can abort all of its connections immediately.
+
+    Without the abort, the TLS shutdown after a cancelled request would wait for the server.
+    """
 
     def __init__(self) -> None:
         super().__init__()
-        self._transports: set[asyncio.Transport] = set()  # those of uvloop allow no weak references
+        self._transports: set[asyncio.Transport] = set()  # uvloop's do not support weak references
 
     async def connect(self, *arguments: Any, **more: Any) -> Connection:
         for transport in [transport for transport in self._transports if transport.is_closing()]:
@@ -121,19 +133,19 @@ class _Connector(aiohttp.TCPConnector):
 
 
 def _keep_alive(connected: socket.socket | None) -> None:
-    if connected is None:  # it is closed already
+    if connected is None:  # the connection is already closed
         return
     connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in KEEPALIVE.items():
-        if hasattr(socket, name):  # commands also run on other systems than Linux
+        if hasattr(socket, name):  # CLI commands also run on systems other than Linux
             connected.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 class Client:
     """
-    Connections to one API server.  Use it in `async with`, which closes them.
+    A client for one API server. Use it in `async with`, which closes its connections on exit.
 
-    Every method raises an `ApiError`, or a `ConfigError` if it gets no token or certificate.
+    Every method can raise `ApiError`, or `ConfigError` if the token or certificate is unavailable.
     """
 
     def __init__(self, access: Access, timeout_s: float = TIMEOUT_S) -> None:
@@ -156,7 +168,7 @@ class Client:
             await self._session.close()
 
     async def get(self, kind: Kind, name: str, namespace: str | None = None) -> Object:
-        """Reads one object."""
+        """Returns one object. Raises `NotFoundError` if it does not exist."""
         return await self._ask("GET", kind.path(namespace, name))
 
     async def listing(
@@ -170,20 +182,21 @@ class Client:
         since: str = "",
     ) -> Listing:
         """
-        Reads all objects that match the selectors.
+        Lists all objects that match the selectors.
 
         Args:
-            kind: Of the objects.
-            namespace: None: all namespaces.
-            labels: A label selector such as `app=weaveipam`.
-            fields: A field selector such as `spec.nodeName=node-1`.
-            keep: Removes parts of each object, page by page.
-            since: Empty: the present state, in pages. For this the server may read all objects of the kind
-                from etcd. Otherwise its cache answers in one piece, with this version or a later one.
+            kind: The resource type.
+            namespace: The namespace, or None for all namespaces.
+            labels: A label selector, such as `app=weaveipam`.
+            fields: A field selector, such as `spec.nodeName=node-1`.
+            keep: Strips each object as its page arrives.
+            since: A resource version. If it is set, the server responds from its cache, without pagination,
+                with this version or a later one. If it is empty, the latest state is read in pages, for which
+                the server may have to read all objects of this type from etcd.
         """
         query = {"labelSelector": labels, "fieldSelector": fields}
         if since:
-            # With a limit, the server would look for exactly this version in etcd.
+            # Send no limit, because the server would then look for exactly this version in etcd.
             with suppress(GoneError):
                 page = await self._ask("GET", kind.path(namespace), {**query, "resourceVersion": since})
                 return Listing([*map(keep, page.get("items") or ())], page["metadata"]["resourceVersion"])
@@ -195,7 +208,7 @@ class Client:
             except GoneError:
                 if "limit" not in query:
                     raise
-                # The server no longer has the version of the first pages.
+                # The version of the earlier pages has expired, so start over without pagination.
                 del query["continue"], query["limit"]
                 items = []
                 continue
@@ -205,7 +218,11 @@ class Client:
                 return Listing(items, page["metadata"]["resourceVersion"])
 
     async def pages(self, kind: Kind, size: int = PAGE) -> AsyncIterator[list[Object]]:
-        """Reads the objects of all namespaces page by page. Raises `GoneError` if that takes minutes."""
+        """
+        Yields the objects in all namespaces, page by page.
+
+        Raises `GoneError` if the iteration takes so long (minutes) that the list's version expires.
+        """
         query = {"limit": str(size)}
         while True:
             page = await self._ask("GET", kind.path(), query)
@@ -215,15 +232,16 @@ class Client:
                 return
 
     async def create(self, kind: Kind, new: Object, namespace: str | None = None) -> Object:
-        """Creates an object, and returns it as stored. Raises `ExistsError` if the name exists."""
+        """Creates an object and returns it as stored. Raises `ExistsError` if the name is taken."""
         return await self._ask("POST", kind.path(namespace), body=new)
 
     async def ensure(self, kind: Kind, name: str, namespace: str, labels: Mapping[str, str]) -> Object:
         """
-        Reads an object. If it is missing, creates it with nothing but these labels.
+        Returns an object, first creating it with only these labels if it does not exist.
 
-        That needs the rights `patch` and `create`. A role can limit both to the name, because the name is in
-        the path of this request. For the method `create`, a role must allow all names.
+        The object is created with a server-side apply, which needs the RBAC verbs `patch` and `create`. A
+        role can restrict both to this name, because the name is in the request's path. The `create` method
+        would need a role that allows all names.
         """
         with suppress(NotFoundError):
             return await self.get(kind, name, namespace)
@@ -233,9 +251,9 @@ class Client:
 
     async def update(self, kind: Kind, changed: Object) -> Object:
         """
-        Replaces an object, and returns it as stored.
+        Replaces an object and returns it as stored.
 
-        Raises `ConflictError` if it has another `metadata.resourceVersion` than `changed`.
+        Raises `ConflictError` if the stored `metadata.resourceVersion` differs from the one in `changed`.
         """
         about = changed["metadata"]
         return await self._ask("PUT", kind.path(about.get("namespace"), about["name"]), body=changed)
@@ -244,10 +262,10 @@ class Client:
         self, kind: Kind, name: str, change: Object, namespace: str | None = None, *, part: str = ""
     ) -> Object:
         """
-        Applies a merge patch, and returns the object: `change` replaces keys, and None removes them.
+        Applies a JSON merge patch, in which None removes a key, and returns the updated object.
 
-        With `metadata.resourceVersion` in `change`, it fails like `update`.  Some parts of objects, such as
-        `status`, can only be changed separately.
+        If `change` contains `metadata.resourceVersion`, a different stored version raises `ConflictError`.
+        `part` selects a subresource such as `status`, which can only be patched separately.
         """
         return await self._ask(
             "PATCH", kind.path(namespace, name) + (f"/{part}" if part else ""), body=change
@@ -257,9 +275,10 @@ class Client:
         self, kind: Kind, name: str, namespace: str | None = None, *, seen: Object | None = None
     ) -> Object | None:
         """
-        Deletes an object, and returns it if finalizers keep it for now.
+        Deletes an object. Returns the object if finalizers delay its deletion, and otherwise None.
 
-        With `seen`, raises `ConflictError` if the object was changed since, or is another one of this name.
+        If `seen` is given, this raises `ConflictError` if the object has since been modified, or replaced by
+        another object with the same name.
         """
         body = None
         if seen is not None:
@@ -269,7 +288,7 @@ class Client:
         return response if response["metadata"].get("finalizers") else None
 
     async def may(self, verb: str, kind: Kind, name: str = "") -> bool:
-        """Whether this client has a right in all namespaces, as `kubectl auth can-i` tells."""
+        """Returns whether this client has a permission in all namespaces, like `kubectl auth can-i`."""
         wanted = {"verb": verb, "group": kind.group, "resource": kind.plural, "name": name}
         review = await self.create(_REVIEWS, {"spec": {"resourceAttributes": wanted}})
         return bool(review["status"]["allowed"])
@@ -277,7 +296,11 @@ class Client:
     async def request(
         self, method: str, path: str, query: Mapping[str, str] | None = None, body: object = None, **more: Any
     ) -> aiohttp.ClientResponse:
-        """Sends a request with the present credentials. Call `Access.log_in` before its time limit begins."""
+        """
+        Sends a request with the current credentials, and returns the raw response.
+
+        Call `Access.log_in` first, outside of any timeout, because a login can be interactive.
+        """
         assert self._session is not None, "use the client in `async with`"
         headers = self.access.headers()
         if body is not None:
@@ -305,6 +328,7 @@ class Client:
     async def _ask(
         self, method: str, path: str, query: Mapping[str, str] | None = None, body: object = None
     ) -> Object:
+        """Sends a request and returns the decoded response. Honours `Retry-After` until the timeout."""
         asked = f"{method} {self.access.server}{path}"
         busy: ApiError | None = None
         await self.access.log_in()
@@ -319,7 +343,7 @@ class Client:
                         wait_s = response.headers.get("Retry-After", "")
                     if not wait_s.isdecimal() or isinstance(error, GoneError):
                         raise error
-                    # The server has not processed the request, and says when to try again.
+                    # The server has not processed the request, and has specified when to retry.
                     busy = error
                     await asyncio.sleep(max(1, int(wait_s)))
         except TimeoutError:
@@ -329,54 +353,54 @@ class Client:
 
 
 async def refused(asked: str, response: aiohttp.ClientResponse) -> ApiError:
-    """The error for an answer with another status than success."""
+    """Converts an HTTP error response to an `ApiError`. `asked` describes the request."""
     text = await response.text(errors="replace")
     try:
         document = json.loads(text)
     except ValueError:
         document = None
-    if not isinstance(document, dict):  # the answer of a proxy, or of a server that is starting
+    if not isinstance(document, dict):  # the response came from a proxy, or from a server that is starting
         document = {"message": " ".join(text.split())[:200]}
     return refusal(asked, response.status, str(document.get("reason", "")), str(document.get("message", "")))
 
 
 def unreachable(asked: str, error: Exception) -> ApiUnreachableError:
-    """The error for a failed connection."""
-    # aiohttp prints its TLS context, which tells an operator nothing.
+    """Converts a connection error to an `ApiUnreachableError`. `asked` describes the request."""
+    # aiohttp's message includes the repr of its TLS context, which means nothing to an operator.
     why = re.sub(r" ssl:<[^>]*>", "", str(error)) or type(error).__name__
     return ApiUnreachableError(f"{asked}: {why}")
 
 
 class ApiError(WeaveipamError):
-    """The API server refused or failed."""
+    """The API server rejected a request, or the request failed."""
 
 
 class ApiUnreachableError(ApiError):
-    """No API server answered in time, or only one without a trusted certificate."""
+    """The API server did not respond in time, could not be reached, or has an untrusted certificate."""
 
 
 class ForbiddenError(ApiError):
-    """A right is missing. The message names it."""
+    """The client lacks an RBAC permission. The message identifies it."""
 
 
 class NotFoundError(ApiError):
-    """The object, or the kind, does not exist."""
+    """The object or its resource type does not exist."""
 
 
 class ConflictError(ApiError):
-    """The object was changed since it was read. Read it again."""
+    """The object has been modified since it was read. Read it again, and retry."""
 
 
 class ExistsError(ApiError):
-    """An object with this name exists already."""
+    """An object with this name already exists."""
 
 
 class GoneError(ApiError):
-    """The server does not have this version: it is too old, or too new. List all objects again."""
+    """The requested resource version is too old or too new for the server. List the objects again."""
 
 
 class InvalidError(ApiError):
-    """The server or an admission webhook does not accept the request. The message says why."""
+    """The server or an admission webhook rejected the request as invalid. The message explains why."""
 
 
 _BY_STATUS = {
@@ -391,16 +415,16 @@ _BY_STATUS = {
 
 def refusal(asked: str, status: int, reason: str, message: str) -> ApiError:
     """
-    The error for an answer.
+    Returns the matching `ApiError` for an error status.
 
     Args:
-        asked: The request, such as `GET https://192.0.2.1:6443/api/v1/nodes`.
-        status: Of HTTP.
-        reason: From the server's `Status` object; may be empty.
-        message: As above.
+        asked: A description of the request, such as `GET https://192.0.2.1:6443/api/v1/nodes`.
+        status: The HTTP status code.
+        reason: The `reason` in the server's `Status` object, which may be empty.
+        message: The `message` in the server's `Status` object, which may be empty.
     """
-    # Both a changed object and an existing one have the status 409.
+    # Status 409 is used both for a modified object and for a name that is taken.
     kind = ExistsError if reason == "AlreadyExists" else _BY_STATUS.get(status, ApiError)
-    if "Too large resource version" in message:  # its cache is late, or it got an older backup
+    if "Too large resource version" in message:  # the server's cache lags, or it was restored from a backup
         kind = GoneError
     return kind(f"{asked} was refused ({status}): {message or reason or 'no reason was given'}")

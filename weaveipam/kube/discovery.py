@@ -1,12 +1,13 @@
 """
-Reads from the API server where the other daemons are, and how the cluster was formed.
+Uses the API server to discover the other daemons, and to record how the cluster was formed.
 
-The other daemons are the endpoints of the headless Service `weaveipam-peers`, read from its EndpointSlices.
-These only contain names and addresses: about 300 kB for 1,000 nodes, far less than their pods, whose
-specifications stay private.  The Service must only select the daemons' pods, and include those that are not
-ready.
+The daemons are the endpoints of the headless Service `weaveipam-peers`, and are read from its EndpointSlices.
+The slices contain only names and addresses, about 300 kB for 1,000 nodes. Listing the pods would transfer far
+more, and would expose their specs. The Service must select only the daemons' pods, and must include pods that
+are not ready.
 
-`weaveipam.daemon.kubernetes.formation` lists the necessary rights.
+`weaveipam.daemon.kubernetes.formation` explains the formation protocol, and lists the RBAC permissions that
+it needs.
 """
 
 from __future__ import annotations
@@ -29,13 +30,17 @@ from weaveipam.kube.client import (
 )
 
 APPLIED_POOLS = "weaveipam-pools"
-"""The ConfigMap in which the controller stores the pools that it has last applied, and `problems`."""
+"""The ConfigMap in which the controller stores the pools that it last applied, and their `problems`."""
 OBJECT = "weaveipam-cluster"
-"""The ConfigMap that says how the cluster was formed."""
+"""The ConfigMap that records how the cluster was formed."""
 NODE_BINDINGS = "weaveipam-nodes"
-"""The ConfigMap in which the controller stores the Node of each daemon."""
+"""The ConfigMap in which the controller records which Node each daemon belongs to."""
 REGISTERED = "registered."
-"""Prefix of the keys that new daemons write there. The Node's UID follows, and the value is the identity."""
+"""
+The prefix of the keys with which new daemons register in `NODE_BINDINGS`.
+
+The rest of the key is the Node's UID, and the value is the daemon's identity.
+"""
 SERVICE = "weaveipam-peers"
 DAEMON_SET = "weaveipam"
 
@@ -46,40 +51,42 @@ SLICES = (
 
 
 class Agent(NamedTuple):
-    """A daemon that the API server lists."""
+    """A daemon that is listed in the EndpointSlices."""
 
     name: str
-    """Name of its node."""
+    """The name of the daemon's node."""
     endpoint: Endpoint
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """The content of the ConfigMap."""
+    """The contents of the ConfigMap `weaveipam-cluster`."""
 
     version: str
-    """Its `resourceVersion`."""
+    """The ConfigMap's `resourceVersion`."""
     founder: str = ""
+    """The daemon that may form the cluster, usually as `NAME#INCARNATION`. Empty if none is chosen yet."""
     cluster: str = ""
+    """The ID of the cluster. Empty until it has formed."""
     ended: str = ""
-    """The previous cluster, which has no daemons any more."""
+    """The ID of the previous cluster, if all of its daemons are gone."""
 
 
 class Discovery:
     """
-    Reads and writes in one namespace of an API server, by default the pod's own.
+    Accesses the discovery objects in one namespace, which defaults to the client's namespace.
 
-    Every method raises the same errors as the client.
+    All methods raise the same errors as `Client`.
     """
 
     def __init__(self, client: Client, namespace: str | None = None) -> None:
         self._client = client
         self._namespace = namespace or client.access.namespace
         self._object: Object = {}
-        """As last read or written."""
+        """The ConfigMap as it was last read or written."""
 
     async def read_entry(self) -> Entry | None:
-        """How the cluster was formed; None if the object does not exist."""
+        """Returns the contents of the cluster's ConfigMap, or None if it does not exist."""
         try:
             self._object = await self._client.get(CONFIG_MAPS, OBJECT, self._namespace)
         except NotFoundError:
@@ -88,9 +95,10 @@ class Discovery:
 
     async def write_entry(self, entry: Entry) -> Entry | None:
         """
-        Writes the object, and returns it as stored.
+        Updates the cluster's ConfigMap, and returns its contents as stored.
 
-        None if it has changed since the version of `entry`, which must be the last one read or written.
+        Returns None if the ConfigMap has been modified or deleted since `entry.version`, which must be the
+        version that was last read or written.
         """
         values = {"founder": entry.founder, "cluster": entry.cluster, "ended": entry.ended}
         data = {**(self._object.get("data") or {}), **values}
@@ -104,14 +112,14 @@ class Discovery:
 
     async def list_agents(self, here: Endpoint) -> tuple[Agent, ...]:
         """
-        All daemons that have an address.
+        Returns all daemons that have an IP address.
 
-        They use the same port as this one, which is reached at `here`.
+        `here` is this daemon's own endpoint. All daemons are assumed to use the same port.
         """
         return agents_of(await self._slices(), here)
 
     async def list_nodes(self) -> set[str]:
-        """The names of the nodes on which the pod of a daemon has an address."""
+        """Returns the names of the nodes whose daemon pod has an IP address."""
         slices = await self._slices()
         return {node_of(endpoint) for part in slices for endpoint in part.get("endpoints") or ()} - {""}
 
@@ -123,7 +131,7 @@ class Discovery:
             return (await self._client.listing(SLICES[1], self._namespace, labels=labels)).items
 
     async def count_agents(self) -> int | None:
-        """How many daemons there will be; None if unknown, or if the right to read it is missing."""
+        """Returns how many pods the DaemonSet wants, or None if that is not known yet or cannot be read."""
         try:
             found = await self._client.get(DAEMON_SETS, DAEMON_SET, self._namespace)
         except (ForbiddenError, NotFoundError):
@@ -134,7 +142,7 @@ class Discovery:
         return int(status.get("desiredNumberScheduled", 0))
 
     async def count_ready_agents(self) -> int:
-        """How many pods of the DaemonSet are ready; 0 if there is no DaemonSet."""
+        """Returns how many of the DaemonSet's pods are ready, or 0 if there is no DaemonSet."""
         try:
             found = await self._client.get(DAEMON_SETS, DAEMON_SET, self._namespace)
         except NotFoundError:
@@ -143,7 +151,7 @@ class Discovery:
 
 
 def entry_of(found: Object) -> Entry:
-    """Converts the ConfigMap."""
+    """Converts the cluster's ConfigMap to an `Entry`."""
     data = found.get("data") or {}
     return Entry(
         found["metadata"]["resourceVersion"],
@@ -155,9 +163,9 @@ def entry_of(found: Object) -> Entry:
 
 def agents_of(slices: Iterable[Mapping[str, Any]], here: Endpoint) -> tuple[Agent, ...]:
     """
-    The daemons in these slices, sorted, without repeats.
+    Returns the daemons in these EndpointSlices, sorted and without duplicates.
 
-    A node with addresses of both families is in two slices. The address of the same family as `here` counts.
+    A dual-stack node appears in two slices. Its address in the same family as `here` is preferred.
     """
     found: dict[str, str] = {}
     for part in slices:
@@ -170,13 +178,13 @@ def agents_of(slices: Iterable[Mapping[str, Any]], here: Endpoint) -> tuple[Agen
 
 
 def node_of(endpoint: Mapping[str, Any]) -> str:
-    """The node of an endpoint in an EndpointSlice; empty if it has none."""
-    topology = endpoint.get("topology") or {}  # the field of v1beta1
+    """Returns the node name of an endpoint in an EndpointSlice, or an empty string if it has none."""
+    topology = endpoint.get("topology") or {}  # v1beta1 has the node name here
     return str(endpoint.get("nodeName") or topology.get("kubernetes.io/hostname") or "")
 
 
 def _plain(address: str) -> str:
-    """An address in canonical form, so that equal ones are equal texts."""
+    """Returns an address in canonical form, so that equal addresses compare equal as strings."""
     try:
         return str(ipaddress.ip_address(address))
     except ValueError:

@@ -1,4 +1,4 @@
-"""Writes events, which `kubectl describe` prints."""
+"""Writes Kubernetes Events, which `kubectl describe` shows for an object."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from typing import NamedTuple
 from weaveipam.kube.client import EVENTS, Client, ExistsError, Kind, Object
 
 MESSAGE_MAX = 1000
-"""Characters of a message. The API server accepts at most 1,024."""
+"""The length in characters to which messages are truncated. The API server accepts at most 1,024."""
 
 REPEAT_S = 1800.0
-"""Seconds after which a lasting event is repeated. The API server deletes events after an hour."""
+"""Seconds between repeats of an event about an ongoing state. The API server deletes events after an hour."""
 
 CLUSTER_NAMESPACE = "default"
-"""Where the API server wants the events of objects that have no namespace."""
+"""The namespace that the API server requires for events about cluster-scoped objects."""
 
 
 class Event(NamedTuple):
-    """A message for operators."""
+    """The reason, message and severity of a Kubernetes Event."""
 
     reason: str
-    """One word in CamelCase."""
+    """A machine-readable reason in CamelCase."""
     message: str
     is_warning: bool = True
 
@@ -31,12 +31,13 @@ async def write_event(
     client: Client, kind: Kind, about: Object, event: Event, *, component: str, host: str
 ) -> None:
     """
-    Writes an event of the object with the metadata `about`. A repeated one gets a new time and count.
+    Writes an Event about an object. Repeating an event updates its timestamp and increments its count.
 
-    `component` and `host` name the program that reports it.
+    `about` is the object's metadata. `component` and `host` identify the process that reports the event.
 
     Raises:
-        ApiError, ConfigError: as `Client`.
+        ApiError: a request failed.
+        ConfigError: the client's credentials are unavailable.
     """
     timestamp = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     digest = hashlib.sha256("\0".join((about["uid"], event.reason, event.message)).encode()).hexdigest()
@@ -60,7 +61,7 @@ async def write_event(
     try:
         await client.create(EVENTS, new, namespace)
     except ExistsError:
-        # With a count of 1, `kubectl describe` shows only the first time. No role may get events, so the
-        # answer to the first patch has to tell the count.
+        # The count must increase, because `kubectl describe` shows only the first timestamp while it is 1.
+        # None of our roles may `get` events, so the count is read from the response to the first patch.
         stored = await client.patch(EVENTS, name, {"lastTimestamp": timestamp, "message": message}, namespace)
         await client.patch(EVENTS, name, {"count": stored.get("count", 1) + 1}, namespace)

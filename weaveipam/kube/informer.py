@@ -1,4 +1,8 @@
-"""A cache of the objects of one kind, kept current by one watch, and the way to change them."""
+"""
+An informer, as in client-go: a local cache of one resource type that a single watch keeps up to date.
+
+Unlike client-go's informer, it can also write objects, and it caches the results of those writes immediately.
+"""
 
 from __future__ import annotations
 
@@ -14,69 +18,74 @@ from weaveipam.kube.objects import difference, patch_unchanged
 from weaveipam.kube.watch import Changes, follow
 
 Key: TypeAlias = tuple[str, str]
-"""Namespace and name of an object. Objects of the whole cluster have an empty namespace."""
+"""The namespace and name of an object. The namespace is empty for cluster-scoped objects."""
 
 
 def key_of(item: Object) -> Key:
-    """Namespace and name of an object."""
+    """Returns the namespace and name of an object."""
     return item["metadata"].get("namespace", ""), item["metadata"]["name"]
 
 
 def without_managers(item: Object) -> Object:
-    """An object without the list of programs that changed its fields, which is often larger than the rest."""
+    """Returns an object without its `managedFields`, which are often larger than the rest of it."""
     return {**item, "metadata": {**item["metadata"], "managedFields": None}}
 
 
 class Source(NamedTuple):
-    """The objects that an informer has."""
+    """Specifies which objects an informer caches."""
 
     kind: Kind
     keep: Keep = without_managers
-    """Removes parts of each object to save memory. It must keep namespace, name and `resourceVersion`."""
+    """Strips each object to save memory. It must keep the namespace, name and `resourceVersion`."""
     namespace: str | None = None
-    """None: all namespaces."""
+    """The namespace to watch, or None for all namespaces."""
     labels: str = ""
     fields: str = ""
     may_lag: bool = False
-    """As for `follow`. Not for controllers: a new leader must see all that the last one has written."""
+    """
+    Whether lists may come from the API server's cache, and so be stale. See `follow`.
+
+    Controllers must not set this, because a new leader has to see everything that the previous leader wrote.
+    """
 
 
 class Informer:
     """
-    Follows the objects of a source. The cost of one change does not depend on their number.
+    Caches the objects of a `Source`. The cost of a change does not depend on the number of objects.
 
-    A change that is written through the informer is in the cache at once, so the writer never sees an older
-    state again. Subscribers hear of it only if the watch is quicker than the answer. So write through an
-    informer only if no other controller subscribes to it.
+    A write through the informer updates the cache immediately, so the writer never sees an older state
+    afterwards. However, subscribers are notified of that write only if its watch event arrives before the
+    response. Therefore, write through an informer only if no other controller subscribes to it.
     """
 
     def __init__(
         self, client: Client, source: Source, failed: Callable[[ApiError | ConfigError], None]
     ) -> None:
-        """`failed` gets each failure of the watch, which then starts again."""
+        """Creates an empty informer. `failed` is called with each error of the watch, which then restarts."""
         self.source = source
         self.objects: dict[Key, Object] = {}
-        """All objects, as they were last seen or written."""
+        """The cached objects, as they were last seen or written."""
         self.synced = asyncio.Event()
-        """Set when `objects` is complete for the first time."""
+        """Set once `objects` contains the first complete list."""
         self.answered = asyncio.Event()
-        """Set with `synced`, or when the API server says that the right to list the objects is missing."""
+        """Set together with `synced`, or earlier if the API server denies permission to list the objects."""
         self._client = client
         self._failed = failed
         self._subscribers: list[tuple[Callable[[Key], None], Callable[[Object], None]]] = []
         self._version = 0
-        """Of the last change that was seen."""
+        """The resource version of the latest change that the watch has delivered."""
 
     @contextmanager
     def subscribed(
         self, changed: Callable[[Key], None], deleted: Callable[[Object], None] = lambda _: None
     ) -> Iterator[None]:
         """
-        Calls functions while the context is open.
+        Subscribes to changes for as long as the context is open.
 
         Args:
-            changed: Gets the key of each present object, and then of each new, changed or deleted one.
-            deleted: Gets the last state of an object before `changed`, if the watch has seen its deletion.
+            changed: Called with the key of each cached object, and from then on with the key of each object
+                that is created, modified or deleted.
+            deleted: Called before `changed` with an object's last state, if the watch saw its deletion.
         """
         self._subscribers.append((changed, deleted))
         try:
@@ -87,7 +96,7 @@ class Informer:
             self._subscribers.remove((changed, deleted))
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Keeps the cache up to date until the task is cancelled."""
         kind, keep, namespace, labels, fields, may_lag = self.source
         follow_kind = partial(follow, self._client, kind, namespace, labels=labels, fields=fields)
         async for changes in follow_kind(keep=keep, failed=self._fail, may_lag=may_lag):
@@ -99,11 +108,11 @@ class Informer:
         self._failed(error)
 
     def take(self, changes: Changes) -> None:
-        """Applies changes of the watch, except those that are older than what was written."""
+        """Applies changes from the watch and notifies subscribers, skipping changes older than the cache."""
         for item in changes.deleted:
             self._drop(key_of(item), _version(item), item)
         if changes.version:
-            is_restored = int(changes.version) < self._version  # the API server got an older backup
+            is_restored = int(changes.version) < self._version  # the API server was restored from a backup
             missing = self.objects.keys() - set(map(key_of, changes.items))
             if is_restored:
                 self.objects.clear()
@@ -124,7 +133,7 @@ class Informer:
         self.answered.set()
 
     def _drop(self, key: Key, version: int, last: Object | None = None) -> None:
-        """Drops an object that did not exist at this version, unless it was created since."""
+        """Removes an object that did not exist at `version`, unless the cached object is newer."""
         self._version = max(self._version, version)
         if key not in self.objects or _version(self.objects[key]) <= version:
             self.objects.pop(key, None)
@@ -134,35 +143,35 @@ class Informer:
                 changed(key)
 
     async def create(self, new: Object, namespace: str | None = None) -> Object:
-        """Creates an object, and returns it as stored. Raises `ExistsError` if the name exists."""
+        """Creates an object and returns it as stored. Raises `ExistsError` if the name is taken."""
         return self.wrote(await self._client.create(self.source.kind, new, namespace))
 
     async def patch(self, item: Object, change: Object, part: str = "") -> Object:
         """
-        Applies a merge patch to an object, or to its part `status`, and returns the object.
+        Applies a merge patch to an object, or to the subresource `part`, and returns the updated object.
 
         Raises:
-            ConflictError: the object was changed meanwhile.
+            ConflictError: the object has been modified since `item` was read.
         """
         return self.wrote(await patch_unchanged(self._client, self.source.kind, item, change, part))
 
     async def write_status(self, item: Object, status: Mapping[str, Any]) -> Object:
-        """Makes this the status of an object, if it is different. Returns and raises as `patch`."""
+        """Sets an object's status unless it is unchanged. The result and errors are as for `patch`."""
         change = difference(item.get("status") or {}, status)
         return await self.patch(item, {"status": change}, "status") if change else item
 
     async def write_spec(self, item: Object, spec: Mapping[str, Any]) -> Object:
-        """As `write_status`, for the spec."""
+        """Sets an object's spec unless it is unchanged. The result and errors are as for `patch`."""
         change = difference(item.get("spec") or {}, spec)
         return await self.patch(item, {"spec": change}) if change else item
 
     async def write_metadata(self, item: Object, metadata: Mapping[str, Any]) -> Object:
-        """As `write_status`, for some fields of the metadata. The others stay."""
+        """Sets some metadata fields and keeps the others. The result and errors are as for `patch`."""
         change = difference(item["metadata"], {**item["metadata"], **metadata})
         return await self.patch(item, {"metadata": change}) if change else item
 
     async def write_finalizer(self, item: Object, name: str, *, is_there: bool) -> Object:
-        """As `write_status`, for a finalizer, which delays the deletion of the object."""
+        """Adds or removes a finalizer if necessary. The result and errors are as for `patch`."""
         present: Sequence[str] = item["metadata"].get("finalizers") or ()
         if (name in present) is is_there:
             return item
@@ -170,14 +179,14 @@ class Informer:
         return await self.patch(item, {"metadata": {"finalizers": wanted}})
 
     def wrote(self, item: Object) -> Object:
-        """Stores an object that the API server has just returned, unless a later state is known."""
+        """Caches and returns an object from a write's response. A newer cached version is not replaced."""
         known = self.objects.get(key_of(item))
-        # An object that is unknown and older than the last change is deleted already.
+        # If the object is not cached and is older than the latest change, it has already been deleted.
         if _version(item) > (_version(known) if known else self._version):
             self.objects[key_of(item)] = self.source.keep(item)
         return item
 
 
 def _version(item: Object) -> int:
-    """API servers count the versions of one kind up."""
+    """Returns the resource version as an integer. API servers only increase it within a resource type."""
     return int(item["metadata"]["resourceVersion"])

@@ -1,19 +1,21 @@
 """
-The Secret `weaveipam-gossip`, from which the daemons on Kubernetes take their keys.
+The Secret `weaveipam-gossip`, through which the daemons on Kubernetes share their encryption keys.
 
-The manifest creates it without data. Its data has two keys:
+The manifests create the Secret empty. It can have two entries:
 
-- `keyring`: a key ring file, as `weaveipam.core.protocol.keyring` describes it.
-- `proposed`: present while no member of a cluster has confirmed the key ring.
+- `keyring`: a key ring file, in the format that `weaveipam.core.protocol.keyring` describes.
+- `proposed`: present until a cluster member has confirmed the key ring.
 
-The first daemon of a new cluster writes a new key. The API server refuses the writes of others, so all agree.
-This daemon cannot know whether other hosts have the store of a cluster, as after `kubectl delete` and
-`kubectl apply`. So its key is only proposed: the first member writes its own key ring, which is the same in a
-new cluster. All daemons use a key ring that is not proposed.
+The first daemon of a new cluster generates a key and writes it. The API server rejects conflicting writes
+from other daemons, so they all agree on one key. However, that daemon cannot know whether other hosts still
+store an existing cluster, as they do after `kubectl delete` and `kubectl apply`. Its key is therefore only a
+proposal. The first daemon that is a cluster member replaces the proposal with its own key ring, which in a
+new cluster is the same one. Once the key ring is confirmed, all daemons use it.
 
-A cluster that began without a key leaves the Secret empty.
+A cluster that was formed without a key leaves the Secret empty.
 
-Rights: `get` and `update` of this Secret. There is no `create`, because that right cannot be limited by name.
+The daemons need the RBAC verbs `get` and `update` on this Secret. They do not have `create`, because that
+verb cannot be restricted to a name.
 """
 
 from __future__ import annotations
@@ -26,43 +28,43 @@ from weaveipam.core.protocol.keyring import UNSEALED, Key, KeyRing, format_keyri
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import Client, Kind, Object
 
-SECRET = "weaveipam-gossip"  # noqa: S105 - a name
+SECRET = "weaveipam-gossip"  # noqa: S105 - a name, not a password
 SECRETS = Kind("secrets")
 
 
 @dataclass(frozen=True, slots=True)
 class SecretContent:
-    """The content of the Secret."""
+    """The decoded contents of the Secret."""
 
     ring: KeyRing | None = None
-    """None: the Secret is empty."""
+    """The key ring, or None if the Secret is empty."""
     is_proposed: bool = False
 
 
 class DamagedError(ConfigError):
-    """The Secret has something else than a key ring."""
+    """The Secret does not contain a valid key ring."""
 
 
 class Role(Enum):
-    """The ways in which a daemon may use the Secret."""
+    """A daemon's relation to the cluster, which determines what it may write to the Secret."""
 
     MEMBER = auto()
-    """It belongs to a cluster."""
+    """The daemon belongs to a cluster, so it may confirm or restore the key ring."""
     BEGINNER = auto()
-    """No cluster is known, and a new one gets a key."""
+    """No cluster is known to exist, so the daemon may propose a key for a new one."""
     JOINER = auto()
-    """It waits for a cluster, and does not choose its key."""
+    """The daemon is waiting to join a cluster, and does not choose a key."""
 
 
 def to_write(shared: SecretContent, own: KeyRing | None, role: Role, fresh: Key) -> SecretContent | None:
     """
-    The content that a daemon writes into the Secret; None if it writes nothing.
+    Returns what a daemon should write to the Secret, or None if it should write nothing.
 
     Args:
-        shared: The content of the Secret.
-        own: The keys of the daemon; None if it has none yet.
-        role: Of the daemon.
-        fresh: A random key.
+        shared: The current contents of the Secret.
+        own: The daemon's own key ring, or None if it has none yet.
+        role: The daemon's role.
+        fresh: A random key to propose for a new cluster.
     """
     if role is Role.BEGINNER and shared.ring is None:
         return SecretContent(KeyRing((fresh,)), is_proposed=True)
@@ -73,7 +75,7 @@ def to_write(shared: SecretContent, own: KeyRing | None, role: Role, fresh: Key)
 
 
 class KeySecret:
-    """Reads and writes the Secret in the client's namespace. Methods raise the same errors as the client."""
+    """Reads and writes the Secret in the client's namespace. Methods raise the same errors as `Client`."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -81,7 +83,7 @@ class KeySecret:
         self.name = f"{client.access.namespace}/{SECRET}"
 
     async def read(self) -> SecretContent:
-        """The present content. Raises `DamagedError` if it is no key ring."""
+        """Returns the current contents. Raises `DamagedError` if the key ring is invalid."""
         self._object = await self._client.get(SECRETS, SECRET, self._client.access.namespace)
         data = self._object.get("data") or {}
         if not data.get("keyring"):
@@ -93,7 +95,7 @@ class KeySecret:
         return SecretContent(ring, "proposed" in data)
 
     async def write(self, shared: SecretContent) -> None:
-        """Replaces the content. Raises `ConflictError` if it has changed since the last read or write."""
+        """Replaces the contents. Raises `ConflictError` if they changed after the last read or write."""
         assert shared.ring is not None
         texts = {"keyring": format_keyring(shared.ring.keys)}
         if shared.is_proposed:

@@ -1,4 +1,4 @@
-"""Gets credentials from the program in `exec` of a kubeconfig, by the protocol of kubectl's plugins."""
+"""Runs the exec credential plugin of a kubeconfig user, with the same protocol as kubectl."""
 
 from __future__ import annotations
 
@@ -17,33 +17,33 @@ from typing import Any, NamedTuple
 from weaveipam.errors import ConfigError
 
 KEYS = ("apiVersion", "command", "args", "env", "installHint", "provideClusterInfo", "interactiveMode")
-"""The keys of `exec`."""
+"""The supported keys in a user's `exec` settings."""
 VERSIONS = ("client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1")
 MODES = ("Never", "IfAvailable", "Always")
-"""Whether the program gets the terminal as its standard input."""
+"""The values of `interactiveMode`, which controls whether the plugin gets the terminal as its stdin."""
 
 
 class Credentials(NamedTuple):
-    """A token, or a certificate and its key as PEM, or all of them."""
+    """The credentials from a plugin: a token, a PEM certificate with its key, or both."""
 
     token: str | None
     certificate: str | None
     key: str | None
     expires_s: float
-    """Seconds since 1970."""
+    """The expiry as a Unix time in seconds, or `math.inf` if the credentials do not expire."""
 
 
 class Login:
     """
-    One program, and its last credentials.
+    An exec credential plugin, with a cache of its latest credentials.
 
     Args:
-        settings: The content of `exec`.
-        folder: Of the kubeconfig. A relative path with a slash starts there.
-        cluster: The description of the cluster, for a program that asks for it.
+        settings: The user's `exec` settings.
+        folder: The kubeconfig's directory. A relative command that contains a slash is resolved against it.
+        cluster: The cluster information to pass to the plugin if `provideClusterInfo` is set.
 
     Raises:
-        ConfigError: the settings are wrong.
+        ConfigError: the settings are invalid.
     """
 
     def __init__(self, settings: Mapping[str, Any], folder: Path, cluster: Mapping[str, Any]) -> None:
@@ -69,10 +69,12 @@ class Login:
 
     async def credentials(self) -> Credentials:
         """
-        Runs the program, unless its last credentials are still valid. It may wait long for a person.
+        Returns the cached credentials if they are still valid, and otherwise runs the plugin.
+
+        This can take a long time, because the plugin may wait for the user to log in.
 
         Raises:
-            ConfigError: the program fails.
+            ConfigError: the plugin failed.
         """
         async with self._running:
             if self._credentials is None or self._credentials.expires_s <= time.time():
@@ -80,11 +82,11 @@ class Login:
             return self._credentials
 
     def forget(self) -> None:
-        """Drops the credentials, because the server has refused them."""
+        """Discards the cached credentials. Call this when the API server has rejected them."""
         self._credentials = None
 
     async def _run(self) -> bytes:
-        """The standard output of the program. Its standard error is ours."""
+        """Runs the plugin and returns its stdout. The plugin inherits this process's stderr."""
         is_interactive = self._mode != "Never" and os.isatty(0)
         if self._mode == "Always" and not is_interactive:
             raise ConfigError(f"the login program {self._program} needs a terminal as standard input")
@@ -114,7 +116,7 @@ class Login:
         return output
 
     def _parsed(self, output: bytes) -> Credentials:
-        """No error quotes the output, because it may have secrets."""
+        """Parses the plugin's ExecCredential. Errors never quote the output, which may contain secrets."""
         problem = f"the login program {self._program} has printed no"
         try:
             response = json.loads(output)

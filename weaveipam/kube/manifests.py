@@ -1,4 +1,4 @@
-"""Reads Kubernetes objects from text, as `kubectl get -o json` and `-o yaml` write it."""
+"""Parses Kubernetes objects from the output of `kubectl get -o json` or `kubectl get -o yaml`."""
 
 from __future__ import annotations
 
@@ -17,12 +17,13 @@ _BLANKS = re.compile(r"\s*")
 
 def read_objects(content: bytes) -> list[Object]:
     """
-    The objects in a text, in their order. Lists are replaced by their items.
+    Returns the objects in a JSON or YAML text, in order. `List` objects are replaced by their items.
 
-    The text can have any number of documents in one of the formats, even if they are only joined together.
+    The text can contain any number of documents in the same format, even if they were simply concatenated
+    without separators.
 
     Raises:
-        ValueError: the text has another format. The message says where, and what was expected.
+        ValueError: the text is malformed. The message gives the location, and says what was expected.
     """
     text = decode_text(content)
     try:
@@ -33,19 +34,19 @@ def read_objects(content: bytes) -> list[Object]:
 
 
 def _objects(document: Any, inherited: Object) -> Iterator[Object]:
-    """The objects in a document. Items of a list may lack the kind, which the list has."""
-    if document is None:  # nothing between two separators
+    """Yields the objects in a document. List items that have no `kind` inherit it from their list."""
+    if document is None:  # an empty YAML document
         return
     if isinstance(document, list):
         for item in document:
             yield from _objects(item, inherited)
         return
     if not isinstance(document, dict):
-        raise ValueError("expected Kubernetes objects, as kubectl get -o yaml prints them")  # noqa: TRY004 - about a text
+        raise ValueError("expected Kubernetes objects, as kubectl get -o yaml prints them")  # noqa: TRY004 - invalid input
     found = inherited | document
     kind = found.get("kind")
     if not isinstance(kind, str):
-        raise ValueError("an object has no kind; use the output of kubectl get -o yaml")  # noqa: TRY004 - as above
+        raise ValueError("an object has no kind; use the output of kubectl get -o yaml")  # noqa: TRY004 - invalid input
     if kind.endswith("List") and isinstance(found.get("items", []), list | None):
         of_items = {"apiVersion": found.get("apiVersion"), "kind": kind.removesuffix("List")}
         yield from _objects(found.get("items") or [], of_items if of_items["kind"] else {})
@@ -79,7 +80,11 @@ def _yaml_documents(text: str) -> Iterator[Any]:
 
 
 def _separated(text: str) -> tuple[str, list[int]]:
-    """Separates joined outputs of kubectl, which begin with `apiVersion`. Also returns the added lines."""
+    """
+    Inserts `---` between concatenated kubectl outputs, each of which starts with `apiVersion`.
+
+    Returns the new text and the numbers of the inserted lines, so that errors can report the original line.
+    """
     lines: list[str] = []
     added: list[int] = []
     begun = False

@@ -6,17 +6,17 @@ from collections.abc import Mapping
 from typing import Any
 
 LABEL = "weaveipam.io/pod-network"
-"""During a migration, new pods use weaveipam only on Nodes on which this label is `true`."""
+"""During a migration, new pods use weaveipam only on Nodes where this label is `true`."""
 _FLAG = "--migration-labels"
 """The flag of `weaveipam routes` that deploy/presets/migration adds."""
 
 
 def is_switched(labels: Mapping[str, str]) -> bool:
-    """Whether a Node with these labels has been switched to weaveipam."""
+    """Returns whether a Node with these labels has been switched to weaveipam."""
     return labels.get(LABEL) == "true"
 
 
 def is_migrating(pod_spec: Mapping[str, Any]) -> bool:
-    """Whether a daemon pod with this spec waits for the label before it installs the conflist."""
+    """Returns whether a daemon pod with this spec waits for the label before installing the conflist."""
     arguments = (text for container in pod_spec.get("containers", ()) for text in container.get("args") or ())
     return any(text.partition("=")[0] == _FLAG for text in arguments)

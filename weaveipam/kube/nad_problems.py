@@ -15,16 +15,16 @@ from weaveipam.kube.events import MESSAGE_MAX
 
 NAME = "weaveipam-secondary-networks"
 SIZE_MAX_BYTES = 256 * 1024
-"""A quarter of the limit for a ConfigMap, because every daemon may read it every few seconds."""
+"""The size limit: a quarter of a ConfigMap's maximum, because every daemon may read it every few seconds."""
 
 
 class NadProblem(NamedTuple):
     """The current warning about one `ipam` block of a NAD."""
 
     nad: str
-    """`NAMESPACE/NAME`."""
+    """The NAD, as `NAMESPACE/NAME`."""
     fingerprint: str
-    """`NadIpam.fingerprint`, because a CNI call contains the configuration but not the name of the NAD."""
+    """The block's `NadIpam.fingerprint`. A CNI call contains the configuration, but not the NAD's name."""
     reason: str
     message: str
 

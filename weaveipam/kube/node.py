@@ -1,4 +1,4 @@
-"""Reads from a Node object whether it is cordoned."""
+"""Determines from a Node object whether the node is cordoned or about to be deleted."""
 
 from __future__ import annotations
 
@@ -13,25 +13,25 @@ DELETION_TAINTS = frozenset(
     )
 )
 """
-Taints with which autoscalers and clouds announce the end of a node, which they may not cordon.
+The taints that autoscalers and cloud providers set before deleting a node, possibly without cordoning it.
 
-`DeletionCandidateOfClusterAutoscaler` is not among them: such a node still gets pods, and often stays.
+`DeletionCandidateOfClusterAutoscaler` is not included, because such a node still gets pods and is often kept.
 """
 
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
-"""The taint by which an operator confirms that a host is off."""
+"""The taint with which an operator confirms that a node is powered off."""
 
 
 def taints_of(node: Object) -> set[str]:
-    """The keys of the taints of a Node."""
+    """Returns the keys of a Node's taints."""
     return {taint["key"] for taint in (node.get("spec") or {}).get("taints") or ()}
 
 
 def is_terminating(node: Object) -> bool:
-    """Whether the end of a Node is announced: an autoscaler has chosen it, or it is being deleted."""
+    """Returns whether a Node is being deleted, or is tainted for deletion."""
     return bool(node["metadata"].get("deletionTimestamp") or taints_of(node) & DELETION_TAINTS)
 
 
 def is_cordoned(node: Object) -> bool:
-    """Whether a Node may go soon: it is unschedulable or terminating."""
+    """Returns whether a Node may soon be removed, because it is unschedulable or terminating."""
     return bool((node.get("spec") or {}).get("unschedulable")) or is_terminating(node)

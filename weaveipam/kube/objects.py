@@ -1,4 +1,4 @@
-"""Conditions, definitions and changes of objects, by the conventions of the Kubernetes API."""
+"""Helpers for Kubernetes objects: status conditions, CRD lookups and merge patches."""
 
 from __future__ import annotations
 
@@ -16,30 +16,30 @@ _IDENTITY = ("namespace", "name", "uid", "resourceVersion", "creationTimestamp",
 
 
 class Condition(NamedTuple):
-    """One condition in the status of an object."""
+    """A condition in an object's status."""
 
     type: str
-    """In CamelCase, such as `Ready`."""
+    """The condition's type in CamelCase, such as `Ready`."""
     is_true: bool
     reason: str
-    """One word in CamelCase."""
+    """A machine-readable reason in CamelCase."""
     message: str
 
 
 def only_identity(item: Object) -> Object:
-    """An object with only its names, version and times."""
+    """Returns an object stripped down to its namespace, name, UID, resource version and timestamps."""
     about = item["metadata"]
     return {"metadata": {key: about[key] for key in _IDENTITY if key in about}}
 
 
 def condition_of(item: Mapping[str, Any], name: str) -> Mapping[str, Any]:
-    """The condition of this type of an object. It is empty if the object has none."""
+    """Returns the object's condition of type `name`, or an empty mapping if it has none."""
     conditions = (item.get("status") or {}).get("conditions") or ()
     return next((condition for condition in conditions if condition["type"] == name), {})
 
 
 def why_not_ready(item: Mapping[str, Any], name: str = "Ready") -> str:
-    """The reason and the message of an object's condition if it is false; otherwise empty."""
+    """Returns `REASON: MESSAGE` if the object's condition `name` is false, and otherwise an empty string."""
     condition = condition_of(item, name)
     if condition.get("status") != "False":
         return ""
@@ -48,9 +48,9 @@ def why_not_ready(item: Mapping[str, Any], name: str = "Ready") -> str:
 
 def with_conditions(item: Object, *conditions: Condition) -> list[dict[str, Any]]:
     """
-    The value of `status.conditions` for an object, with some conditions added or replaced.
+    Returns an object's `status.conditions` with the given conditions added or replaced.
 
-    `lastTransitionTime` only changes if a condition becomes true or false.
+    A condition's `lastTransitionTime` changes only if its status changes.
     """
     wall = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     written = {
@@ -71,7 +71,7 @@ def with_conditions(item: Object, *conditions: Condition) -> list[dict[str, Any]
 
 
 async def definition_of(client: Client, kind: Kind) -> Object | None:
-    """The CustomResourceDefinition of a kind. None: it is missing or being deleted."""
+    """Returns the CRD of a resource type, or None if it is missing or being deleted."""
     try:
         definition = await client.get(DEFINITIONS, f"{kind.plural}.{kind.group}")
     except NotFoundError:
@@ -81,10 +81,13 @@ async def definition_of(client: Client, kind: Kind) -> Object | None:
 
 async def installed_kinds(client: Client, wanted: Mapping[Kind, Sequence[str]]) -> dict[Kind, Kind]:
     """
-    The wanted kinds that are installed, each with the same kind in the first wanted version that is served.
+    Determines which of the wanted custom resource types are installed.
 
-    A kind counts only if its definition may be read. So the manifest that gives the rights for a controller
-    also switches it on.
+    `wanted` maps each type to its acceptable API versions, in order of preference. The result maps each
+    installed type to a copy with the first of those versions that the server serves.
+
+    A type counts as installed only if the client may read its CRD. The manifest that grants a controller its
+    RBAC permissions therefore also enables that controller.
     """
     found = {}
     for kind, versions in wanted.items():
@@ -100,9 +103,10 @@ async def installed_kinds(client: Client, wanted: Mapping[Kind, Sequence[str]]) 
 
 async def is_uninstall(client: Client, kind: Kind, item: Object) -> bool:
     """
-    Whether an object was deleted because the CustomResourceDefinition of its kind was deleted.
+    Returns whether an object was deleted only because its CRD was deleted.
 
-    Then nobody wanted to delete what the object describes.
+    In that case, the user did not intend to delete whatever the object describes. A CRD that is newer than
+    the object has been deleted and installed again.
     """
     definition = await definition_of(client, kind)
     if definition is None:
@@ -112,17 +116,24 @@ async def is_uninstall(client: Client, kind: Kind, item: Object) -> bool:
 
 async def write_status(client: Client, kind: Kind, item: Object, status: Mapping[str, Any]) -> Object:
     """
-    As `Informer.write_status`, for a process that does not watch the object.
+    Sets an object's status unless it is unchanged, and returns the object.
+
+    This is the equivalent of `Informer.write_status` for a process that does not watch the object.
 
     Raises:
-        ConflictError: the object was changed meanwhile.
+        ConflictError: the object has been modified since `item` was read.
     """
     change = difference(item.get("status") or {}, status)
     return await patch_unchanged(client, kind, item, {"status": change}, "status") if change else item
 
 
 async def patch_unchanged(client: Client, kind: Kind, item: Object, change: Object, part: str = "") -> Object:
-    """As `Informer.patch`, for a process that does not watch the object."""
+    """
+    Applies a merge patch to an object, or to the subresource `part`, and returns the updated object.
+
+    Raises:
+        ConflictError: the object has been modified since `item` was read.
+    """
     about = item["metadata"]
     versioned = {**change.get("metadata", {}), "resourceVersion": about["resourceVersion"]}
     change = {**change, "metadata": versioned}
@@ -130,7 +141,7 @@ async def patch_unchanged(client: Client, kind: Kind, item: Object, change: Obje
 
 
 def difference(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]:
-    """The merge patch (RFC 7396) that turns one JSON object into another. It is empty if they are equal."""
+    """Returns the JSON merge patch (RFC 7396) from `before` to `after`, which is empty if they are equal."""
     change: dict[str, Any] = {key: None for key in before if key not in after}
     for key, value in after.items():
         old = before.get(key)

@@ -1,4 +1,4 @@
-"""Finds NetworkPolicy objects that have no effect, because no enforcer runs."""
+"""Detects whether anything enforces NetworkPolicies, so that users can be warned if theirs have no effect."""
 
 from __future__ import annotations
 
@@ -10,25 +10,25 @@ from weaveipam.kube.migration import is_migrating, is_switched
 POLICIES = Kind("networkpolicies", "networking.k8s.io", name="NetworkPolicy")
 DAEMON_SET = "weaveipam"
 ENFORCED_BY = "weaveipam.io/policies-enforced-by"
-"""An annotation of the DaemonSet. With any text, the operator says that another program enforces policies."""
+"""An annotation on weaveipam's DaemonSet. Any non-empty value declares that policies are enforced."""
 ENFORCER = "weaveipam-network-policy"
-"""The DaemonSet of deploy/presets/network-policy, which also sets the annotation to this name."""
+"""The DaemonSet in deploy/presets/network-policy. That preset also sets `ENFORCED_BY` to this name."""
 
 
 class Enforcement(NamedTuple):
-    """How policies are enforced. The default means that there is nothing to report."""
+    """The state of NetworkPolicy enforcement. The default values mean that there is nothing to report."""
 
     is_missing: bool = False
-    """Whether weaveipam is installed, and no program enforces policies."""
+    """Whether weaveipam is installed, but nothing enforces policies."""
     is_ours: bool = False
-    """Whether `ENFORCER` is enabled."""
+    """Whether the bundled enforcer, `ENFORCER`, is enabled."""
     is_migrating: bool = False
     """Whether a live migration is in progress."""
     ready_daemons: int = 0
 
 
 async def read_enforcement(client: Client, namespace: str) -> Enforcement:
-    """Reads the DaemonSet of the daemons in a namespace. Raises as `Client`."""
+    """Reads the enforcement state from weaveipam's DaemonSet. Raises the same errors as `Client`."""
     try:
         daemons = await client.get(DAEMON_SETS, DAEMON_SET, namespace)
     except NotFoundError:
@@ -39,7 +39,7 @@ async def read_enforcement(client: Client, namespace: str) -> Enforcement:
 
 
 def advice(namespace: str, *, migrating: bool) -> str:
-    """The steps that end the warnings. `namespace` is that of the DaemonSet."""
+    """Returns instructions for resolving the warnings. `namespace` is the DaemonSet's namespace."""
     when = ""
     if migrating:
         when = (
@@ -53,5 +53,5 @@ def advice(namespace: str, *, migrating: bool) -> str:
 
 
 def is_limited_to_switched_nodes(enforcer: Object) -> bool:
-    """Whether the DaemonSet `ENFORCER` selects only the nodes that a migration has switched."""
+    """Returns whether the enforcer's DaemonSet selects only nodes that have been migrated to weaveipam."""
     return is_switched(enforcer["spec"]["template"]["spec"].get("nodeSelector") or {})

@@ -5,21 +5,25 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 CLASSES = ("weaveipam.io/weaveipam", "purelb.io/purelb", "purelb.io/purelbv2")
-"""These need no setting. The first one is weaveipam's own."""
+"""The classes that are always served. The first one is weaveipam's own."""
 CLASSLESS_KEY = "without-class"
-"""The setting that says whether Services without a class are served."""
+"""The setting that controls whether Services without a class are served."""
 OTHERS_KEY = "other-classes"
-"""The setting that lists more classes. Kubernetes does not let users change the class of a Service."""
+"""The setting that lists additional classes, because Kubernetes forbids changing a Service's class."""
 
 
 def served_classes(settings: Mapping[str, str]) -> frozenset[str]:
-    """The classes for the data of the ConfigMap. The empty text stands for Services without a class."""
+    """
+    Returns the classes to serve, given the data of the ConfigMap `weaveipam-services`.
+
+    An empty string in the result represents Services without a class.
+    """
     classes = frozenset((*CLASSES, *settings.get(OTHERS_KEY, "").replace(",", " ").split()))
     return classes if settings.get(CLASSLESS_KEY, "").strip().lower() == "ignore" else classes | {""}
 
 
 def how_to_serve(name: str) -> str:
-    """The end of a sentence that says how weaveipam adopts a class."""
+    """Returns instructions for making weaveipam serve a class, worded as the end of a sentence."""
     return (
         f"add {name} to {OTHERS_KEY} in the ConfigMap weaveipam-services, "
         f"or to the Helm value services.settings.{OTHERS_KEY}"

@@ -1,14 +1,18 @@
 """
-The ConfigMap through which the controller and the daemons agree on who may assign the addresses of Services.
+The ledger: a ConfigMap in which the controller and the daemons agree on who may assign Service addresses.
 
-| key | written by | meaning |
-| --- | --- | --- |
-| `pledge.NAME.INCARNATION` | a daemon | it serves no other client from these ranges, unless they are shared |
-| `ranges.DIGEST` | a daemon | the ranges of a pledge, whose value is the digest. Most pledges are equal |
-| `shared.POOL` | a daemon | other clients use this pool. The key is never removed |
-| `unrecorded` | the controller | addresses that Services have although no daemon has allocated them yet |
+A daemon *pledges* not to allocate addresses in the Service ranges to any client other than the controller,
+except in pools that are marked as *shared*. This lets the controller assign an address while its owner is
+down. The ledger has these keys:
 
-The controller also removes pledges of former members, and ranges that are no longer for Services.
+- `pledge.NAME.INCARNATION`, written by a daemon: the digest of the ranges that it has pledged.
+- `ranges.DIGEST`, written by a daemon: the ranges of a pledge. They are stored separately because most
+  pledges are identical.
+- `shared.POOL`, written by a daemon: marks a pool that other clients use too. It is never removed.
+- `unrecorded`, written by the controller: the addresses that Services have, but that no daemon has allocated
+  yet.
+
+The controller also removes the pledges of former members, and ranges that are no longer used for Services.
 `docs/design/safety.md` explains why no address is assigned twice.
 """
 
@@ -23,34 +27,34 @@ from weaveipam.kube.client import Object
 NAME = "weaveipam-service-ledger"
 PLEDGE, RANGES, SHARED, UNRECORDED = "pledge.", "ranges.", "shared.", "unrecorded"
 _NAME_CHARACTERS_MAX = 200
-"""Leaves room for the rest of a key, which has at most 253 characters."""
+"""The length to which daemon names are truncated, so that a key stays within the limit of 253 characters."""
 
 
 def pledge_key(name: str, incarnation: str) -> str:
-    """Returns the key for the pledge of one identity. `incarnation` has 16 hexadecimal digits."""
+    """Returns the key for the pledge of one daemon identity. `incarnation` has 16 hexadecimal digits."""
     return f"{PLEDGE}{name[:_NAME_CHARACTERS_MAX]}.{incarnation}"
 
 
 def pledge_data(key: str, ranges: Iterable[str]) -> dict[str, str]:
-    """Returns the entries with which a daemon pledges some ranges."""
+    """Returns the ConfigMap entries with which a daemon pledges these ranges."""
     text = " ".join(ranges)
     digest = hashlib.sha256(text.encode()).hexdigest()[:16]
     return {key: digest, RANGES + digest: text}
 
 
 def shared_data(pools: Iterable[str]) -> dict[str, str]:
-    """Returns the entries that mark pools as shared with other clients."""
+    """Returns the ConfigMap entries that mark these pools as shared with other clients."""
     return {SHARED + pool: "true" for pool in pools}
 
 
 class Ledger(NamedTuple):
-    """The content of the ConfigMap."""
+    """The contents of the ledger's ConfigMap."""
 
     data: Mapping[str, str]
 
     @classmethod
     def of(cls, config_map: Object) -> Ledger:
-        """Reads the ConfigMap. An empty object stands for one that does not exist."""
+        """Returns the ledger in a ConfigMap. Pass an empty object if the ConfigMap does not exist."""
         return cls(config_map.get("data") or {})
 
     @property
@@ -59,9 +63,9 @@ class Ledger(NamedTuple):
         return self.data.get(UNRECORDED, "").split()
 
     def is_shared(self, pool: str) -> bool:
-        """Whether other clients than Services may use a pool."""
+        """Returns whether clients other than Services may use a pool."""
         return SHARED + pool in self.data
 
     def pledged_by(self, key: str) -> str:
-        """Returns the ranges of a pledge, separated by spaces; empty if there is no such pledge."""
+        """Returns the space-separated ranges of a pledge, or an empty string if there is no such pledge."""
         return self.data.get(RANGES + self.data.get(key, ""), "")

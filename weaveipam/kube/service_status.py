@@ -1,8 +1,8 @@
 """
-How the controller tells nodes which addresses of a Service to announce.
+The conditions through which the controller tells nodes how to announce a Service's addresses.
 
-It writes a condition into the status. Labels and annotations belong to the owner of the Service, who may
-change or remove them at any time, so nodes do not depend on them.
+The controller uses conditions in the Service's status, because labels and annotations belong to the Service's
+owner, who can change or remove them at any time.
 """
 
 from __future__ import annotations
@@ -16,93 +16,101 @@ from weaveipam.kube.objects import condition_of
 
 SERVICES = Kind("services", name="Service")
 LOAD_BALANCERS = "spec.type=LoadBalancer"
-"""A field selector for Services. API servers before Kubernetes 1.31 reject it."""
+"""The field selector for LoadBalancer Services. API servers before Kubernetes 1.31 reject it."""
 SETTINGS = "weaveipam-services"
-"""The ConfigMap that switches Services on."""
+"""The ConfigMap that enables support for LoadBalancer Services."""
 LABEL = "weaveipam.io/announced"
-"""Daemons up to 0.3.0 watch only the Services and EndpointSlices on which it is `true`."""
+"""Daemons up to 0.3.0 watch only the Services and EndpointSlices that have this label set to `true`."""
 ASSIGNED = "weaveipam.io/AddressAssigned"
-"""The condition of each Service that the controller serves."""
+"""The condition that the controller sets on every Service that it serves."""
 FOREIGN_STATUS = "ForeignStatus"
-"""The reason of that condition while the status has only addresses that another controller wrote."""
+"""The reason in `ASSIGNED` while the status contains only addresses that another controller wrote."""
 RECORD = "weaveipam.io/AnnounceAs"
-"""The condition whose message says how nodes announce the addresses."""
+"""The condition whose message specifies how nodes announce the addresses, as a JSON list of `Announced`."""
 ANNOTATION = "weaveipam.io/announce-as"
-"""A copy of that text. It survives in backups, so a restored Service can get its addresses back."""
+"""An annotation with a copy of that message. Backups keep it, so a restored Service regains its addresses."""
 ANNOUNCERS = "weaveipam.io/AnnounceFrom"
-"""The condition whose message lists the `Announcers` of a group's addresses, if they are limited."""
+"""The condition whose message lists the `Announcers`, if the addresses may not be announced everywhere."""
 _UNPROXIED = ("service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless")
 
 Mode: TypeAlias = Literal["local", "remote", "auto", "none"]
 
 
 class Announcers(NamedTuple):
-    """Some nodes that may announce an address. Of several entries, the first that selects a node counts."""
+    """The nodes and interfaces that may announce an address. A node uses the first entry that selects it."""
 
     selector: str = ""
-    """For the labels of nodes. Empty: all."""
+    """A label selector for nodes. If it is empty, it selects all nodes."""
     interfaces: tuple[str, ...] = ()
-    """Regular expressions for the whole names of their interfaces. Empty: all."""
+    """
+    Regular expressions that must match a whole interface name. If there are none, any interface is used.
+    """
 
 
 class Announced(NamedTuple):
-    """One address of a Service."""
+    """One address of a Service, and how it is announced."""
 
     address: str
     mode: Mode
     """
-    `local`: one node answers ARP and neighbour discovery.
-    `remote`: all nodes have the address, for a BGP daemon to export.
-    `auto`: `local` if the address is in a network of the node, otherwise `remote`.
-    `none`: no node has the address. Daemons skip every entry that is not in one of the other three modes.
+    The announcement mode.
+
+    - `local`: one node responds to ARP and NDP for the address.
+    - `remote`: all nodes have the address, so that a BGP daemon can export it.
+    - `auto`: `local` if the address is in one of the node's subnets, and otherwise `remote`.
+    - `none`: no node has the address. Daemons treat unknown modes in the same way.
     """
     subnet: str = ""
-    """The network that the address belongs to, as a CIDR. Empty: not known."""
+    """The subnet that contains the address, as a CIDR. Empty if it is unknown."""
     length: int | None = None
-    """The prefix length on the interface. None: that of the node's network, or of one address if remote."""
+    """The prefix length on the interface. None selects the node's subnet, or a host prefix if `remote`."""
     skips_dad: bool = False
-    """Whether the node uses an IPv6 address without detecting duplicates first."""
+    """Whether the node skips IPv6 duplicate address detection."""
 
 
 def ports_of(service: Object) -> tuple[str, ...]:
-    """The ports of a Service, such as `80/TCP`."""
+    """Returns the ports of a Service, such as `80/TCP`."""
     ports = (service.get("spec") or {}).get("ports") or ()
     return tuple(f"{port['port']}/{port.get('protocol', 'TCP')}" for port in ports)
 
 
 def unproxied_by(service: Object) -> str:
-    """The label for which kube-proxy ignores a Service, whatever its value. Empty: it has none."""
+    """
+    Returns the label that makes kube-proxy ignore a Service, or an empty string if it has none.
+
+    The label's value does not matter.
+    """
     labels = service["metadata"].get("labels") or {}
     return next((label for label in _UNPROXIED if label in labels), "")
 
 
 def text_of(addresses: Sequence[Announced]) -> str:
-    """The message of `RECORD`."""
+    """Encodes addresses as the message of the `RECORD` condition."""
     return json.dumps([address._asdict() for address in addresses], separators=(",", ":"))
 
 
 def recorded(service: Object) -> list[Announced]:
-    """The entries of `RECORD`, also those for addresses that the Service no longer has."""
+    """Returns the entries in the `RECORD` condition, including addresses that the Service no longer has."""
     return _entries(condition_of(service, RECORD).get("message", "[]"))
 
 
 def is_announced(service: Object) -> bool:
-    """Whether nodes announce the addresses that `announced_by` returns."""
+    """Returns whether nodes should announce the addresses that `announced_by` returns."""
     if (service.get("spec") or {}).get("type") != "LoadBalancer":
         return False
     if record := condition_of(service, RECORD):
         return record.get("status") != "False"
-    # A controller that writes no record marks the Services that it serves with the label.
+    # A controller that writes no `RECORD` condition uses the label to mark the Services that it serves.
     is_labelled = (service["metadata"].get("labels") or {}).get(LABEL) == "true"
     return is_labelled and bool(condition_of(service, ASSIGNED))
 
 
 def announced_by(service: Object) -> list[Announced]:
     """
-    How nodes announce the addresses in the status of a Service.
+    Returns how to announce each address in a Service's status.
 
-    COMPAT(0.1.0, stored): for an address that it assigned, the annotation counts until the controller has
-    written the record.
+    COMPAT(0.1.0, stored): for an address that this release assigned, the annotation is used until the
+    controller has written the `RECORD` condition.
     """
     entries = recorded(service)
     if condition_of(service, ASSIGNED) and not condition_of(service, RECORD):
@@ -115,15 +123,15 @@ def announced_by(service: Object) -> list[Announced]:
 
 
 def announcers_in(service: Object) -> tuple[Announcers, ...]:
-    """The entries of `ANNOUNCERS`."""
+    """Returns the entries in the `ANNOUNCERS` condition, or none if it is missing or malformed."""
     try:
         return announcers_from(json.loads(condition_of(service, ANNOUNCERS).get("message", "[]")))
     except (ValueError, TypeError, RecursionError):
-        return ()  # the controller writes it again
+        return ()  # the controller will rewrite the condition
 
 
 def announcers_from(entries: Any) -> tuple[Announcers, ...]:
-    """Converts decoded JSON. Raises a TypeError or ValueError if it has another form."""
+    """Converts decoded JSON to `Announcers`. Raises TypeError or ValueError if it is malformed."""
     return tuple(Announcers(str(selector), tuple(map(str, names))) for selector, names, *_ in entries)
 
 
@@ -131,4 +139,4 @@ def _entries(text: str) -> list[Announced]:
     try:
         return [Announced(**entry) for entry in json.loads(text)]
     except (ValueError, TypeError, RecursionError):
-        return []  # the controller writes it again
+        return []  # the controller will rewrite the condition

@@ -1,8 +1,8 @@
 """
-Follows all objects of one kind, also across failures of the API server.
+Lists and watches the objects of one resource type, and recovers from API server failures.
 
-If the server cannot tell all changes since the last one, the objects are listed again. So no change is
-missed.
+If the server cannot resume a watch from the last known resource version, the objects are listed again, so no
+change is missed.
 """
 
 from __future__ import annotations
@@ -35,38 +35,44 @@ from weaveipam.system.clock import Backoff
 
 FIRST_S = 0.5
 LONGEST_S = 30.0
+"""The first and the longest delay before a watch is restarted, in seconds."""
 
 WATCH_S = 600
-"""Most seconds until the server ends a watch, and twice the least. The next one continues where it ended."""
+"""
+The longest duration of one watch request, in seconds.
+
+Each request lasts for a random 50 to 100% of this time, and the next request resumes where it ended.
+"""
 
 BOOKMARK_S = 75.0
 """
-Seconds of silence after which a watch is replaced, once it has got a bookmark with a later version.
+Seconds without data after which a watch is replaced, once it has received a bookmark with a newer version.
 
-From then on the server sends one each minute. So this finds a server that hangs, or is lost behind a proxy,
-which `weaveipam.kube.client.KEEPALIVE` does not.
+From then on, the server sends a bookmark every minute. This timeout therefore detects a server that hangs, or
+that has died behind a proxy, which TCP keepalive (`weaveipam.kube.client.KEEPALIVE`) cannot detect.
 """
 
 STEADY_S = 10.0
-"""After a watch of this duration, the waits after failures start at the shortest again."""
+"""Seconds that a watch must last for the backoff to be reset."""
 
 
 class Changes(NamedTuple):
-    """The changes since the last yield of `follow`."""
+    """A batch of changes that `follow` yields."""
 
     items: Sequence[Object]
-    """Objects as they are now."""
+    """The objects that were created or modified, in their current state."""
     deleted: Sequence[Object] = ()
-    """Objects that were deleted, in their last state."""
+    """The objects that were deleted, in their last state."""
     version: str = ""
     """
-    If it is set, `items` are all objects, and this is the version of the list.
+    The resource version of a complete list, or an empty string for incremental changes.
 
-    This is so at the start, and after failures that may have hidden changes.
+    If it is set, `items` contains all objects. This happens at the start, and after failures that may have
+    hidden changes.
     """
 
     def apply_to(self, objects: dict[str, Object]) -> None:
-        """Updates a table of objects by UID."""
+        """Applies the changes to a dict of objects that is keyed by UID."""
         if self.version:
             objects.clear()
         for item in self.deleted:
@@ -87,22 +93,23 @@ async def follow(  # noqa: PLR0913 - most are keywords with defaults
     version: str = ANY_VERSION,
 ) -> AsyncGenerator[Changes, None]:
     """
-    All matching objects, and then each change. The cost of a change does not depend on their number.
+    Yields all matching objects, and then each change to them.
 
-    It never ends and never raises. After a failure it tries again, with growing waits.
+    The generator never ends and never raises. After a failure, it retries with exponential backoff. The cost
+    of a change does not depend on the number of objects.
 
     Args:
-        client: Connected to the API server.
-        kind: Of the objects.
-        namespace: None: all namespaces.
+        client: The client for the API server.
+        kind: The resource type.
+        namespace: The namespace, or None for all namespaces.
         labels: A label selector.
         fields: A field selector.
-        keep: Removes parts of each object.
-        failed: Gets each failure. The objects may be outdated until the next yield.
-        may_lag: Whether lists may come from the server's cache, as they should if each node makes them. The
-            first one can then be outdated. A later one is never older than what was seen, except after the
-            server got an older backup.
-        version: With `may_lag`, the first list is not older than this resource version.
+        keep: Strips unneeded fields from each object.
+        failed: Called with each error. The objects may be stale from then until the next yield.
+        may_lag: Whether lists may come from the server's cache, which they should if every node requests
+            them. The first list can then be stale. Later lists are never older than the changes that were
+            already yielded, unless the server was restored from a backup.
+        version: If `may_lag` is true, the oldest resource version that is acceptable for the first list.
     """
     backoff = Backoff(FIRST_S, LONGEST_S)
     is_listed = False
@@ -135,14 +142,14 @@ async def follow(  # noqa: PLR0913 - most are keywords with defaults
 async def _changes(
     client: Client, path: str, query: Mapping[str, str], bookmark_s: float = BOOKMARK_S
 ) -> AsyncGenerator[tuple[str, Object], None]:
-    """The changes that the server sends until it ends the watch. Raises an `ApiError` if the watch fails."""
+    """Yields the type and object of each event of one watch request. Raises `ApiError` if it fails."""
     asked = f"watching {client.access.server}{path}"
     lasts_s = int(WATCH_S * random.uniform(0.5, 1))
     query = {**query, "watch": "1", "allowWatchBookmarks": "true", "timeoutSeconds": str(lasts_s)}
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=lasts_s + 10)
     await client.access.log_in()
     try:
-        async with asyncio.timeout(TIMEOUT_S):  # `wait_for` of Python 3.11 can lose a cancellation
+        async with asyncio.timeout(TIMEOUT_S):  # in Python 3.11, `wait_for` can lose a cancellation
             response = await client.request("GET", path, query, timeout=timeout)
         async with response:
             if not response.ok:
@@ -169,7 +176,7 @@ async def _changes(
 
 
 async def _next_part(response: aiohttp.ClientResponse, silent_s: float | None) -> bytes:
-    """Empty at the end of the answer, and after this much silence."""
+    """Returns the next chunk of a response, or `b""` at its end or after `silent_s` seconds without data."""
     try:
         async with asyncio.timeout(silent_s) as limit:
             return await response.content.readany()

@@ -1,8 +1,9 @@
 """
-Calls `reconcile(key)` for each key that was added, until the call succeeds.
+A work queue, as in client-go: calls `reconcile(key)` for each added key, and retries until it succeeds.
 
-A key is in the queue at most once, and never in two calls at the same time. The cost of one call does not
-depend on the number of keys.
+A key is queued at most once, and is never reconciled by two workers concurrently. A key can also wait for a
+*topic*, and is then queued again when that topic is woken. The cost of one call does not depend on the number
+of keys.
 """
 
 from __future__ import annotations
@@ -20,37 +21,42 @@ from weaveipam.system.clock import Backoff, Clock, Timer
 
 FIRST_RETRY_S = 0.5
 LONGEST_RETRY_S = 120.0
-"""Seconds until a failed call is repeated: the first time, and at most."""
+"""The first and the longest delay before a failed call is retried, in seconds."""
 
 K = TypeVar("K", bound=Hashable)
 
 
 class Topic(NamedTuple):
-    """Something that keys can wait for, such as a free address in one pool."""
+    """An event that keys can wait for, such as an address becoming free in a particular pool."""
 
     name: str
     subject: Hashable = None
     in_turn: bool = False
-    """Whether one key uses it up. Then `wake` adds the first key, and the next when that one is served."""
+    """
+    Whether one key consumes the event.
+
+    If so, `wake` queues only the first waiting key, and the next key is queued when that one stops waiting.
+    """
 
 
 class Result(NamedTuple):
-    """When `reconcile` must be called again, besides after a change of its object."""
+    """The result of `reconcile`, which says when to call it again even if the object does not change."""
 
     after_s: float | None = None
+    """Seconds after which to reconcile the key again, or None for no timer."""
     wait_for: Collection[Topic] | None = ()
-    """None: the key keeps its topics, and its position in them."""
+    """The topics to wait for. None keeps the key's current topics, and its position in each of them."""
 
 
 DONE = Result()
 
 
 class RetryError(Exception):
-    """`reconcile` raises it to be called again after a growing wait, with nothing in the log."""
+    """Raised by `reconcile` to be retried with backoff, without logging an error."""
 
 
 class _Line(Generic[K]):
-    """Keys in the order of their arrival, each once. Urgent ones come first."""
+    """A FIFO queue of unique keys, in which urgent keys come before all others."""
 
     def __init__(self) -> None:
         self._urgent: OrderedDict[K, None] = OrderedDict()
@@ -58,7 +64,7 @@ class _Line(Generic[K]):
         self._count = asyncio.Semaphore(0)
 
     def put(self, key: K, *, is_urgent: bool) -> None:
-        """Adds a key. If it is there, it keeps its position unless it has become urgent."""
+        """Adds a key. A key that is already queued keeps its position, unless it has become urgent."""
         if key in self._urgent:
             return
         if key not in self._others:
@@ -68,25 +74,28 @@ class _Line(Generic[K]):
         (self._urgent if is_urgent else self._others)[key] = None
 
     async def get(self) -> K:
-        """Waits for a key, and removes it."""
+        """Waits until a key is available, and then removes and returns it."""
         await self._count.acquire()
-        await asyncio.sleep(0)  # many calls in a row may need no I/O, and other tasks must run too
+        await asyncio.sleep(0)  # yield to other tasks, because many calls in a row may perform no I/O
         return (self._urgent or self._others).popitem(last=False)[0]
 
 
 class WorkQueue(Generic[K]):
     """
-    The keys of one controller: those that are due, and those that wait for a time or a topic.
+    Schedules the reconciliation of one controller's keys.
 
     Args:
-        reconcile: Makes the world equal to the object of a key, which may be deleted. If it raises an
-            exception, it is called again after a growing wait.
-        clock: For all waits.
-        failed: Gets these exceptions, except `RetryError`, `ConflictError` and `ExistsError`.
-        workers: How many keys are reconciled at the same time.
-        longest_retry_s: Limits the growing wait.
-        added: Gets each key as it is added, also by a timer or a topic. It can rank keys before any call.
-        is_urgent: Is asked for each key as it is added. Urgent keys come before all others that are due.
+        reconcile: Brings the actual state in line with a key's object, which may have been deleted. If it
+            raises an exception, it is retried with exponential backoff.
+        clock: The clock for all delays.
+        failed: Called with each exception from `reconcile`, except for `RetryError`, `ConflictError` and
+            `ExistsError`.
+        workers: How many keys are reconciled concurrently.
+        longest_retry_s: The longest backoff delay, in seconds.
+        added: Called with each key when it is added, including by a timer or a topic. A controller can use it
+            to rank keys before any of them is reconciled.
+        is_urgent: Called with each key when it is queued. Urgent keys are reconciled before all other keys
+            that are due.
     """
 
     def __init__(
@@ -109,28 +118,28 @@ class WorkQueue(Generic[K]):
         self._is_urgent = is_urgent
         self._ready: _Line[K] = _Line()
         self._due: set[K] = set()
-        """Keys whose next call has not begun. Those that are not in a call are in `_ready`."""
+        """The keys whose next call has not started. Those that are not in `_busy` are also in `_ready`."""
         self._busy: dict[K, set[Topic]] = {}
-        """Keys in a call, each with the topics that were woken since the call began."""
+        """The keys that are being reconciled, each with the topics that were woken since its call started."""
         self._timers: dict[K, tuple[float, Timer]] = {}
         self._backoffs: dict[K, Backoff] = {}
         self._waiting: dict[Topic, OrderedDict[K, int]] = {}
-        """The keys of each topic, sorted by the number of the call in which they began to wait."""
+        """For each topic, maps the waiting keys to the number of the call that began the wait, in order."""
         self._numbers = count()
         self._topics: dict[K, Collection[Topic]] = {}
 
     @property
     def is_idle(self) -> bool:
-        """Whether no key is due or in a call."""
+        """Whether no key is due or being reconciled."""
         return not self._due and not self._busy
 
     @property
     def topics(self) -> Collection[Topic]:
-        """The topics that some key waits for."""
+        """The topics that at least one key is waiting for."""
         return self._waiting.keys()
 
     def add(self, key: K) -> None:
-        """Has a key reconciled soon. If it is in a call, another call follows."""
+        """Queues a key. If it is being reconciled, it is reconciled again after the current call."""
         self._added(key)
         self._cancel_timer(key)
         self._due.add(key)
@@ -138,12 +147,12 @@ class WorkQueue(Generic[K]):
             self._ready.put(key, is_urgent=self._is_urgent(key))
 
     def add_all(self, keys: Iterable[K]) -> None:
-        """Adds several keys, in this order."""
+        """Queues several keys, in order."""
         for key in keys:
             self.add(key)
 
     def add_after(self, key: K, delay_s: float) -> None:
-        """Adds a key later, unless it has an earlier time already."""
+        """Queues a key after a delay, unless it already has an earlier timer."""
         at = self._clock.now() + delay_s
         if delay_s <= 0:
             self.add(key)
@@ -156,7 +165,7 @@ class WorkQueue(Generic[K]):
             self._timers.pop(key)[1].cancel()
 
     def wake(self, topic: Topic) -> None:
-        """Adds the keys that wait for a topic, those first that have waited longest."""
+        """Queues the keys that are waiting for a topic, starting with the one that has waited longest."""
         for woken in self._busy.values():
             woken.add(topic)
         for key in self._waiting.get(topic, ()):
@@ -165,7 +174,7 @@ class WorkQueue(Generic[K]):
                 return
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Runs the workers until the task is cancelled."""
         try:
             async with asyncio.TaskGroup() as group:
                 for _ in range(self._workers):
@@ -187,16 +196,17 @@ class WorkQueue(Generic[K]):
                 self.add_after(key, result.after_s)
             topics = self._topics.get(key, ()) if result.wait_for is None else result.wait_for
             self._wait(key, topics, number)
-            # The call may have decided to wait just before these were woken.
+            # These topics may have been woken just after the call decided to wait for them.
             for topic in topics:
                 if topic in woken:
                     self.add(next(iter(self._waiting[topic])) if topic.in_turn else key)
 
     async def _call(self, key: K) -> Result:
+        """Reconciles a key. After a failure, returns a result that retries it and keeps its topics."""
         try:
             result = await self._reconcile(key)
         except (ConflictError, ExistsError, RetryError):
-            pass  # in the first two cases, another program or the last leader has written the object
+            pass  # the two API errors mean that another process or the previous leader wrote the object
         except Exception as error:  # noqa: BLE001 - the failure of one key must not stop the others
             self._failed(key, error)
         else:
@@ -206,7 +216,7 @@ class WorkQueue(Generic[K]):
         return Result(backoff.next_s(), wait_for=None)
 
     def _wait(self, key: K, topics: Collection[Topic], number: int) -> None:
-        """Replaces the topics of a key. It keeps its position in those that stay."""
+        """Replaces the topics that a key waits for. The key keeps its position in the topics that remain."""
         before, now = self._topics.pop(key, ()), dict.fromkeys(topics)
         if now:
             self._topics[key] = now
@@ -230,9 +240,11 @@ def paced(
     pause_max_s: float = math.inf,
 ) -> Callable[[], Awaitable[Result]]:
     """
-    Turns some work into the call of a queue that repeats it at an interval, or as its own `Result` says.
+    Wraps periodic work in a function that a work queue can call, and limits how often the work runs.
 
-    After a success the work pauses at least for `pause_s`, and for `pause_factor` times as long as it took.
+    The function asks to be called again after `interval_s`, unless the work returns its own `Result`. After
+    each success, the work does not run again for at least `pause_s`, nor for `pause_factor` times its own
+    duration. `pause_max_s` limits the latter pause.
     """
     paused_until = clock.now()
 
@@ -248,7 +260,7 @@ def paced(
 
 
 def _insert(keys: OrderedDict[K, int], key: K, number: int) -> None:
-    """Adds a key unless it is there. It comes before keys whose call began later, and was quicker."""
+    """Adds a key to a topic's waiters unless it is there, ahead of keys whose calls started later."""
     if key not in keys:
         later = list(takewhile(lambda other: keys[other] > number, reversed(keys)))
         keys[key] = number

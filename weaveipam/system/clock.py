@@ -1,4 +1,8 @@
-"""Time and timers for asyncio. Tests pass a clock that they can advance."""
+"""
+A clock with timers for asyncio code, and exponential backoff.
+
+Components take a `Clock` as an argument, so that tests can substitute one that they advance manually.
+"""
 
 from __future__ import annotations
 
@@ -11,29 +15,29 @@ from typing import Protocol
 
 
 class Timer(Protocol):
-    """A call in the future."""
+    """The handle of a scheduled callback."""
 
     def cancel(self) -> None:
-        """Prevents the call."""
+        """Cancels the callback."""
 
 
 class Clock:
-    """The time of this host."""
+    """The host's real clock."""
 
     def now(self) -> float:
-        """Seconds since some moment. They never go back."""
+        """Returns the monotonic time in seconds."""
         return time.monotonic()
 
     def wall(self) -> datetime:
-        """The date and time, which can jump."""
+        """Returns the wall-clock time in UTC, which can jump."""
         return datetime.now(UTC)
 
     def call_later(self, delay_s: float, callback: Callable[[], object]) -> Timer:
-        """Calls a function in the running event loop."""
+        """Schedules a callback in the running event loop."""
         return asyncio.get_running_loop().call_later(delay_s, callback)
 
     async def sleep(self, delay_s: float) -> None:
-        """Returns after some seconds."""
+        """Sleeps for `delay_s` seconds on this clock."""
         is_over = asyncio.Event()
         timer = self.call_later(delay_s, is_over.set)
         try:
@@ -43,18 +47,23 @@ class Clock:
 
 
 class Backoff:
-    """Waits between attempts. Each is up to twice as long as the one before, and shortened at random."""
+    """
+    Exponential backoff with jitter.
+
+    The base delay doubles after each attempt, from `first_s` up to `longest_s`. The actual delay is a random
+    50 to 100% of the base delay.
+    """
 
     def __init__(self, first_s: float, longest_s: float) -> None:
         self._first_s = self._next_s = min(first_s, longest_s)
         self._longest_s = longest_s
 
     def next_s(self) -> float:
-        """Seconds to wait now."""
+        """Returns the seconds to wait before the next attempt."""
         wait_s = self._next_s
         self._next_s = min(2 * wait_s, self._longest_s)
         return wait_s * random.uniform(0.5, 1)
 
     def reset(self) -> None:
-        """Starts at the shortest wait again."""
+        """Resets the delay to its initial value."""
         self._next_s = self._first_s

@@ -1,4 +1,4 @@
-"""Writes files that survive a power cut, and are never seen half written. Removes stale sockets."""
+"""Atomic, durable file writes, and the removal of stale Unix sockets."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def sync(path: Path) -> None:
     Syncs a file's content, or a directory's entries, to stable storage.
 
     Raises:
-        OSError: they may not be there.
+        OSError: the sync failed, so the data may not be on stable storage.
     """
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -25,14 +25,14 @@ def sync(path: Path) -> None:
 
 def replace(path: Path, content: bytes, mode: int) -> None:
     """
-    Writes a file to stable storage. Readers see either the old content or the new one.
+    Replaces a file atomically and durably. Readers see either the old content or the new content.
 
-    A running program keeps its old file.  Other users cannot read the draft, whatever `mode` is.
-
-    The draft is in the same directory, and is synced before it takes the name.
+    The content is written to a temporary file in the same directory, which is synced and then renamed. A
+    process that is executing the old file therefore keeps running. Whatever `mode` is, other users cannot
+    read the temporary file while it is being written.
 
     Raises:
-        OSError: the file is unchanged, or it has the new content but may lose it in a power cut.
+        OSError: the file is unchanged, or it has the new content but could lose it in a power failure.
     """
     draft = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
     try:
@@ -49,10 +49,10 @@ def replace(path: Path, content: bytes, mode: int) -> None:
 
 def put(path: Path, content: bytes, mode: int) -> None:
     """
-    Calls `replace` unless the file has this content and mode already.
+    Replaces a file atomically and durably, unless it already has this content and mode.
 
     Raises:
-        OSError: as `replace`.
+        OSError: the file cannot be read, or `replace` failed.
     """
     if path.is_file() and path.read_bytes() == content and path.stat().st_mode & 0o7777 == mode:
         return
@@ -60,7 +60,7 @@ def put(path: Path, content: bytes, mode: int) -> None:
 
 
 def is_blank(content: bytes) -> bool:
-    """Whether a file is empty, or only has the zeros that a power cut leaves of an unsynced file."""
+    """Returns whether content is only whitespace or zeros, as in an unsynced file after a power failure."""
     return not content.strip(b" \t\r\n\0")
 
 
@@ -70,10 +70,13 @@ def _private(path: str, flags: int) -> int:
 
 def remove_stale_socket(path: Path) -> str:
     """
-    Removes a unix socket on which no program listens. Returns why the path stays in use; empty if it is free.
+    Removes the Unix socket at `path` if no process is listening on it.
+
+    Returns:
+        An empty string if the path is now free, and otherwise the reason why it is still in use.
 
     Raises:
-        OSError: the host refuses.
+        OSError: the socket cannot be probed or removed.
     """
     if not path.is_socket():
         return "it is not a socket. Remove it" if os.path.lexists(path) else ""

@@ -1,4 +1,4 @@
-"""Runs a small HTTP server, as for health checks, metrics or a webhook."""
+"""Runs a small HTTP server, for example for health checks, metrics or a webhook."""
 
 from __future__ import annotations
 
@@ -13,7 +13,11 @@ from aiohttp import web
 async def listening(
     application: web.Application, host: str | None, port: int, **site: Any
 ) -> AsyncIterator[int]:
-    """Serves in this context, and returns the port; 0 chooses a free one. `site` is for `web.TCPSite`."""
+    """
+    Serves an application while the context is open, and yields the port that it listens on.
+
+    Port 0 selects a free port. `site` holds additional arguments for `web.TCPSite`.
+    """
     runner = web.AppRunner(application, access_log=None)
     await runner.setup()
     try:

@@ -1,8 +1,8 @@
 """
-Writes the reports of `weaveipam routes` and `weaveipam netbox`, in the same format as the daemon's log.
+A lightweight logger for the routes, NetBox and Docker processes, with the daemon's log format.
 
-The daemon's reporter would need a quarter more memory on each node, because it loads structlog, rich and all
-messages between daemons.
+These processes do not use the daemon's reporter, because it imports structlog, rich and all the protocol's
+message types, which would increase their memory use on each node by a quarter.
 """
 
 from __future__ import annotations
@@ -19,13 +19,15 @@ from weaveipam.core.protocol.reports import Level, Report
 
 class PlainLog:
     """
-    Writes reports. Can be called from any thread, and never raises.
+    Writes reports as log lines. It is thread-safe, and never raises.
+
+    It also remembers the latest report on each *topic*, so that an ongoing problem is logged only once.
 
     Args:
-        style: `json`: one object on each line; `console`: for people.
-        level: Reports below this level are not written.
-        stream: Where to write. Its errors are ignored.
-        clock: Seconds since 1970.
+        style: `json` for one JSON object per line, or `console` for human-readable text.
+        level: The minimum level of the reports to write.
+        stream: The stream to write to. Write errors are ignored.
+        clock: Returns the Unix time in seconds.
     """
 
     def __init__(
@@ -39,7 +41,7 @@ class PlainLog:
         self._standing: dict[str, Report] = {}
 
     def __call__(self, report: Report) -> None:
-        """Writes a report."""
+        """Writes a report, unless it is below the minimum level."""
         if report.level < self._level:
             return
         line = self._json(report) if self._style == "json" else self._text(report)
@@ -48,7 +50,7 @@ class PlainLog:
             self._stream.flush()
 
     def update(self, topic: str, report: Report | None) -> None:
-        """Writes a report unless it is the last one on its topic. None means that the problem is over."""
+        """Writes a report unless it repeats the topic's latest one. None marks the topic as resolved."""
         if self._standing.get(topic) == report:
             return
         if report is None:
@@ -58,14 +60,18 @@ class PlainLog:
         self(report)
 
     def update_all(self, group: str, reports: Mapping[str, Report]) -> None:
-        """As `update`, for several subjects of a group. The problems of all its other subjects are over."""
+        """Calls `update` for each subject in `reports`, and marks the group's other subjects as resolved."""
         topics = {f"{group}: {subject}": report for subject, report in reports.items()}
         over = [topic for topic in self._standing.copy() if topic.startswith(f"{group}: ")]
         for topic, report in {**dict.fromkeys(over), **topics}.items():
             self.update(topic, report)
 
     def standing(self) -> list[Report]:
-        """The last report on each topic. Warnings and errors among them are findings: see `findings`."""
+        """
+        Returns the latest report on each unresolved topic.
+
+        `weaveipam.routing.check.findings` turns the warnings and errors among them into findings.
+        """
         return list(self._standing.copy().values())
 
     def _json(self, report: Report) -> str:

@@ -1,4 +1,4 @@
-"""Files in memory, for libraries that need a path where a container has no directory that it can write to."""
+"""In-memory files, for libraries that need a file path in a container with no writable directory."""
 
 from __future__ import annotations
 
@@ -14,12 +14,13 @@ _CLOSE_ON_EXEC = 1
 @contextmanager
 def memory_file(name: str) -> Iterator[Path]:
     """
-    The path of an empty file, which exists for this process until the block ends.
+    Creates an empty in-memory file, and yields a path that this process can use until the context exits.
 
     Raises:
-        OSError: the kernel refuses it.
+        OSError: the kernel cannot create the file.
     """
-    # Not os.memfd_create: Pythons that were built for old C libraries lack it, such as that of conda-forge.
+    # Call libc directly, because `os.memfd_create` is missing from Python builds that target old C libraries,
+    # such as conda-forge's.
     descriptor = ctypes.CDLL(None, use_errno=True).memfd_create(name.encode(), _CLOSE_ON_EXEC)
     if descriptor < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

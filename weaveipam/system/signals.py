@@ -1,4 +1,4 @@
-"""Ends a process in order when it gets SIGTERM or SIGINT."""
+"""Graceful shutdown of asyncio processes on SIGTERM or SIGINT."""
 
 from __future__ import annotations
 
@@ -9,20 +9,24 @@ from contextlib import suppress
 
 
 def on_stop(callback: Callable[[], object]) -> None:
-    """Makes both signals call a function in the running event loop."""
+    """Registers a callback for SIGTERM and SIGINT in the running event loop."""
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, callback)
 
 
 def stop_event() -> asyncio.Event:
-    """An event that both signals set. Use it if they must not interrupt the start or the end of the work."""
+    """
+    Returns an event that is set on SIGTERM or SIGINT.
+
+    Use it instead of `until_stopped` if a signal must not interrupt startup or cleanup.
+    """
     event = asyncio.Event()
     on_stop(event.set)
     return event
 
 
 async def until_stopped(work: Awaitable[object]) -> None:
-    """Awaits some work, which a signal cancels. Pass this to `asyncio.run`."""
+    """Awaits `work`, and cancels it on SIGTERM or SIGINT. Pass this coroutine to `asyncio.run`."""
     task = asyncio.ensure_future(work)
     on_stop(task.cancel)
     with suppress(asyncio.CancelledError):

@@ -27,7 +27,7 @@ S = TypeVar("S")
 T = TypeVar("T")
 
 
-def _method(
+def _make_method(
     operation: Callable[P, S], run: Callable[[AsyncClient, S], T], result: str
 ) -> Callable[Concatenate[AsyncClient, P], T]:
     def method(self: AsyncClient, /, *arguments: P.args, **keywords: P.kwargs) -> T:
@@ -125,13 +125,13 @@ class AsyncClient:
                 await asyncio.sleep(retries.pause_s(error))
         listing.end()
 
-    async def _follow(self, following: Watch) -> AsyncGenerator[Change, None]:
+    async def _follow(self, watcher: Watch) -> AsyncGenerator[Change, None]:
         """Sends the requests of a watch and yields its changes until the client is closed."""
         while not self._transport.is_closed:
             try:
-                changes = await self._run(following.next)
+                changes = await self._run(watcher.next)
             except DaemonError as error:
-                await asyncio.sleep(following.pause_s(error))
+                await asyncio.sleep(watcher.pause_s(error))
             except RuntimeError:
                 if not self._transport.is_closed:
                     raise
@@ -144,8 +144,8 @@ class AsyncClient:
     release = method_of(operations.release)
     lookup = method_of(operations.lookup)
     history = method_of(operations.history)
-    allocations = _method(operations.allocations, _list, "AsyncGenerator[Allocation]")
-    watch = _method(watch, _follow, "AsyncGenerator[Change]")
+    allocations = _make_method(operations.allocations, _list, "AsyncGenerator[Allocation]")
+    watch = _make_method(watch, _follow, "AsyncGenerator[Change]")
     pools = method_of(operations.pools)
     pool = method_of(operations.pool)
     usage = method_of(operations.usage)

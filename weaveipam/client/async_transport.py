@@ -63,7 +63,7 @@ class AsyncTransport:
         timeout_s = self._timeout_s + waits_s
         timeout = aiohttp.ClientTimeout(total=timeout_s)
         with self._converting_errors(timeout_s):
-            async with await self._response(method, target, body, timeout) as response:
+            async with await self._send(method, target, body, timeout) as response:
                 return json.loads(await response.read())
 
     async def entries(self, target: str, waits_s: float = 0.0) -> AsyncGenerator[tuple[str, Any], None]:
@@ -71,29 +71,29 @@ class AsyncTransport:
         timeout_s, parser = self._timeout_s + waits_s, ListParser()
         timeout = aiohttp.ClientTimeout(connect=timeout_s, sock_read=timeout_s)
         with self._converting_errors(timeout_s):
-            async with await self._response("GET", target, None, timeout) as response:
+            async with await self._send("GET", target, None, timeout) as response:
                 while not parser.is_done:
                     for entry in parser.feed(await response.content.read(CHUNK_BYTES)):
                         yield entry
 
-    async def _response(
-        self, method: str, target: str, body: object, limits: aiohttp.ClientTimeout
+    async def _send(
+        self, method: str, target: str, body: object, time_limits: aiohttp.ClientTimeout
     ) -> aiohttp.ClientResponse:
         """Sends a request and returns the unread response. Raises RefusedError for an error status."""
         check_length(target)
         url = URL(f"{self.endpoint.url}{target}", encoded=True)
-        options: dict[str, Any] = {"json": body, "timeout": limits, "allow_redirects": False}
+        options: dict[str, Any] = {"json": body, "timeout": time_limits, "allow_redirects": False}
         try:
-            response = await self._open().request(method, url, **options)
+            response = await self._ensure_session().request(method, url, **options)
         except (aiohttp.ServerDisconnectedError, aiohttp.ClientOSError, aiohttp.ClientConnectionResetError):
             # The daemon may have just closed an idle connection, so retry once.
-            response = await self._open().request(method, url, **options)
+            response = await self._ensure_session().request(method, url, **options)
         if response.status != HTTPStatus.OK:
             async with response:
                 raise refusal_of(response.status, await response.read())
         return response
 
-    def _open(self) -> aiohttp.ClientSession:
+    def _ensure_session(self) -> aiohttp.ClientSession:
         """Returns the session, which is created on first use because it needs a running event loop."""
         self._require_open()
         if self._session is None:

@@ -70,8 +70,8 @@ class Bundle:
         if "after" in query:
             raise BundleError(f"{self._path} has no events after {self.notes['at']}")
         if isinstance(document, dict) and "allocations" in document:
-            return {**document, "allocations": _matching(document["allocations"], query)}
-        return _matching(document, query) if query else document
+            return {**document, "allocations": _rows_matching(document["allocations"], query)}
+        return _rows_matching(document, query) if query else document
 
     def _document(self, path: str) -> Any:
         content = self._files.get(f"{path.removeprefix('/')}.json")
@@ -113,31 +113,33 @@ class Bundle:
             address = parse_address(subject)
         except ValueError:
             found = [each for each in in_network if subject in {each["key"], _pod_of(each)}]
-            place: dict[str, Any] = dict.fromkeys(("pool", "owner", "owner_incarnation"))
+            location: dict[str, Any] = dict.fromkeys(("pool", "owner", "owner_incarnation"))
         else:
-            found = [each for each in in_network if _containing(each["addresses"], address)]
-            place = self._place(address, network or "default")
-            if place["pool"] is None and not found:
+            found = [each for each in in_network if _rows_containing(each["addresses"], address)]
+            location = self._locate(address, network or "default")
+            if location["pool"] is None and not found:
                 raise BundleError(f"{subject} is in no pool of network {network or 'default'}")
-        own = (each for each in found if each["node"] == self.notes["node"] and subject != _pod_of(each))
-        here = next(own, None)
-        if here is not None:
-            if place["pool"] is None:
-                place = {"pool": here["addresses"][0]["pool"], "owner": here["node"]}
-                place["owner_incarnation"] = here["node_incarnation"]
-            here = {name: value for name, value in here.items() if not name.startswith("node")}
-        return {**place, "allocation": here, "found": found, "unanswered": self._unanswered}
+        own_matches = (
+            each for each in found if each["node"] == self.notes["node"] and subject != _pod_of(each)
+        )
+        local = next(own_matches, None)
+        if local is not None:
+            if location["pool"] is None:
+                location = {"pool": local["addresses"][0]["pool"], "owner": local["node"]}
+                location["owner_incarnation"] = local["node_incarnation"]
+            local = {name: value for name, value in local.items() if not name.startswith("node")}
+        return {**location, "allocation": local, "found": found, "unanswered": self._unanswered}
 
-    def _place(self, address: tuple[Family, int], network: str) -> dict[str, Any]:
+    def _locate(self, address: tuple[Family, int], network: str) -> dict[str, Any]:
         """Returns the pool that contains an address and the daemon that owns it, as response fields."""
         pools = (
             pool["name"]
             for pool in self._document("/v1/pools")
             if pool["network"] == network
-            and _containing([{"range": text} for text in pool["ranges"]], address)
+            and _rows_containing([{"range": text} for text in pool["ranges"]], address)
         )
         runs = [run for run in self._document("/v1/ring") if run["network"] == network]
-        owner = next(iter(_containing(runs, address)), {"owner": None, "owner_incarnation": None})
+        owner = next(iter(_rows_containing(runs, address)), {"owner": None, "owner_incarnation": None})
         return {
             "pool": next(pools, None),
             "owner": owner["owner"],
@@ -156,7 +158,9 @@ def _pod_of(allocation: Mapping[str, Any]) -> str:
     return f"{labels.get('namespace')}/{labels.get('pod')}"
 
 
-def _containing(rows: Iterable[Mapping[str, Any]], address: tuple[Family, int]) -> list[Mapping[str, Any]]:
+def _rows_containing(
+    rows: Iterable[Mapping[str, Any]], address: tuple[Family, int]
+) -> list[Mapping[str, Any]]:
     """Returns the rows whose `range` contains the address."""
     found = []
     for row in rows:
@@ -166,12 +170,12 @@ def _containing(rows: Iterable[Mapping[str, Any]], address: tuple[Family, int]) 
     return found
 
 
-def _matching(rows: Iterable[Any], query: Mapping[str, str]) -> list[Any]:
+def _rows_matching(rows: Iterable[Any], query: Mapping[str, str]) -> list[Any]:
     """Returns the rows that match all parameters of the query."""
-    return [row for row in rows if all(value in _values(row, name) for name, value in query.items())]
+    return [row for row in rows if all(value in _filter_values(row, name) for name, value in query.items())]
 
 
-def _values(row: Mapping[str, Any], name: str) -> Collection[str]:
+def _filter_values(row: Mapping[str, Any], name: str) -> Collection[str]:
     """Returns the values of the query parameter `name` that match this row."""
     if name == "namespace":
         return [str(row["labels"].get(name))]

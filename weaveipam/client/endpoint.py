@@ -52,12 +52,12 @@ class Endpoint(NamedTuple):
         if not token.isascii() or not token.isprintable():
             raise ValueError("the token is invalid: it must contain only printable ASCII characters")
         if ca_file == "":  # `ssl` would fall back to the system's CAs
-            raise ValueError(f"{_ca_file(setting)} is empty. Specify a file, or omit it")
+            raise ValueError(f"{_ca_file_setting(setting)} is empty. Specify a file, or omit it")
         try:
             return cls(host, token, setting, trusting(ca_file) if has_tls else None)
         except OSError as error:
             why = f"cannot read certificates in {ca_file}: {error.strerror}"
-            raise ValueError(f"{why}. Specify a PEM file with {_ca_file(setting)}") from None
+            raise ValueError(f"{why}. Specify a PEM file with {_ca_file_setting(setting)}") from None
 
     def __repr__(self) -> str:
         return (
@@ -84,10 +84,10 @@ class Endpoint(NamedTuple):
                     f"certificate verification failed ({error.verify_message}). Use a host name that is in "
                     "the certificate"
                 )
-                return TlsError(self.path, f"{why}, and specify its CA with {_ca_file(self.setting)}")
+                return TlsError(self.path, f"{why}, and specify its CA with {_ca_file_setting(self.setting)}")
             case ssl.SSLError(reason="WRONG_VERSION_NUMBER" | "RECORD_LAYER_FAILURE"):
                 why = "the port does not use TLS. Start the daemon with --http-cert and --http-key"
-                return TlsError(self.path, f"{why}, or omit https:// and {_ca_file(self.setting)}")
+                return TlsError(self.path, f"{why}, or omit https:// and {_ca_file_setting(self.setting)}")
             case ConnectionRefusedError() if self.token is not None:
                 host = self.setting.format("host")
                 why = f"connection refused. Start the remote daemon with --http, or correct {host}"
@@ -117,5 +117,5 @@ def trusting(ca_file: str | None) -> ssl.SSLContext:
     return context
 
 
-def _ca_file(setting: str) -> str:
+def _ca_file_setting(setting: str) -> str:
     return setting.format("ca-file" if setting == FLAG else "ca_file")

@@ -66,7 +66,7 @@ class RefusedError(DaemonError):
         """Converts a problem document from the HTTP API to an instance of the matching subclass."""
         optional = {name: problem[name] for name in ("cause", "subject", "errors") if name in problem}
         reason = str(problem.get("type"))
-        return _KINDS.get(reason, RefusedError)(reason, str(problem.get("detail")), **optional)
+        return _CLASS_BY_REASON.get(reason, RefusedError)(reason, str(problem.get("detail")), **optional)
 
 
 class ExhaustedError(RefusedError):
@@ -152,7 +152,7 @@ class TlsError(UnreachableError):
     """The port does not use TLS, or its certificate failed verification. The request was not sent."""
 
 
-_KINDS: Mapping[str, type[RefusedError]] = {
+_CLASS_BY_REASON: Mapping[str, type[RefusedError]] = {
     Reason.EXHAUSTED: ExhaustedError,
     Reason.IN_USE: InUseError,
     Reason.NOT_OWNER: NotOwnerError,

@@ -101,11 +101,11 @@ class InternalClient(AsyncClient):
         response: responses.ClusterAllocations = await self.document(
             operations.allocations(**arguments).request()
         )
-        found, silent = (
+        allocations, unanswered = (
             map(allocation_of, response["allocations"]),
             map(silent_member_of, response["unanswered"]),
         )
-        return Listed([*found], [*silent])
+        return Listed([*allocations], [*unanswered])
 
     async def release_by(self, key: str = "", wait_s: float | None = None, **query: str | None) -> Document:
         """

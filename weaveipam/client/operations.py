@@ -149,9 +149,9 @@ def allocate(  # noqa: PLR0913 - one keyword for each field of the request
         ConflictError: the key already has an allocation that does not match the request.
     """
     source = {"pool" if isinstance(pool, str) else "pools": pool, "selector": selector, "fallback": fallback}
-    what = {"family": family, "within": within, "prefix_length": prefix_length, "kind": kind, "index": index}
-    user = {"key": key, "network": network, "name": name, "sticky": sticky, "cluster_key": cluster_key}
-    return allocation({**user, **source, **what, "durable": durable, "labels": labels, "ttl": ttl}, wait)
+    spec = {"family": family, "within": within, "prefix_length": prefix_length, "kind": kind, "index": index}
+    identity = {"key": key, "network": network, "name": name, "sticky": sticky, "cluster_key": cluster_key}
+    return allocation({**identity, **source, **spec, "durable": durable, "labels": labels, "ttl": ttl}, wait)
 
 
 def claim(  # noqa: PLR0913 - one keyword for each field of the request
@@ -181,12 +181,12 @@ def claim(  # noqa: PLR0913 - one keyword for each field of the request
         NotFoundError: the address is not in any pool.
         ConflictError: the key already has different addresses.
     """
-    source = {"pool" if isinstance(pool, str) else "pools": pool, "kind": kind, **_exactly(address)}
-    user = {"key": key, "network": network, "name": name, "sticky": sticky, "cluster_key": cluster_key}
-    return allocation({**user, **source, "durable": durable, "labels": labels, "ttl": ttl}, wait)
+    source = {"pool" if isinstance(pool, str) else "pools": pool, "kind": kind, **_address_fields(address)}
+    identity = {"key": key, "network": network, "name": name, "sticky": sticky, "cluster_key": cluster_key}
+    return allocation({**identity, **source, "durable": durable, "labels": labels, "ttl": ttl}, wait)
 
 
-def _exactly(address: object) -> Document:
+def _address_fields(address: object) -> Document:
     """Converts the `address` argument of `claim` to request fields."""
     if isinstance(address, list | tuple):
         return {"addresses": address}
@@ -317,12 +317,12 @@ def lookup(
 
     if not local:
         return call(read, "GET", "cluster", "lookup", str(subject), network=network, wait=wait)
-    here = call(local_lookup_of, "GET", "lookup", str(subject), network=network, wait=None)
+    local_call = call(local_lookup_of, "GET", "lookup", str(subject), network=network, wait=None)
     try:
         ip_address(str(subject))
     except ValueError:
-        return here._replace(not_found=Lookup())  # like a cluster-wide lookup of an unknown key
-    return here
+        return local_call._replace(not_found=Lookup())  # like a cluster-wide lookup of an unknown key
+    return local_call
 
 
 def history(
@@ -345,12 +345,12 @@ def history(
         wait: Seconds that the daemon waits for other daemons to respond. Defaults to 2.
     """
     end = until or at
-    first, last = at and _moment(at, time.min), end and _moment(end, time.max)
+    first, last = at and _format_time(at, time.min), end and _format_time(end, time.max)
     query = {"at": first, "until": last, "local": "true" if local else None}
     return call(history_of, "GET", "cluster", "history", str(subject), wait=wait, **query)
 
 
-def _moment(when: date, of_day: time) -> str:
+def _format_time(when: date, of_day: time) -> str:
     """Formats a time in UTC for the API. A plain date is first combined with the local time `of_day`."""
     moment = when if isinstance(when, datetime) else datetime.combine(when, of_day)
     return moment.astimezone(UTC).isoformat()
@@ -482,7 +482,7 @@ def create_pool(name: str, ranges: object, *, wait: float | None = None, **setti
         ConflictError: the pool already exists with different settings.
         InvalidRequestError: a setting is unknown or invalid.
     """
-    return call(_changed, "POST", "pools", body={"name": name, "ranges": ranges, **settings}, wait=wait)
+    return call(_changed_pool, "POST", "pools", body={"name": name, "ranges": ranges, **settings}, wait=wait)
 
 
 def update_pool(
@@ -503,7 +503,7 @@ def update_pool(
         NoSuchPoolError: the pool does not exist.
         InUseError: the change would remove addresses that are in use.
     """
-    return call(_changed, "PATCH", "pools", name, body=settings, drain=_switch(drain), wait=wait)
+    return call(_changed_pool, "PATCH", "pools", name, body=settings, drain=_query_flag(drain), wait=wait)
 
 
 def replace_pool(
@@ -515,7 +515,7 @@ def replace_pool(
     `settings` has the same form as `Pool.settings`. The other arguments and the errors are the same as for
     `update_pool`.
     """
-    return call(_changed, "PUT", "pools", name, body=settings, drain=_switch(drain), wait=wait)
+    return call(_changed_pool, "PUT", "pools", name, body=settings, drain=_query_flag(drain), wait=wait)
 
 
 def delete_pool(name: str, *, drain: bool = False, wait: float | None = None) -> Call[None]:
@@ -525,27 +525,27 @@ def delete_pool(name: str, *, drain: bool = False, wait: float | None = None) ->
     Raises:
         InUseError: some of the pool's addresses are in use.
     """
-    return call(_nothing, "DELETE", "pools", name, drain=_switch(drain), wait=wait)
+    return call(_ignore_response, "DELETE", "pools", name, drain=_query_flag(drain), wait=wait)
 
 
 def create_network(name: str, *, wait: float | None = None) -> Call[None]:
     """Creates a network unless it already exists. Pools in different networks can overlap."""
-    return call(_nothing, "POST", "networks", body={"name": name}, wait=wait)
+    return call(_ignore_response, "POST", "networks", body={"name": name}, wait=wait)
 
 
 def delete_network(name: str, *, wait: float | None = None) -> Call[None]:
     """Deletes a network, if it exists. Raises InUseError if the network still has pools."""
-    return call(_nothing, "DELETE", "networks", name, wait=wait)
+    return call(_ignore_response, "DELETE", "networks", name, wait=wait)
 
 
-def _changed(response: responses.PoolChanged) -> Pool:
+def _changed_pool(response: responses.PoolChanged) -> Pool:
     assert response["pool"] is not None, "only a deletion has no pool"
     return pool_of(response["pool"])
 
 
-def _nothing(_answer: Document) -> None:
+def _ignore_response(_response: Document) -> None:
     return None
 
 
-def _switch(is_on: bool) -> str | None:
+def _query_flag(is_on: bool) -> str | None:
     return "true" if is_on else None

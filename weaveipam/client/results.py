@@ -390,7 +390,7 @@ def pool_of(document: responses.ChangedPool) -> Pool:
         reserved=tuple(map(_range_of, document["reserved"])),
         gateways=tuple(map(ip_address, document["gateways"])),
         disabled=document["disabled"],
-        settings=_frozen(document["definition"]),
+        settings=_freeze(document["definition"]),
     )
 
 
@@ -416,10 +416,10 @@ def _range_of(text: str) -> AddressRange:
     return AddressRange(block.network_address, block.broadcast_address)
 
 
-def _frozen(value: Any) -> Any:
+def _freeze(value: Any) -> Any:
     if isinstance(value, dict):
-        return _Table({name: _frozen(item) for name, item in value.items()})
-    return tuple(map(_frozen, value)) if isinstance(value, list) else value
+        return _Table({name: _freeze(item) for name, item in value.items()})
+    return tuple(map(_freeze, value)) if isinstance(value, list) else value
 
 
 def plain(value: Any) -> Any:

@@ -68,14 +68,14 @@ class Retries:
         # The daemon has already waited by the time it reports that it is not ready, so this deadline counts
         # from the first attempt. The deadline for an unreachable daemon counts from the first failure.
         self._busy_until = time.monotonic() + (retry_s if wait_s is None else min(retry_s, wait_s))
-        self._away_until: float | None = None
+        self._unreachable_until: float | None = None
         self._pause_s = PAUSE_FIRST_S / 2
 
     def pause_s(self, error: DaemonError) -> float:
         """Returns the seconds to wait before the next attempt, or raises `error` if there is no retry."""
         now = time.monotonic()
         if isinstance(error, UnreachableError) and not isinstance(error, NoAnswerError | TlsError):
-            until = self._away_until = self._away_until or now + self._retry_s
+            until = self._unreachable_until = self._unreachable_until or now + self._retry_s
         elif isinstance(error, NotReadyError | OverloadedError):
             until = self._busy_until
         else:
@@ -94,10 +94,10 @@ def described(method: F, operation: Callable[..., object], owner: str, result: s
     the operation's `Call[T]`.
     """
     signature = inspect.signature(operation)
-    own = inspect.Parameter("self", inspect.Parameter.POSITIONAL_OR_KEYWORD)
+    self_parameter = inspect.Parameter("self", inspect.Parameter.POSITIONAL_OR_KEYWORD)
     result = result or signature.return_annotation.removeprefix("Call[").removesuffix("]")
     method.__name__, method.__qualname__ = operation.__name__, f"{owner}.{operation.__name__}"
     method.__doc__ = operation.__doc__
-    parameters = [own, *signature.parameters.values()]
+    parameters = [self_parameter, *signature.parameters.values()]
     vars(method)["__signature__"] = signature.replace(parameters=parameters, return_annotation=result)
     return method

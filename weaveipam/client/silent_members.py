@@ -26,13 +26,13 @@ def name_of(member: Mapping[str, Any]) -> str:
 def advice_for(unanswered: Sequence[Mapping[str, Any]]) -> str:
     """Returns the daemon's advice about unresponsive members, worded as the end of a sentence."""
     # COMPAT(0.1.0, stored): support bundles of that release have no `advice`.
-    return _first(str(member.get("advice") or "") for member in unanswered)
+    return _first_advice(str(member.get("advice") or "") for member in unanswered)
 
 
 def advice_about(unanswered: Sequence[SilentMember]) -> str:
     """Returns the same advice as `advice_for`, but takes `SilentMember` objects instead of raw JSON."""
-    return _first(member.advice for member in unanswered)
+    return _first_advice(member.advice for member in unanswered)
 
 
-def _first(advice: Iterable[str]) -> str:
+def _first_advice(advice: Iterable[str]) -> str:
     return next(filter(None, advice), "run weaveipam check on that node, which may be down or unreachable")

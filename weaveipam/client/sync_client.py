@@ -26,7 +26,7 @@ S = TypeVar("S")
 T = TypeVar("T")
 
 
-def _method(
+def _make_method(
     operation: Callable[P, S], run: Callable[[Client, S], T], result: str = ""
 ) -> Callable[Concatenate[Client, P], T]:
     def method(self: Client, /, *arguments: P.args, **keywords: P.kwargs) -> T:
@@ -37,7 +37,7 @@ def _method(
 
 def method_of(operation: Callable[P, Call[T]]) -> Callable[Concatenate[Client, P], T]:
     """Returns a `Client` method that sends an operation's request and returns its result."""
-    return _method(operation, lambda client, call: client._run(call))  # noqa: SLF001 - this becomes a method of Client
+    return _make_method(operation, lambda client, call: client._run(call))  # noqa: SLF001 - this becomes a method of Client
 
 
 class Client:
@@ -130,13 +130,13 @@ class Client:
                 time.sleep(retries.pause_s(error))
         listing.end()
 
-    def _follow(self, following: Watch) -> Generator[Change, None, None]:
+    def _follow(self, watcher: Watch) -> Generator[Change, None, None]:
         """Sends the requests of a watch and yields its changes until the client is closed."""
         while not self._transport.is_closed:
             try:
-                changes = self._run(following.next)
+                changes = self._run(watcher.next)
             except DaemonError as error:
-                time.sleep(following.pause_s(error))
+                time.sleep(watcher.pause_s(error))
             except RuntimeError:
                 if not self._transport.is_closed:
                     raise
@@ -148,8 +148,8 @@ class Client:
     release = method_of(operations.release)
     lookup = method_of(operations.lookup)
     history = method_of(operations.history)
-    allocations = _method(operations.allocations, _list, "Generator[Allocation]")
-    watch = _method(watch, _follow, "Generator[Change]")
+    allocations = _make_method(operations.allocations, _list, "Generator[Allocation]")
+    watch = _make_method(watch, _follow, "Generator[Change]")
     pools = method_of(operations.pools)
     pool = method_of(operations.pool)
     usage = method_of(operations.usage)

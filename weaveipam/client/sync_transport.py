@@ -32,9 +32,9 @@ LINE_BYTES_MAX = 8190
 TOO_LONG = f"the URL or a header has over {LINE_BYTES_MAX} bytes. A key can have at most 512 bytes of UTF-8"
 
 _DECODER = json.JSONDecoder()
-_OUTSIDE = re.compile(r"[\s{,]*")
+_BEFORE_NAME = re.compile(r"[\s{,]*")
 """Matches the characters to skip before the name of a list."""
-_IN_LIST = re.compile(r"[\s:\[,]*")
+_BEFORE_ENTRY = re.compile(r"[\s:\[,]*")
 """Matches the characters to skip before the next entry of a list."""
 
 
@@ -54,10 +54,10 @@ class Transport:
     def close(self) -> None:
         """Aborts the requests of all threads. Those requests, and all later ones, raise RuntimeError."""
         self.is_closed = True
-        for connected in self._sockets.copy():
+        for sock in self._sockets.copy():
             with suppress(OSError):  # the request has just finished
                 # Call the base class's method, because `SSLSocket.shutdown` would first turn off encryption.
-                socket.socket.shutdown(connected, socket.SHUT_RDWR)
+                socket.socket.shutdown(sock, socket.SHUT_RDWR)
 
     def ask(self, method: str, target: str, body: object = None, waits_s: float = 0.0) -> Any:
         """
@@ -73,7 +73,7 @@ class Transport:
             RefusedError: the daemon rejected the request.
             UnreachableError: there was no response, or it did not come from a weaveipam daemon.
         """
-        with self._response(method, target, body, waits_s) as response:
+        with self._send(method, target, body, waits_s) as response:
             return json.loads(response.read())
 
     def entries(self, target: str, waits_s: float = 0.0) -> Generator[tuple[str, Any], None, None]:
@@ -83,18 +83,18 @@ class Transport:
         Entries are yielded as they arrive, so the response does not have to fit in memory. The errors are the
         same as for `ask`.
         """
-        with self._response("GET", target, None, waits_s) as response:
+        with self._send("GET", target, None, waits_s) as response:
             parser = ListParser()
             while not parser.is_done:
                 yield from parser.feed(response.read(CHUNK_BYTES))
 
     def fetch(self, target: str) -> bytes:
         """Sends a GET request and returns the undecoded response body. The errors are as for `ask`."""
-        with self._response("GET", target, None, 0.0) as response:
+        with self._send("GET", target, None, 0.0) as response:
             return response.read()
 
     @contextmanager
-    def _response(
+    def _send(
         self, method: str, target: str, body: object, waits_s: float
     ) -> Iterator[http.client.HTTPResponse]:
         """Sends a request and yields the response. Errors from reading it are also converted."""
@@ -111,26 +111,26 @@ class Transport:
                     yield response
         except (OSError, http.client.HTTPException, ValueError) as error:
             self._require_open()
-            is_no_http = isinstance(error, http.client.BadStatusLine) and self.endpoint.token is not None
-            raise self.endpoint.failure(ConnectionResetError() if is_no_http else error, timeout_s) from None
+            is_not_http = isinstance(error, http.client.BadStatusLine) and self.endpoint.token is not None
+            raise self.endpoint.failure(ConnectionResetError() if is_not_http else error, timeout_s) from None
 
     @contextmanager
     def _connection(self, timeout_s: float) -> Iterator[http.client.HTTPConnection]:
         path, token, _, tls = self.endpoint
-        plain = _UnixConnection if token is None else http.client.HTTPConnection
+        connection_class = _UnixConnection if token is None else http.client.HTTPConnection
         connection = (
             http.client.HTTPSConnection(path, timeout=timeout_s, context=tls)
             if tls
-            else plain(path, timeout=timeout_s)
+            else connection_class(path, timeout=timeout_s)
         )
-        connected = None
+        sock = None
         try:
             connection.connect()
-            self._sockets.add(connected := connection.sock)
+            self._sockets.add(sock := connection.sock)
             self._require_open()  # checked after registering, so that `close` misses no socket
             yield connection
         finally:
-            self._sockets.discard(connected)
+            self._sockets.discard(sock)
             connection.close()
 
     def _require_open(self) -> None:
@@ -142,7 +142,7 @@ class ListParser:
     """An incremental parser for a JSON object whose values are lists of objects."""
 
     def __init__(self) -> None:
-        self._rest = ""
+        self._buffer = ""
         self._name = ""
         """The name of the list that is being parsed. Empty between lists."""
         self.is_done = False
@@ -156,22 +156,22 @@ class ListParser:
         """
         if not piece:
             raise ValueError("the answer ends too early")
-        text, at = self._rest + piece.decode("ascii"), 0
+        text, offset = self._buffer + piece.decode("ascii"), 0
         while not self.is_done:
-            skipped = (_IN_LIST if self._name else _OUTSIDE).match(text, at)
-            at = at if skipped is None else skipped.end()
-            if text[at : at + 1] == ("]" if self._name else "}"):
-                self.is_done, self._name, at = not self._name, "", at + 1
+            skipped = (_BEFORE_ENTRY if self._name else _BEFORE_NAME).match(text, offset)
+            offset = offset if skipped is None else skipped.end()
+            if text[offset : offset + 1] == ("]" if self._name else "}"):
+                self.is_done, self._name, offset = not self._name, "", offset + 1
                 continue
             try:
-                value, at = _DECODER.raw_decode(text, at)
+                value, offset = _DECODER.raw_decode(text, offset)
             except json.JSONDecodeError:
                 break
             if self._name:
                 yield self._name, value
             else:
                 self._name = value
-        self._rest = text[at:]
+        self._buffer = text[offset:]
 
 
 def path_of(*parts: str) -> str:

@@ -36,7 +36,7 @@ If the daemon's host loses power, the watch notices after this time plus the cli
 PAUSE_S = 0.5
 """Seconds between attempts while the daemon is unavailable."""
 
-_Copy: TypeAlias = dict[tuple[str, str], Allocation]
+_Snapshot: TypeAlias = dict[tuple[str, str], Allocation]
 """Allocations by network and key."""
 
 
@@ -57,9 +57,9 @@ class Watch:
     def __init__(self, pool: str | None, network: str | None) -> None:
         self._pool, self._network = pool, network
         self._node = self._position = ""
-        self._told: _Copy | None = None
+        self._reported: _Snapshot | None = None
         """The allocations as they were last reported to the caller. None until the first report."""
-        self._listed: _Copy = {}
+        self._listed: _Snapshot = {}
         self.next = self._begin()
 
     def pause_s(self, error: DaemonError) -> float:
@@ -69,11 +69,11 @@ class Watch:
         Raises the error if it ends the watch. A ConflictError means that the daemon no longer knows the
         position, and never ends it.
         """
-        is_away = isinstance(error, UnreachableError | NotReadyError | OverloadedError)
-        if not isinstance(error, ConflictError) and (not is_away or self._told is None):
+        is_unavailable = isinstance(error, UnreachableError | NotReadyError | OverloadedError)
+        if not isinstance(error, ConflictError) and (not is_unavailable or self._reported is None):
             raise error
         self.next = self._begin()
-        return PAUSE_S if is_away else 0.0
+        return PAUSE_S if is_unavailable else 0.0
 
     def _begin(self) -> Call[list[Change]]:
         # Get the position before listing, so that no change can be missed between the two requests.
@@ -88,14 +88,14 @@ class Watch:
         self._node = name
         # The first listing filters by pool, so that the daemon rejects an unknown pool. Later listings must
         # not, because the pool may have been deleted in the meantime.
-        listing = operations.allocations(pool=self._pool if self._told is None else None, node=name)
+        listing = operations.allocations(pool=self._pool if self._reported is None else None, node=name)
         self.next = _step(listing.request(), self._read_list)
         return []
 
     def _read_list(self, response: responses.ClusterAllocations) -> list[Change]:
         if response["unanswered"]:
             raise NotReadyError(Reason.NOT_READY.value, response["unanswered"][0]["why"])
-        selected = filter(None, map(self._selected, response["allocations"]))
+        selected = filter(None, map(self._filtered, response["allocations"]))
         self._listed = {(allocation.network, allocation.key): allocation for allocation in selected}
         self.next = _step(changes(self._position, 0.0), self._catch_up)
         return []
@@ -110,36 +110,38 @@ class Watch:
         if response["more"]:
             self.next = _step(changes(self._position, 0.0), self._catch_up)
             return []
-        before, self._told = self._told, self._listed
+        before, self._reported = self._reported, self._listed
         self.next = _step(changes(self._position, POLL_S), self._follow)
         if before is None:
-            return [Change("present", allocation) for allocation in self._told.values()]
+            return [Change("present", allocation) for allocation in self._reported.values()]
         # Report releases first, because their addresses may now belong to other keys.
-        keys = [key for key in before if key not in self._told] + [*self._told]
-        return [change for key in keys for change in _difference(before.get(key), self._told.get(key))]
+        keys = [key for key in before if key not in self._reported] + [*self._reported]
+        return [
+            change for key in keys for change in _changes_between(before.get(key), self._reported.get(key))
+        ]
 
     def _follow(self, response: responses.AllocationChanges) -> list[Change]:
-        found = self._apply(response, self._listed)
+        events = self._apply(response, self._listed)
         self.next = _step(changes(self._position, POLL_S), self._follow)
-        return found
+        return events
 
-    def _apply(self, response: responses.AllocationChanges, copy: _Copy) -> list[Change]:
-        """Applies a batch of changes to `copy`, advances the position, and returns the events."""
-        found: list[Change] = []
+    def _apply(self, response: responses.AllocationChanges, snapshot: _Snapshot) -> list[Change]:
+        """Applies a batch of changes to `snapshot`, advances the position, and returns the events."""
+        events: list[Change] = []
         for change in response["changes"]:
             key = change["network"], change["key"]
-            old, new = copy.pop(key, None), self._selected(change["allocation"])
+            old, new = snapshot.pop(key, None), self._filtered(change["allocation"])
             if new is not None:
-                copy[key] = new
-            found += _difference(old, new)
+                snapshot[key] = new
+            events += _changes_between(old, new)
         self._position = response["last"]
-        return found
+        return events
 
-    def _selected(self, document: responses.Allocation | None) -> Allocation | None:
+    def _filtered(self, document: responses.Allocation | None) -> Allocation | None:
         """Converts an allocation from a response. Returns None if it does not match the watch's filters."""
         if document is None or self._network not in {None, document["network"]}:
             return None
-        if self._pool is not None and all(given["pool"] != self._pool for given in document["addresses"]):
+        if self._pool is not None and all(address["pool"] != self._pool for address in document["addresses"]):
             return None
         # The daemon does not report renewals, so `expires_at` would soon be out of date.
         return replace(allocation_of(document), node=self._node, expires_at=None)
@@ -168,7 +170,7 @@ def _step(call: Call[Any], then: Callable[[Any], list[Change]]) -> Call[list[Cha
     return Call(call.method, call.target, lambda response: then(call.read(response)), wait_s=call.wait_s)
 
 
-def _difference(old: Allocation | None, new: Allocation | None) -> Iterator[Change]:
+def _changes_between(old: Allocation | None, new: Allocation | None) -> Iterator[Change]:
     if new is None:
         if old is not None:
             yield Change("released", old)

@@ -54,7 +54,7 @@ def read_block_size(table: Table, ranges: Sequence[PoolRange]) -> tuple[BlockSiz
 
 def _lengths(table: Table, key: str, ranges: Sequence[PoolRange]) -> dict[Family, int]:
     """Returns the prefix length that `key` sets for each family. Empty if the key is absent or invalid."""
-    lengths = table.parsed(key, _length)
+    lengths = table.parsed(key, _parse_length)
     if not lengths or not ranges:
         return {}
     families = sorted({part.family for part in ranges})
@@ -67,7 +67,7 @@ def _lengths(table: Table, key: str, ranges: Sequence[PoolRange]) -> dict[Family
     return {}
 
 
-def _length(text: str) -> int:
+def _parse_length(text: str) -> int:
     digits = text.removeprefix("/")
     if digits.isascii() and digits.isdigit() and int(digits) <= Family.V6.bits:
         return int(digits)

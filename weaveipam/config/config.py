@@ -82,7 +82,7 @@ def parse_endpoint(text: str, port_min: int = 1) -> Endpoint:
     return Endpoint(host, int(port))
 
 
-def _node_name(text: str) -> str:
+def _parse_node_name(text: str) -> str:
     if problem := name_problem(text, _NAME_CHARACTERS_MAX):
         raise ValueError(problem)
     return text
@@ -101,20 +101,20 @@ def _init(text: str) -> Init:
         return Init(consensus=int(value))
     if word != "seeds":
         raise ValueError(f"expected consensus=N, seeds=A,B,C or observe, not {text!r}")
-    seeds = [_node_name(part.strip()) for part in value.split(",")]
+    seeds = [_parse_node_name(part.strip()) for part in value.split(",")]
     for seed in seeds:
         if seeds.count(seed) > 1:
             raise ValueError(f"names {seed} twice")
     return Init(tuple(sorted(seeds)))
 
 
-def _seconds(value: float) -> float:
+def _parse_seconds(value: float) -> float:
     if not 0 <= value < math.inf:
         raise ValueError(f"expected a number of seconds, not {value:g}")
     return value
 
 
-def _history_limit(value: float) -> float:
+def _parse_history_limit(value: float) -> float:
     if value and not 1 <= value <= _HISTORY_MAX:
         raise ValueError(f"expected 1 to {_HISTORY_MAX}, or 0 for no history, not {value:g}")
     return value
@@ -128,11 +128,11 @@ def _ip_version(host: str) -> int | None:
         return None
 
 
-def _bind(text: str) -> Endpoint:
+def _parse_bind(text: str) -> Endpoint:
     return parse_endpoint(text, port_min=0)
 
 
-def _reachable(text: str) -> Endpoint:
+def _parse_advertise(text: str) -> Endpoint:
     endpoint = parse_endpoint(text)
     if _ip_version(endpoint.host) is not None and ipaddress.ip_address(endpoint.host).is_unspecified:
         raise ValueError(f"peers cannot send to {endpoint.host}. Use an address of this host")
@@ -145,12 +145,12 @@ def _path(text: str) -> Path:
     return Path(text)
 
 
-def _socket_path(text: str) -> Path:
+def _parse_socket_path(text: str) -> Path:
     path = _path(text)
-    beside = path.with_name(CNI_SOCKET_NAME)
-    if path == beside:
+    cni_socket = path.with_name(CNI_SOCKET_NAME)
+    if path == cni_socket:
         raise ValueError(f"{path} is the CNI socket. Choose another name")
-    longest = max(len(str(candidate).encode()) for candidate in (path, beside))
+    longest = max(len(str(candidate).encode()) for candidate in (path, cni_socket))
     if longest > SOCKET_PATH_BYTES_MAX:
         raise ValueError(
             f"the path of a unix socket can have {SOCKET_PATH_BYTES_MAX} bytes, not "
@@ -164,21 +164,21 @@ class Config:
     """The daemon's complete configuration. The options are in the same order as in the reference manual."""
 
     name: str = option(
-        "", _node_name, "NAME", "The daemon's name, unique in the cluster. Default: the hostname."
+        "", _parse_node_name, "NAME", "The daemon's name, unique in the cluster. Default: the hostname."
     )
     data_dir: Path = option(Path("/var/lib/weaveipam"), _path, "DIR", "Data directory. Default: {}.")
-    socket: Path = option(Path(DEFAULT_SOCKET), _socket_path)
+    socket: Path = option(Path(DEFAULT_SOCKET), _parse_socket_path)
     """The API socket. The CNI socket is in the same directory. `--socket` is a flag of every command."""
     bind: Endpoint = option(
         Endpoint(WILDCARDS[0], 6783),
-        _bind,
+        _parse_bind,
         "HOST:PORT",
         "Listen address for gossip (UDP and TCP). Default: {}.",
     )
     """Port 0 selects any free port."""
     advertise: Endpoint | None = option(
         None,
-        _reachable,
+        _parse_advertise,
         "HOST:PORT",
         "The address at which peers reach this daemon. Default: derived from --bind.",
     )
@@ -216,7 +216,7 @@ class Config:
     preset: str = choice("lan", ("lan", "wan", "test"), "Gossip timing profile. Default: {}.")
     sync_wait: float | None = option(
         None,
-        _seconds,
+        _parse_seconds,
         "SECONDS",
         "How long the daemon waits to sync with members after a restart. Default: depends on --preset.",
         kind="number",
@@ -248,12 +248,12 @@ class Config:
     )
     history_days: float = option(
         HISTORY_DAYS,
-        _history_limit,
+        _parse_history_limit,
         "DAYS",
         "How long to keep allocation history. 0 disables it. Default: {:g}.",
     )
     history_mb: float = option(
-        HISTORY_MB, _history_limit, "MB", "Maximum disk space for allocation history. Default: {:g}."
+        HISTORY_MB, _parse_history_limit, "MB", "Maximum disk space for allocation history. Default: {:g}."
     )
     """History is disabled if either `history_days` or `history_mb` is zero."""
     log_allocations: bool = switch("Log every allocation and release. Default: off.")
@@ -339,7 +339,7 @@ def load(
         options["bind"] = OptionValue(f"${NODE_ADDRESS}", "[::]:6783")
     elif isinstance(bind, str) and re.fullmatch(r":[0-9]+", bind):  # only a port: keep the default address
         options["bind"] = options["bind"]._replace(value=("[::]" if is_ipv6 else WILDCARDS[0]) + bind)
-    config = _Reader(options, problems).config()
+    config = _ConfigParser(options, problems).config()
     if on_terminal and options["log_format"].value is None:
         config = replace(config, log_format="console")
     problems += check(config)
@@ -384,7 +384,7 @@ def same_host(host: str, other: str) -> bool:
     return first == second
 
 
-class _Reader:
+class _ConfigParser:
     """Parses raw option values. It records each invalid value in `problems`, and uses the default instead."""
 
     def __init__(self, options: Mapping[str, OptionValue], problems: list[str]) -> None:
@@ -393,7 +393,7 @@ class _Reader:
 
     def config(self) -> Config:
         """Builds the configuration, which must not be used if any problems were recorded."""
-        name, bind, join = self._value("name"), self._value("bind"), self._join()
+        name, bind, join = self._value("name"), self._value("bind"), self._parse_join()
         advertise, http = self._value("advertise"), self._value("http")
         self._check_http(bind, http)
         self._check_families(bind, advertise, join)
@@ -408,13 +408,13 @@ class _Reader:
         return Config(**values, options=self._options, pool_problems=tuple(pool_problems))
 
     def _value(self, key: str) -> Any:
-        return self._parsed(key).get(OPTIONS[key].field, OPTIONS[key].default)
+        return self._parse_option(key).get(OPTIONS[key].field, OPTIONS[key].default)
 
-    def _parsed(self, key: str) -> dict[str, Any]:
+    def _parse_option(self, key: str) -> dict[str, Any]:
         """Returns `{field: value}` for one option, or an empty dict if the option is unset or invalid."""
         return parsed([(self._options[key].where, key, self._options[key].value)], self._problems, OPTIONS)
 
-    def _join(self) -> tuple[Endpoint, ...]:
+    def _parse_join(self) -> tuple[Endpoint, ...]:
         option = self._options["join"]
         endpoints = []
         for text in option.value or ():
@@ -449,14 +449,16 @@ class _Reader:
 
         If `init` is not set, the daemon forms a cluster on its own, unless it can find peers to join.
         """
-        finds_others = bool(join) or self._value("kubernetes")
+        can_find_peers = bool(join) or self._value("kubernetes")
         if self._options["init"].value is None:
-            return NOT_TO_FORM if finds_others else Init((name,))
-        init: Init | None = self._parsed("init").get("init")
-        alone = init is not None and not join and [same_host(seed, name) for seed in init.seeds] == [True]
-        if alone and self._options["name"].source == "default":
+            return NOT_TO_FORM if can_find_peers else Init((name,))
+        init: Init | None = self._parse_option("init").get("init")
+        is_only_seed = (
+            init is not None and not join and [same_host(seed, name) for seed in init.seeds] == [True]
+        )
+        if is_only_seed and self._options["name"].source == "default":
             return Init((name,))  # the host name may have gained or lost its domain
-        if init is not None and init not in {Init((name,)), Init(consensus=1)} and not finds_others:
+        if init is not None and init not in {Init((name,)), Init(consensus=1)} and not can_find_peers:
             others = " or ".join(seed for seed in init.seeds if seed != name) or "a member of the cluster"
             if init.consensus:
                 others = "another one of them"

@@ -33,13 +33,13 @@ def read_table(content: bytes) -> dict[str, Any]:
             location, and says what was expected.
     """
     text = decode_utf8(content)
-    start = next(_statements(text), "")
+    start = next(_content_lines(text), "")
     load: Callable[[str], object]
     name, load = "TOML", tomllib.loads
     if _JSON_START.match(start):
         name, load = "JSON", partial(json.loads, object_pairs_hook=no_doubles)
     elif _YAML_START.match(start):
-        name, load = "YAML", _yaml
+        name, load = "YAML", _load_yaml
     try:
         table = load(text)
     except ValueError as error:
@@ -52,7 +52,7 @@ def read_table(content: bytes) -> dict[str, Any]:
     return table
 
 
-def _statements(text: str) -> Iterator[str]:
+def _content_lines(text: str) -> Iterator[str]:
     """Returns the stripped lines of the text, skipping comments and blank lines."""
     lines = (line.strip() for line in text.split("\n"))
     return (line for line in lines if line and not line.startswith(("#", "//")))
@@ -67,7 +67,7 @@ def parse_body(body: bytes) -> dict[str, Any]:
             field, or is nested too deeply.
     """
     try:
-        document = json.loads(body.decode(), object_pairs_hook=no_doubles, parse_constant=_no_constants)
+        document = json.loads(body.decode(), object_pairs_hook=no_doubles, parse_constant=_reject_constant)
     except RecursionError:
         raise RequestError("the body is nested too deeply") from None
     except ValueError as error:  # includes invalid UTF-8, and integers with thousands of digits
@@ -77,7 +77,7 @@ def parse_body(body: bytes) -> dict[str, Any]:
     return document
 
 
-def _no_constants(name: str) -> object:
+def _reject_constant(name: str) -> object:
     raise ValueError(f"{name} is not a JSON number")
 
 
@@ -91,7 +91,7 @@ def no_doubles(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return table
 
 
-def _yaml(text: str) -> object:
+def _load_yaml(text: str) -> object:
     from weaveipam.config.yaml import load  # noqa: PLC0415 - slow to import, and rarely needed
 
     return load(text)

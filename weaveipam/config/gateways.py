@@ -51,11 +51,11 @@ def set_gateways(
         current: The existing pool, or None if the pool is new.
         kept: The preallocated addresses, which cannot become the default gateway of a new pool.
     """
-    named = gateways_in(table)
-    if named is not None:
-        _name(table, named, [draft for draft in drafts if draft.silent])
-    existing = _Existing(current, subnets=subnets)
-    for link, members in _by_link(drafts).items():
+    explicit = gateways_in(table)
+    if explicit is not None:
+        _assign_explicit(table, explicit, [draft for draft in drafts if draft.silent])
+    existing = _ExistingGateways(current, subnets=subnets)
+    for link, members in _group_by_link(drafts).items():
         gateway, is_named = _gateway_of(link, members, subnets=subnets)
         first = link[2] + 1
         if gateway is None and existing.keeps(members, first):
@@ -67,28 +67,28 @@ def set_gateways(
             for member in members:
                 member.by_default = member.gateway == gateway
         for member in members:
-            has_it = existing.has(member, gateway)
-            free = (link[0], gateway) not in kept or has_it
-            if member.silent and free and (has_it or existing.may_get(member, is_named=is_named)):
+            already_has = existing.has(member, gateway)
+            is_free = (link[0], gateway) not in kept or already_has
+            if member.silent and is_free and (already_has or existing.may_get(member, is_named=is_named)):
                 member.gateway, member.by_default = gateway, not is_named
-    for lost, now in existing.lost(drafts):
+    for lost, draft_range in existing.lost(drafts):
         table.wrong(
-            "gateway", f"{lost} is the gateway of this pool. Name the gateway of {now}, or write none"
+            "gateway", f"{lost} is the gateway of this pool. Name the gateway of {draft_range}, or write none"
         )
 
 
-def _name(table: Table, gateways: Sequence[Address], drafts: Sequence[Draft]) -> None:
+def _assign_explicit(table: Table, gateways: Sequence[Address], drafts: Sequence[Draft]) -> None:
     """Assigns each pool-level gateway to the ranges on its link, and to ranges with no configured link."""
-    named, used = sorted(gateways), set[Address]()
+    ordered, used = sorted(gateways), set[Address]()
     for draft in drafts:
-        link = Range(0, draft.family.size) if _is_open(draft) else draft.link
-        first = bisect_left(named, (draft.family, link.start))
-        near = [place for place in named[first : first + 2] if place[0] is draft.family and place[1] in link]
-        used.update(near)
-        if near[1:]:
-            table.wrong("gateway", f"{format_address(*near[1])} is a second gateway for {draft}")
-        if near or not gateways:
-            draft.gateway, draft.silent = near[0][1] if near else None, False
+        link = Range(0, draft.family.size) if _has_no_link(draft) else draft.link
+        first = bisect_left(ordered, (draft.family, link.start))
+        on_link = [each for each in ordered[first : first + 2] if each[0] is draft.family and each[1] in link]
+        used.update(on_link)
+        if on_link[1:]:
+            table.wrong("gateway", f"{format_address(*on_link[1])} is a second gateway for {draft}")
+        if on_link or not gateways:
+            draft.gateway, draft.silent = on_link[0][1] if on_link else None, False
     for gateway in gateways:
         if gateway not in used:
             table.wrong("gateway", f"{format_address(*gateway)} is not on the link of any range of the pool")
@@ -115,21 +115,21 @@ def _is_subnet(family: Family, cidr: Range, length: int) -> bool:
     return cidr.size > 1 and has_edges(family, length) and not (family is Family.V6 and NAMES.covers(cidr))
 
 
-def _is_open(draft: Draft) -> bool:
+def _has_no_link(draft: Draft) -> bool:
     """Returns whether a range has no configured link, so that its gateway can be any address."""
     return draft.length == draft.family.bits
 
 
-def _by_link(drafts: Iterable[Draft]) -> dict[_Link, list[Draft]]:
+def _group_by_link(drafts: Iterable[Draft]) -> dict[_Link, list[Draft]]:
     """Groups the ranges by link, omitting those that have no configured link."""
     links: dict[_Link, list[Draft]] = {}
     for draft in drafts:
-        if not _is_open(draft):
+        if not _has_no_link(draft):
             links.setdefault((draft.family, draft.length, draft.link.start), []).append(draft)
     return links
 
 
-class _Existing:
+class _ExistingGateways:
     """The gateways that a pool had before the change. There are none if the pool is new."""
 
     def __init__(self, pool: Pool | None, *, subnets: bool) -> None:
@@ -154,8 +154,8 @@ class _Existing:
         if not self.is_default(members[0].family, gateway):
             return False
         parts = overlapping(self._ranges, members[0].family, members[0].link)
-        _, was_silent = _is_silent(parts, subnets=self._subnets)
-        return not (was_silent and _has_default(members, subnets=self._subnets))
+        _, was_implicit = _can_omit_gateway(parts, subnets=self._subnets)
+        return not (was_implicit and _has_default(members, subnets=self._subnets))
 
     def keeps(self, members: Sequence[Draft], first: int) -> bool:
         """Returns whether a link keeps `first` as its default gateway, even if a new pool would get none."""
@@ -176,8 +176,8 @@ class _Existing:
         """
         if self._is_new:
             return True
-        is_fresh = not overlapping(self._ranges, draft.family, draft.range)
-        return is_fresh and (is_named or bool(self._defaults))
+        is_new_range = not overlapping(self._ranges, draft.family, draft.range)
+        return is_new_range and (is_named or bool(self._defaults))
 
     def lost(self, drafts: Sequence[Draft]) -> Iterator[tuple[str, Draft]]:
         """
@@ -189,12 +189,16 @@ class _Existing:
         for part in self._ranges:
             if part.gateway is None or not self.is_default(part.family, part.gateway):
                 continue
-            same = [now for now in overlapping(drafts, part.family, part.range) if now.range == part.range]
-            place = Range(part.gateway, part.gateway + 1)
-            around = overlapping(drafts, part.family, place) if is_default(part) else ()
-            for now in dict.fromkeys((*around, *(now for now in same if now.gateway is None))):
-                if now.silent and now.gateway != part.gateway:
-                    yield format_address(part.family, part.gateway), now
+            unchanged = [
+                draft for draft in overlapping(drafts, part.family, part.range) if draft.range == part.range
+            ]
+            gateway = Range(part.gateway, part.gateway + 1)
+            containing = overlapping(drafts, part.family, gateway) if is_default(part) else ()
+            for draft in dict.fromkeys(
+                (*containing, *(draft for draft in unchanged if draft.gateway is None))
+            ):
+                if draft.silent and draft.gateway != part.gateway:
+                    yield format_address(part.family, part.gateway), draft
 
 
 def gateway_entries(
@@ -208,12 +212,12 @@ def gateway_entries(
     """
     links: dict[_Link, list[PoolRange]] = {}
     for part in ranges:
-        links.setdefault(_link(part), []).append(part)
-    silent = {link: _is_silent(members, subnets=subnets) for link, members in links.items()}
+        links.setdefault(_link_key(part), []).append(part)
+    omittable = {link: _can_omit_gateway(members, subnets=subnets) for link, members in links.items()}
     entries: list[dict[str, Any]] = []
     for part in ranges:
-        without, by_default = silent[_link(part)]
-        if without if part.gateway is None else by_default and part.gateway == _link(part)[2] + 1:
+        omit_none, omit_default = omittable[_link_key(part)]
+        if omit_none if part.gateway is None else omit_default and part.gateway == _link_key(part)[2] + 1:
             entries.append({})
         else:
             entries.append(
@@ -231,11 +235,11 @@ def for_people(table: Mapping[str, Any]) -> dict[str, Any]:
     return {key: NO_GATEWAY if key == "gateway" and not value else value for key, value in table.items()}
 
 
-def _link(part: PoolRange) -> _Link:
+def _link_key(part: PoolRange) -> _Link:
     return part.family, part.prefix_length, link_of(part.family, part.range.start, part.prefix_length).start
 
 
-def _is_silent(members: Sequence[PoolRange], *, subnets: bool) -> tuple[bool, bool]:
+def _can_omit_gateway(members: Sequence[PoolRange], *, subnets: bool) -> tuple[bool, bool]:
     """Returns whether `gateway` can be omitted on a link: for ranges without a gateway, and with one."""
     gateways = {member.gateway for member in members} - {None}
     defaults = len(gateways) == 1 and any(is_default(member) for member in members)

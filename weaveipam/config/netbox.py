@@ -20,7 +20,7 @@ from weaveipam.config.sections import Section, SharedConfig, parsed
 from weaveipam.errors import ConfigError
 
 Network: TypeAlias = IPv4Network | IPv6Network
-_BLOCK = {4: 24, 6: 64}
+_DEFAULT_BLOCK_LENGTH = {4: 24, 6: 64}
 """The default prefix length of a block, by IP version."""
 _ADDRESS_FIELDS = ("custom_fields", "role", "dns_name", "owner", "comments")
 _PREFIX_FIELDS = ("custom_fields", "role", "scope_type", "scope_id", "site", "vlan", "owner", "comments")
@@ -47,36 +47,36 @@ def _path(value: object) -> Path:
     return Path(_text(value))
 
 
-def _prefix(value: object) -> Network:
+def _parse_prefix(value: object) -> Network:
     return ip_network(_text(value))
 
 
-def _gateway(value: object) -> str:
+def _parse_gateway(value: object) -> str:
     return "none" if value == "none" else str(ip_address(_text(value)))
 
 
-def _seconds(value: object) -> float:
+def _parse_seconds(value: object) -> float:
     seconds = float(normal("number", value))
     if not 0 < seconds < float("inf"):
         raise ValueError(f"expected seconds above 0, not {value!r}")
     return seconds
 
 
-def _count(value: object) -> int:
+def _parse_count(value: object) -> int:
     text = str(value).removeprefix("/")
     if not re.fullmatch(r"[0-9]{1,39}", text) or not int(text):
         raise ValueError(f"expected a whole number above 0, not {value!r}")
     return int(text)
 
 
-def _endpoint(value: object) -> tuple[str, int]:
+def _parse_endpoint(value: object) -> tuple[str, int]:
     found = re.fullmatch(r"\[?(.*?)\]?:([0-9]{1,5})", _text(value))
     if found is None or int(found[2]) >= 1 << 16:
         raise ValueError(f"expected HOST:PORT, such as 127.0.0.1:6789, not {value!r}")
     return found[1], int(found[2])
 
 
-def _pairs(texts: Iterable[str], example: str) -> dict[str, str]:
+def _parse_pairs(texts: Iterable[str], example: str) -> dict[str, str]:
     pairs = {}
     for text in texts:
         key, equals, value = text.partition("=")
@@ -86,14 +86,14 @@ def _pairs(texts: Iterable[str], example: str) -> dict[str, str]:
     return pairs
 
 
-def _vrfs(value: object) -> dict[str, str]:
+def _parse_vrfs(value: object) -> dict[str, str]:
     if not isinstance(value, dict):
         texts = value.split(",") if isinstance(value, str) else normal("texts", value)
-        value = _pairs(texts, "NETWORK=VRF")
+        value = _parse_pairs(texts, "NETWORK=VRF")
     return {_name(network): _text(vrf) for network, vrf in value.items()}
 
 
-def _names(value: object) -> tuple[str, ...]:
+def _parse_names(value: object) -> tuple[str, ...]:
     return tuple(normal("texts", ",".join(normal("texts", value))))
 
 
@@ -116,21 +116,21 @@ class Source:
     """A NetBox prefix from which a pool gets blocks of addresses."""
 
     pool: str = option(REQUIRED, _name)
-    prefix: Network = option(REQUIRED, _prefix)
-    block: int = option(REQUIRED, _count)
+    prefix: Network = option(REQUIRED, _parse_prefix)
+    block: int = option(REQUIRED, _parse_count)
     """The prefix length of each block."""
-    low: int = option(REQUIRED, _count)
+    low: int = option(REQUIRED, _parse_count)
     """The pool gets another block when it has fewer free addresses than this."""
     subnet: str = choice("block", ("block", "prefix", "none"))
     """Which subnet an address belongs to: its `block`, the whole `prefix`, or `none`."""
-    gateway: str | None = option(None, _gateway)
+    gateway: str | None = option(None, _parse_gateway)
     """The gateway for the whole prefix. None selects the first usable address of the prefix."""
     network: str = option(REQUIRED, _name)
     """The pool's network. Like `manual`, it applies only if the pool does not exist yet."""
     manual: bool = switch()
 
 
-def _sources(value: object) -> tuple[Source, ...]:
+def _parse_sources(value: object) -> tuple[Source, ...]:
     entries = re.sub(r",\s+", ",", value).split() if isinstance(value, str) else value
     sources = tuple(map(_source, entries if isinstance(entries, list | tuple) else [entries]))
     for index, source in enumerate(sources):
@@ -143,15 +143,15 @@ def _source(entry: object) -> Source:
     from weaveipam.core.protocol.values import DEFAULT_NETWORK  # noqa: PLC0415 - keeps --help fast
 
     example = "pool=NAME,prefix=CIDR"
-    table = entry if isinstance(entry, dict) else _pairs(_text(entry).split(","), example)
-    problems = check_keys(table, tuple(_OF_SOURCE))
+    table = entry if isinstance(entry, dict) else _parse_pairs(_text(entry).split(","), example)
+    problems = check_keys(table, tuple(_SOURCE_OPTIONS))
     problems += [f"{key} is missing, as in {example}" for key in ("pool", "prefix") if key not in table]
-    settings = [(key, key, value) for key, value in table.items() if key in _OF_SOURCE]
-    values = parsed(settings, problems, _OF_SOURCE)
+    settings = [(key, key, value) for key, value in table.items() if key in _SOURCE_OPTIONS]
+    values = parsed(settings, problems, _SOURCE_OPTIONS)
     if problems:
         raise ValueError("; ".join(problems))
     prefix: Network = values["prefix"]
-    block = values.setdefault("block", _BLOCK[prefix.version])
+    block = values.setdefault("block", _DEFAULT_BLOCK_LENGTH[prefix.version])
     longest = prefix.max_prefixlen - (2 if values.get("subnet", "block") == "block" else 0)
     if not prefix.prefixlen < block <= longest:
         raise ValueError(
@@ -183,7 +183,7 @@ class NetBoxConfig(SharedConfig):
         None, _name, "NAME", "The name that marks this cluster's records. Default: the cluster ID."
     )
     tenant: str | None = option(None, _text, "SLUG", "The tenant of new records.")
-    tags: tuple[str, ...] = option((), _names, "SLUG", "A tag for new records. Can be repeated.")
+    tags: tuple[str, ...] = option((), _parse_names, "SLUG", "A tag for new records. Can be repeated.")
     address_fields: Mapping[str, Any] = option(
         {},
         partial(_fields, _ADDRESS_FIELDS),
@@ -195,27 +195,30 @@ class NetBoxConfig(SharedConfig):
     )
     source: tuple[Source, ...] = option(
         (),
-        _sources,
+        _parse_sources,
         "pool=NAME,prefix=CIDR[,KEY=VALUE]",
         "A NetBox prefix from which a pool gets blocks. Can be repeated. Optional keys: block, low, subnet, "
         "gateway, network, manual.",
     )
     mirror: tuple[str, ...] = option(
-        (), _names, "POOL", "Mirror this pool's allocations to NetBox, or * for all pools. Can be repeated."
+        (),
+        _parse_names,
+        "POOL",
+        "Mirror this pool's allocations to NetBox, or * for all pools. Can be repeated.",
     )
     vrfs: Mapping[str, str] = option(
-        {}, _vrfs, "NETWORK=VRF", "Map a network to a NetBox VRF. Can be repeated.", kind="texts"
+        {}, _parse_vrfs, "NETWORK=VRF", "Map a network to a NetBox VRF. Can be repeated.", kind="texts"
     )
-    interval: float = option(5.0, _seconds, "S", "Seconds between synchronizations. Default: {:g}.")
+    interval: float = option(5.0, _parse_seconds, "S", "Seconds between synchronizations. Default: {:g}.")
     verify_interval: float = option(
-        600.0, _seconds, "S", "Seconds between full reads of all records. Default: {:g}."
+        600.0, _parse_seconds, "S", "Seconds between full reads of all records. Default: {:g}."
     )
     timeout: float = option(
-        30.0, _seconds, "S", "Timeout for each NetBox request, in seconds. Default: {:g}."
+        30.0, _parse_seconds, "S", "Timeout for each NetBox request, in seconds. Default: {:g}."
     )
     http: tuple[str, int] | None = option(
         None,
-        _endpoint,
+        _parse_endpoint,
         "HOST:PORT",
         "Serve /metrics and /healthz, which report the backlog, on this address.",
     )
@@ -248,5 +251,5 @@ def load_netbox(flags: Mapping[str, object], environ: Mapping[str, str], file: P
     return NetBoxConfig(**values)
 
 
-_OF_SOURCE = options_of(Source)
+_SOURCE_OPTIONS = options_of(Source)
 NETBOX = Section("netbox", options_of(NetBoxConfig))

@@ -37,10 +37,10 @@ OptionKind: TypeAlias = Literal["text", "texts", "number", "switch", "pools"]
 _KINDS: Mapping[type, OptionKind] = {tuple: "texts", float: "number", bool: "switch"}
 REQUIRED: Any = MISSING
 """Pass this as the default of an option that has no default."""
-_OF_OTHERS = ("WEAVEIPAM_CNI_", "WEAVEIPAM_ROUTES_", "WEAVEIPAM_NETBOX_")
+_FOREIGN_PREFIXES = ("WEAVEIPAM_CNI_", "WEAVEIPAM_ROUTES_", "WEAVEIPAM_NETBOX_")
 """The prefixes of environment variables that belong to the CNI plugin and to the other processes."""
 
-_OF_KUBERNETES = re.compile(
+_KUBERNETES_VARIABLE = re.compile(
     r"WEAVEIPAM_(.*_)?(SERVICE_HOST|SERVICE_PORT(_.*)?|PORT(_\d+_(TCP|UDP|SCTP)(_.*)?)?)"
 )
 """Matches the variables that Kubernetes injects for a Service whose name starts with `weaveipam`."""
@@ -167,7 +167,8 @@ def gather(
     problems += [f"{file}: {problem}" for problem in check_keys(table, options)]
     known = (*(option.variable() for option in options.values()), "WEAVEIPAM_CONFIG", "WEAVEIPAM_TOKEN")
     problems += [
-        f"environment: {problem}" for problem in check_keys(filter(_is_ours, sorted(environ)), known)
+        f"environment: {problem}"
+        for problem in check_keys(filter(_is_daemon_variable, sorted(environ)), known)
     ]
     values: dict[str, OptionValue] = {}
     for option in options.values():
@@ -190,12 +191,12 @@ def gather(
 
 def check_keys(table: Iterable[str], known: Collection[str]) -> list[str]:
     """Returns a message for each key in `table` that is not in `known`."""
-    return [_unknown(key, known) for key in table if key not in known]
+    return [_unknown_name_message(key, known) for key in table if key not in known]
 
 
-def _is_ours(variable: str) -> bool:
+def _is_daemon_variable(variable: str) -> bool:
     """Returns whether an environment variable is meant for the daemon."""
-    others = variable.startswith(_OF_OTHERS) or _OF_KUBERNETES.fullmatch(variable)
+    others = variable.startswith(_FOREIGN_PREFIXES) or _KUBERNETES_VARIABLE.fullmatch(variable)
     return variable.startswith("WEAVEIPAM_") and not others
 
 
@@ -219,10 +220,10 @@ def read_file(file: Path, problems: list[str]) -> dict[str, Any]:
     return {}
 
 
-def _unknown(name: str, known: Collection[str]) -> str:
+def _unknown_name_message(name: str, known: Collection[str]) -> str:
     """Returns the message for an unknown name, with a suggestion if a known name is similar."""
-    meant = difflib.get_close_matches(name.replace("-", "_"), known, n=1, cutoff=0.7)
-    hint = f"did you mean {meant[0]}?" if meant else f"use {', '.join(known)}"
+    similar = difflib.get_close_matches(name.replace("-", "_"), known, n=1, cutoff=0.7)
+    hint = f"did you mean {similar[0]}?" if similar else f"use {', '.join(known)}"
     return f"there is no {name!r}; {hint}"
 
 
@@ -241,7 +242,7 @@ def normal(kind: OptionKind, value: object) -> Any:
         case "texts", list() | tuple() if all(isinstance(item, str) for item in value):
             return list(value)
         case "number", _:
-            return _number(value)
+            return _parse_number(value)
         case "switch", bool():
             return value
         case "switch", str() if value.lower() in {"1", "true", "yes", "on", "0", "false", "no", "off"}:
@@ -256,7 +257,7 @@ def normal(kind: OptionKind, value: object) -> Any:
     raise ValueError(f"expected {expected.get(kind, '[[pool]] tables')}, not {value!r}")
 
 
-def _number(value: object) -> float:
+def _parse_number(value: object) -> float:
     if isinstance(value, str | int | float) and not isinstance(value, bool):
         with contextlib.suppress(ValueError):
             return float(value)

@@ -36,7 +36,7 @@ def in_order(current: Mapping[str, Pool], wanted: Sequence[Pool]) -> tuple[PoolS
         wanted: The pools to create or change, which must not overlap each other.
     """
     pools = {pool.name: pool for pool in wanted}
-    holders = _holders(current.values(), wanted)
+    holders = _find_holders(current.values(), wanted)
     sorter = TopologicalSorter({name: holders.get(name, ()) for name in pools})
     with suppress(CycleError):  # the sorter still yields the pools that do not depend on the cycle
         sorter.prepare()
@@ -54,7 +54,7 @@ def in_order(current: Mapping[str, Pool], wanted: Sequence[Pool]) -> tuple[PoolS
     return (*steps.values(), *refused)
 
 
-def _holders(current: Iterable[Pool], wanted: Iterable[Pool]) -> dict[str, set[str]]:
+def _find_holders(current: Iterable[Pool], wanted: Iterable[Pool]) -> dict[str, set[str]]:
     """Maps each wanted pool's name to the other pools that currently have addresses that it needs."""
     ranges = [
         (RingId(pool.network, part.family), part.range, pool, is_wanted)

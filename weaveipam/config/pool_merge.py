@@ -21,7 +21,7 @@ from weaveipam.config.ranges import LINK_KEYS
 from weaveipam.core.protocol.values import Pool, PoolRange
 
 _Values: TypeAlias = Mapping[str, Any]
-_Place: TypeAlias = tuple[Family, Range]
+_FamilyRange: TypeAlias = tuple[Family, Range]
 
 
 def merged(current: Pool, settings: _Values, formerly: Sequence[_Values]) -> Pool:
@@ -41,48 +41,48 @@ def merged(current: Pool, settings: _Values, formerly: Sequence[_Values]) -> Poo
     wanted = {key: value for key, value in settings.items() if key != "ranges"}
     for key, value in pool_table(current).items():
         if key in MERGED_KEYS:
-            gone = {name for table in formerly for name in table.get(key, {})}
-            kept = {name: entry for name, entry in value.items() if name not in gone}
+            removed = {name for table in formerly for name in table.get(key, {})}
+            kept = {name: entry for name, entry in value.items() if name not in removed}
             wanted[key] = {**kept, **settings.get(key, {})}
         elif key not in ("ranges", *LINK_KEYS) and not any(key in table for table in tables):
             wanted[key] = value
-    open_keys = [key for key in LINK_KEYS if not any(key in table for table in tables)]
-    present, former = _Present(current), _Former(formerly)
+    unspecified_keys = [key for key in LINK_KEYS if not any(key in table for table in tables)]
+    existing, former = _ExistingSettings(current), _FormerSettings(formerly)
     wanted["ranges"] = [
         {
-            **present.entry(
-                place, [key for key in open_keys if key not in entry and not former.has(key, place)]
+            **existing.entry(
+                place, [key for key in unspecified_keys if key not in entry and not former.has(key, place)]
             ),
             **entry,
         }
-        for entry, place in _entries(settings)
+        for entry, place in _range_entries(settings)
     ]
     return parse_pool(wanted, current)
 
 
-def _entries(table: _Values) -> list[tuple[dict[str, Any], _Place]]:
+def _range_entries(table: _Values) -> list[tuple[dict[str, Any], _FamilyRange]]:
     """Returns the settings and the addresses of each range in a pool's table."""
     return [(entry, parse_range(entry["range"])) for entry in range_tables(table["ranges"])]
 
 
-class _Former:
+class _FormerSettings:
     """The per-range settings that appeared in earlier versions of the file."""
 
     def __init__(self, tables: Sequence[_Values]) -> None:
         found: dict[tuple[str, Family], list[Range]] = {}
         for table in tables:
-            for entry, (family, addresses) in _entries(table):
+            for entry, (family, addresses) in _range_entries(table):
                 for key in entry:
                     found.setdefault((key, family), []).append(addresses)
         self._ranges_by_key = {key: union(ranges) for key, ranges in found.items()}
 
-    def has(self, key: str, place: _Place) -> bool:
+    def has(self, key: str, place: _FamilyRange) -> bool:
         """Returns whether an earlier version of the file set `key` for any of these addresses."""
         family, addresses = place
         return bool(meeting(self._ranges_by_key.get((key, family), ()), addresses))
 
 
-class _Present:
+class _ExistingSettings:
     """The per-range settings of the existing pool."""
 
     def __init__(self, pool: Pool) -> None:
@@ -98,7 +98,7 @@ class _Present:
         self._dns = dns_of_ranges[0] if all(dns == dns_of_ranges[0] for dns in dns_of_ranges) else None
         """The DNS settings that all ranges share, which new ranges inherit. None if the ranges differ."""
 
-    def entry(self, place: _Place, keys: Collection[str]) -> dict[str, Any]:
+    def entry(self, place: _FamilyRange, keys: Collection[str]) -> dict[str, Any]:
         """Returns the existing values of the settings `keys` for the range `place`, as a table."""
         family, wanted = place
         parts = overlapping(self._ranges, family, wanted)
@@ -111,7 +111,7 @@ class _Present:
         excluded = (addresses for piece in written for addresses in piece.exclude)
         reserved = (addresses for piece in written for addresses in piece.reserve)
         for key, ranges in (("exclude", excluded), ("reserve", reserved)):
-            if inside := [both for addresses in ranges if (both := addresses.meet(wanted))]:
+            if inside := [overlap for addresses in ranges if (overlap := addresses.meet(wanted))]:
                 settings[key] = [format_range(family, addresses) for addresses in inside]
         return {key: value for key, value in settings.items() if key in keys}
 

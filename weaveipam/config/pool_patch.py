@@ -54,7 +54,7 @@ def patched(current: Pool, settings: Mapping[str, Any]) -> Pool:
         if isinstance(settings.get(key), dict):
             settings[key] = without_unset({**table.get(key, {}), **settings[key]})
     if "ranges" in settings:
-        _refuse_lost(ranges, settings)
+        _reject_lost_settings(ranges, settings)
     else:
         if isinstance(settings.get("dns"), dict):
             dns = settings.pop("dns")
@@ -64,7 +64,7 @@ def patched(current: Pool, settings: Mapping[str, Any]) -> Pool:
     return parse_pool(without_unset({**table, **settings}), current)
 
 
-def _refuse_lost(ranges: Sequence[Mapping[str, Any]], settings: Mapping[str, Any]) -> None:
+def _reject_lost_settings(ranges: Sequence[Mapping[str, Any]], settings: Mapping[str, Any]) -> None:
     """Raises ValueError if the old ranges had a setting that neither the new ranges nor the pool specify."""
     new = settings["ranges"] if isinstance(settings["ranges"], list) else [settings["ranges"]]
     given = {*settings, *(key for entry in new if isinstance(entry, dict) for key in entry)}

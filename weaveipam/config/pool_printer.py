@@ -18,7 +18,7 @@ from weaveipam.core.protocol.values import (
     is_setting,
 )
 
-_OF_POOL = {key: setting for key, setting in SETTINGS.items() if setting not in RANGE_SETTINGS}
+_POOL_LEVEL_SETTINGS = {key: setting for key, setting in SETTINGS.items() if setting not in RANGE_SETTINGS}
 
 
 def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
@@ -33,12 +33,15 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
     """
     subnets = has_subnets(pool) if subnets is None else subnets
     gateway, gateways = gateway_entries(pool.ranges, subnets=subnets)
-    named: dict[str, list[str]] = {}
-    for kept in pool.preallocations:
-        named.setdefault(kept.name, []).append(format_address(kept.family, kept.address))
+    preallocated: dict[str, list[str]] = {}
+    for preallocation in pool.preallocations:
+        preallocated.setdefault(preallocation.name, []).append(
+            format_address(preallocation.family, preallocation.address)
+        )
     converted = {
         "ranges": [
-            _range(part, entry, subnets=subnets) for part, entry in zip(pool.ranges, gateways, strict=True)
+            _range_entry(part, entry, subnets=subnets)
+            for part, entry in zip(pool.ranges, gateways, strict=True)
         ],
         "labels": {key: text for key, text in pool.labels if not is_setting(key)},
         "order": pool.order.name.lower(),
@@ -47,17 +50,17 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
         "service_selector": pool.pod_selector if pool.services else "",
         "per_node": [f"/{block.prefix_length}" for block in pool.per_node],
         "block_size": [f"/{block.prefix_length}" for block in pool.block_size],
-        "preallocate": named,
+        "preallocate": preallocated,
     }
     table = {}
-    for key, setting in _OF_POOL.items():
+    for key, setting in _POOL_LEVEL_SETTINGS.items():
         value = converted[key] if key in converted else getattr(pool, setting.attribute)
         if value not in (setting.default, "", (), [], {}):
             table[key] = list(value) if isinstance(value, tuple) else value
     return table | gateway
 
 
-def _range(part: PoolRange, gateway: Mapping[str, Any], *, subnets: bool) -> str | dict[str, Any]:
+def _range_entry(part: PoolRange, gateway: Mapping[str, Any], *, subnets: bool) -> str | dict[str, Any]:
     """
     Returns the table of a range, or just its addresses as a string if it has no settings.
 

@@ -19,9 +19,9 @@ def node_in_pool(table: Mapping[str, Any], members: Iterable[Mapping[str, Any]])
         table: The pool's `definition`, as returned by the HTTP API.
         members: The cluster's members, as returned by the HTTP API.
     """
-    is_apart = any(table.get(key) for key in ("manual", "disabled", "services"))
+    is_opt_in = any(table.get(key) for key in ("manual", "disabled", "services"))
     if (
-        is_apart
+        is_opt_in
         or table.get("kind") == "aggregate"
         or table.get("network", DEFAULT_NETWORK) != DEFAULT_NETWORK
     ):
@@ -33,7 +33,9 @@ def node_in_pool(table: Mapping[str, Any], members: Iterable[Mapping[str, Any]])
             family, address = parse_address(host)
         except ValueError:  # the endpoint is a host name
             continue
-        is_inside = any(of is family and span.start <= address < span.stop for of, span in ranges)
+        is_inside = any(
+            span_family is family and span.start <= address < span.stop for span_family, span in ranges
+        )
         if is_inside and not member.get("removed") and member["state"] != "left":
             return (
                 f"pool {table['name']} contains {host}, the address of node {member['name']}, and also "

@@ -52,7 +52,7 @@ def parse_pools(where: str, tables: Sequence[Mapping[str, Any]], problems: list[
         tables: The pool tables, whose values may have any TOML type.
         problems: Receives a message for each problem, including conflicts between pools.
     """
-    too_many = _excess(tables)
+    too_many = _limit_problem(tables)
     if too_many:  # checked first, because parsing a very large number of pools is slow
         problems.append(f"{where}: {too_many}")
         return ()
@@ -72,7 +72,7 @@ def parse_pools(where: str, tables: Sequence[Mapping[str, Any]], problems: list[
     return tuple(pools[name] for name in sorted(pools))
 
 
-def _excess(tables: Sequence[Mapping[str, Any]]) -> str:
+def _limit_problem(tables: Sequence[Mapping[str, Any]]) -> str:
     """Returns a message if the tables exceed the limit on pools or ranges, and otherwise an empty string."""
     if len(tables) > POOLS_MAX:
         return f"there are {len(tables)} pools. A cluster has at most {POOLS_MAX}."
@@ -120,11 +120,11 @@ def parse_pool(values: Mapping[str, Any], current: Pool | None = None) -> Pool:
 def _fields(table: Table, current: Pool | None) -> dict[str, Any]:
     """Returns the arguments for `Pool`. Fields that need no special handling are read from their setting."""
     limit, kind = SETTINGS["limit"].read(table), SETTINGS["kind"].read(table)
-    named = _preallocated(table)
+    preallocated = _preallocated(table)
     labels = _labels(table)
     for_services = SERVICES_LABEL in dict(labels)
     subnets = kind not in WHOLE_KINDS and not for_services
-    ranges = read_ranges(table, subnets=subnets, current=current, kept=named.keys(), limit=limit)
+    ranges = read_ranges(table, subnets=subnets, current=current, kept=preallocated.keys(), limit=limit)
     fields = {
         "limit": limit,
         "kind": kind,
@@ -132,10 +132,10 @@ def _fields(table: Table, current: Pool | None) -> dict[str, Any]:
         "ranges": ranges,
         "order": Order.__members__.get(SETTINGS["order"].read(table).upper()),
         "manual": SETTINGS["manual"].read(table) or for_services,
-        "preallocations": _preallocations(table, named, ranges),
+        "preallocations": _checked_preallocations(table, preallocated, ranges),
         "per_node": read_per_node(table, ranges),
         "block_size": read_block_size(table, ranges),
-        "pod_selector": _user_selector(table, for_services=for_services),
+        "pod_selector": _workload_selector(table, for_services=for_services),
     }
     plain = Pool.__dataclass_fields__.keys() - fields.keys()
     return fields | {
@@ -191,7 +191,7 @@ def _with_announcers(table: Table, labels: Mapping[str, str]) -> Mapping[str, st
     return labels
 
 
-def _user_selector(table: Table, *, for_services: bool) -> str:
+def _workload_selector(table: Table, *, for_services: bool) -> str:
     """Returns `service_selector` for a pool that serves Services, and `pod_selector` for any other pool."""
     if for_services and table.text("pod_selector"):
         table.wrong("pod_selector", "a pool for Services serves no pods. Write service_selector")
@@ -220,16 +220,18 @@ def _preallocated(table: Table) -> dict[Address, str]:
     return found
 
 
-def _preallocations(
-    table: Table, named: Mapping[Address, str], ranges: Sequence[PoolRange]
+def _checked_preallocations(
+    table: Table, preallocated: Mapping[Address, str], ranges: Sequence[PoolRange]
 ) -> tuple[Preallocation, ...]:
     """Checks that each preallocated address is allocatable in the pool, and returns them sorted."""
-    for (family, address), name in named.items():
+    for (family, address), name in preallocated.items():
         text, block = format_address(family, address), Range(address, address + 1)
-        homes = [part for part in overlapping(ranges, family, block) if not meeting(part.excluded, block)]
-        if not homes:
+        containing = [
+            part for part in overlapping(ranges, family, block) if not meeting(part.excluded, block)
+        ]
+        if not containing:
             table.wrong(f"preallocate.{name}", f"{text} is not in a range of the pool, or it is excluded")
-        elif homes[0].gateway == address:
-            text = f"{text} is the gateway of {format_range(family, homes[0].range)}"
+        elif containing[0].gateway == address:
+            text = f"{text} is the gateway of {format_range(family, containing[0].range)}"
             table.wrong(f"preallocate.{name}", f"{text}. Name another gateway, or write none")
-    return tuple(sorted(Preallocation(name, *address) for address, name in named.items()))
+    return tuple(sorted(Preallocation(name, *address) for address, name in preallocated.items()))

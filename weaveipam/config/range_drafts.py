@@ -59,24 +59,28 @@ class Draft:
         Args:
             gateway_in_pool: Whether this range or any other range of the pool contains the gateway.
         """
-        ends = self._inside(edges(self.family, self.length, self.link))
-        gateway = () if self.gateway is None else self._inside([Range(self.gateway, self.gateway + 1)])
+        own_edges = self._clip(edges(self.family, self.length, self.link))
+        gateway = () if self.gateway is None else self._clip([Range(self.gateway, self.gateway + 1)])
         written = Written(
-            self.aside if ends or self.unusual_aside else None,
-            self._inside(self.excluded),
-            self._inside(self.reserved),
+            self.aside if own_edges or self.unusual_aside else None,
+            self._clip(self.excluded),
+            self._clip(self.reserved),
             self.by_default and (bool(gateway) or not gateway_in_pool),
         )
-        holes, kept = [*written.exclude, *(ends if self.aside else ())], [*written.reserve]
+        holes, kept = [*written.exclude, *(own_edges if self.aside else ())], [*written.reserve]
         (kept if self.by_default else holes).extend(gateway)
         excluded = union(holes)
         reserved = subtract(kept, excluded) if kept else ()
         link = (self.length, self.gateway)
         return PoolRange(self.family, self.range, *link, excluded, reserved, self.attributes, written=written)
 
-    def _inside(self, ranges: Sequence[Range]) -> tuple[Range, ...]:
+    def _clip(self, ranges: Sequence[Range]) -> tuple[Range, ...]:
         """Returns the parts of `ranges` that lie within this range."""
-        return union(both for addresses in ranges if (both := self.range.meet(addresses))) if ranges else ()
+        return (
+            union(overlap for addresses in ranges if (overlap := self.range.meet(addresses)))
+            if ranges
+            else ()
+        )
 
 
 def written_of(part: PoolRange) -> Written:
@@ -88,14 +92,16 @@ def written_of(part: PoolRange) -> Written:
     if part.written is not None:
         return part.written
     excluded = subtract(part.excluded, part.beyond_limit) if part.beyond_limit else part.excluded
-    ends = edges(part.family, part.prefix_length, link_of(part.family, part.range.start, part.prefix_length))
-    aside = tuple(both for end in ends if (both := part.range.meet(end)))
+    link_edges = edges(
+        part.family, part.prefix_length, link_of(part.family, part.range.start, part.prefix_length)
+    )
+    own_edges = tuple(overlap for edge in link_edges if (overlap := part.range.meet(edge)))
     gateway = () if part.gateway is None else (Range(part.gateway, part.gateway + 1),)
     reserved = () if part.reserved == gateway else subtract(part.reserved, gateway)
-    if excluded == aside:  # a fast path for the common case, because a pool can have many ranges
-        return Written(True if aside else None, (), reserved, is_default(part))
-    sets_aside = not subtract(aside, excluded) if aside else None
-    others = subtract(excluded, (*(aside if sets_aside else ()), *gateway))
+    if excluded == own_edges:  # a fast path for the common case, because a pool can have many ranges
+        return Written(True if own_edges else None, (), reserved, is_default(part))
+    sets_aside = not subtract(own_edges, excluded) if own_edges else None
+    others = subtract(excluded, (*(own_edges if sets_aside else ()), *gateway))
     return Written(sets_aside, others, reserved, is_default(part))
 
 
@@ -127,12 +133,12 @@ def draft_of(text: str, length: int | None, aside: bool | None) -> Draft:
             f"{text} is only a prefix length. Add the address, or use weaveipam pool create --parent"
         )
     if "/" in text:
-        family, addresses, own = parse_cidr(text)
+        family, addresses, own_length = parse_cidr(text)
     else:
         family, addresses = parse_range(text)
-        own = family.bits
+        own_length = family.bits
     if length is None:
-        length = own
+        length = own_length
     is_cidr = "/" in text
     draft = Draft(family, addresses, length, is_cidr, is_cidr if aside is None else aside)
     if length > family.bits:

@@ -51,9 +51,9 @@ def read_ranges(
         limit: How many addresses of each family can be allocated, or None for no limit.
     """
     set_aside, length = SETTINGS["set_aside"].read(table), SETTINGS["prefix_length"].read(table)
-    attributes = _attributes(table, NO_ATTRIBUTES)
+    attributes = _parse_attributes(table, NO_ATTRIBUTES)
     drafts: list[Draft] = []
-    for entry in _entries(table):
+    for entry in _range_tables(table):
         draft = _read(entry, length, attributes, aside=set_aside, subnets=subnets)
         if draft is not None:
             drafts.append(draft)
@@ -65,19 +65,19 @@ def read_ranges(
             table.wrong("ranges", f"{part} and {other} overlap")
     set_gateways(table, drafts, subnets=subnets, current=current, kept=kept)
     _check_routes(table, attributes.routes, drafts)
-    _keep_apart(table, drafts)
-    ranges = [part.finished(gateway_in_pool=_has_gateway(drafts, part)) for part in drafts]
+    _distribute_exclusions(table, drafts)
+    ranges = [part.finished(gateway_in_pool=_is_gateway_in_pool(drafts, part)) for part in drafts]
     return tuple(map(compact, limited(ranges, limit)))
 
 
-def _has_gateway(drafts: Sequence[Draft], part: Draft) -> bool:
+def _is_gateway_in_pool(drafts: Sequence[Draft], part: Draft) -> bool:
     """Returns whether the gateway of `part` lies within any of the pool's ranges."""
     if part.gateway is None or part.gateway in part.range:
         return part.gateway is not None
     return bool(overlapping(drafts, part.family, Range(part.gateway, part.gateway + 1)))
 
 
-def _keep_apart(table: Table, drafts: Sequence[Draft]) -> None:
+def _distribute_exclusions(table: Table, drafts: Sequence[Draft]) -> None:
     """Distributes the pool-level `exclude` and `reserve` settings to the sorted ranges that they overlap."""
     for key in ("exclude", "reserve"):
         for family, addresses in table.parsed(key, parse_range):
@@ -96,25 +96,25 @@ def limited(ranges: Sequence[PoolRange], limit: int | None) -> tuple[PoolRange, 
     """
     if limit is None:
         return tuple(ranges)
-    left = dict.fromkeys(Family, limit)
-    found: list[PoolRange] = []
+    remaining = dict.fromkeys(Family, limit)
+    result: list[PoolRange] = []
     for part in ranges:
         beyond: list[Range] = []
         gateway = (
             (Range(part.gateway, part.gateway + 1),) if part.gateway is not None and is_default(part) else ()
         )
         for piece in subtract((part.range,), (*part.excluded, *gateway)):
-            kept = min(piece.size, left[part.family])
-            left[part.family] -= kept
+            kept = min(piece.size, remaining[part.family])
+            remaining[part.family] -= kept
             if kept < piece.size:
                 beyond.append(Range(piece.start + kept, piece.stop))
         excluded = union((*part.excluded, *beyond))
         reserved = subtract(part.reserved, excluded)
-        found.append(replace(part, excluded=excluded, reserved=reserved, beyond_limit=union(beyond)))
-    return tuple(found)
+        result.append(replace(part, excluded=excluded, reserved=reserved, beyond_limit=union(beyond)))
+    return tuple(result)
 
 
-def _entries(table: Table) -> list[Table]:
+def _range_tables(table: Table) -> list[Table]:
     """Returns a table for each range of the pool, including the ranges that are plain strings."""
     ranges = table.get("ranges")
     listed = [ranges] if isinstance(ranges, str) else ranges
@@ -142,11 +142,11 @@ def _read(
     except ValueError as error:
         entry.problems.append(str(error))  # the message already identifies the range
         return None
-    usual = subnets and cidr_length(draft.family, draft.range) is not None
-    draft.unusual_aside = aside not in (None, usual)
-    named = gateways_in(entry)
-    gateways = named or ()
-    draft.silent = named is None
+    default_aside = subnets and cidr_length(draft.family, draft.range) is not None
+    draft.unusual_aside = aside not in (None, default_aside)
+    explicit = gateways_in(entry)
+    gateways = explicit or ()
+    draft.silent = explicit is None
     for family, gateway in gateways[:1]:
         if family is not draft.family or (draft.length < family.bits and gateway not in draft.link):
             entry.wrong("gateway", f"{format_address(family, gateway)} is not on the link of {draft}")
@@ -154,33 +154,34 @@ def _read(
             draft.gateway = gateway
     if gateways[1:]:
         entry.wrong("gateway", f"{draft} can have one gateway, not {len(gateways)}")
-    for key, into in (("exclude", draft.excluded), ("reserve", draft.reserved)):
+    for key, target in (("exclude", draft.excluded), ("reserve", draft.reserved)):
         for family, addresses in entry.parsed(key, parse_range):
             if family is not draft.family or not draft.range.meet(addresses):
                 entry.wrong(key, f"{format_range(family, addresses)} is not in {draft}")
-            into.append(addresses)
+            target.append(addresses)
     if attributes.routes:
         attributes = replace(
-            attributes, routes=tuple(route for route in attributes.routes if _is_of(draft.family, route))
+            attributes,
+            routes=tuple(route for route in attributes.routes if _is_route_of(draft.family, route)),
         )
-    draft.attributes = _attributes(entry, attributes)
+    draft.attributes = _parse_attributes(entry, attributes)
     return draft
 
 
-def _attributes(table: Table, default: Attributes) -> Attributes:
+def _parse_attributes(table: Table, default: Attributes) -> Attributes:
     """Returns the DNS, route and VLAN settings in a table, taking missing ones from `default`."""
     attributes = default
     if "dns" in table:
         dns = table.table("dns", _DNS_KEYS)
         attributes = replace(
             attributes,
-            nameservers=tuple(_address(server) for server in dns.parsed("nameservers", parse_address)),
+            nameservers=tuple(_format_address(server) for server in dns.parsed("nameservers", parse_address)),
             domain=dns.text("domain"),
             search=tuple(dns.texts("search")),
             resolver_options=tuple(dns.texts("options")),
         )
     if "routes" in table:
-        attributes = replace(attributes, routes=tuple(_routes(table.tables("routes", ("dst", "gw")))))
+        attributes = replace(attributes, routes=tuple(_parse_routes(table.tables("routes", ("dst", "gw")))))
     if "vlan" in table:
         attributes = replace(attributes, vlan=SETTINGS["vlan"].read(table))
     return attributes
@@ -190,15 +191,15 @@ def _check_routes(table: Table, routes: Iterable[Route], drafts: Sequence[Draft]
     if not drafts:
         return
     for route in routes:
-        if not any(_is_of(draft.family, route) for draft in drafts):
+        if not any(_is_route_of(draft.family, route) for draft in drafts):
             table.wrong("routes", f"{route.destination} is of another family than all ranges of the pool")
 
 
-def _is_of(family: Family, route: Route) -> bool:
+def _is_route_of(family: Family, route: Route) -> bool:
     return (":" in route.destination) is (family is Family.V6)
 
 
-def _routes(tables: Iterable[Table]) -> Iterable[Route]:
+def _parse_routes(tables: Iterable[Table]) -> Iterable[Route]:
     for table in tables:
         destinations, gateways = table.parsed("dst", parse_cidr), table.parsed("gw", parse_address)
         if len(destinations) != 1 or len(gateways) > 1:
@@ -206,10 +207,10 @@ def _routes(tables: Iterable[Table]) -> Iterable[Route]:
             continue
         family, addresses, length = destinations[0]
         if gateways and gateways[0][0] is not family:
-            table.wrong("gw", f"{_address(gateways[0])} is not IPv{int(family)}, as dst is")
+            table.wrong("gw", f"{_format_address(gateways[0])} is not IPv{int(family)}, as dst is")
         destination = f"{format_address(family, addresses.start)}/{length}"
-        yield Route(destination, _address(gateways[0]) if gateways else "")
+        yield Route(destination, _format_address(gateways[0]) if gateways else "")
 
 
-def _address(parsed: tuple[Family, int]) -> str:
+def _format_address(parsed: tuple[Family, int]) -> str:
     return format_address(*parsed)

@@ -72,7 +72,7 @@ def option_values(config: Config) -> dict[str, Any]:
         "pool": [pool_table(pool) for pool in config.pools],
     }
     return {
-        key: written[key] if key in written else _plain(getattr(config, option.field))
+        key: written[key] if key in written else _toml_value(getattr(config, option.field))
         for key, option in OPTIONS.items()
     }
 
@@ -90,33 +90,33 @@ def plan(running: Config, read: Config, cluster_pools: Sequence[Pool] | None) ->
         cluster_pools: The cluster's pools, or None if there is no cluster yet.
     """
     before, after = option_values(running), option_values(read)
-    differ = [key for key in before if before[key] != after[key]]
-    silent = () if cluster_pools is None else (*UNTIL_FORMED, "pool")
-    at_once = AT_RUN_TIME if cluster_pools is not None else (*AT_RUN_TIME, *UNTIL_FORMED)
-    applied = tuple(key for key in differ if key in at_once)
-    restart = tuple(key for key in differ if key not in (*at_once, *silent))
+    changed_keys = [key for key in before if before[key] != after[key]]
+    not_reported = () if cluster_pools is None else (*UNTIL_FORMED, "pool")
+    immediate = AT_RUN_TIME if cluster_pools is not None else (*AT_RUN_TIME, *UNTIL_FORMED)
+    applied = tuple(key for key in changed_keys if key in immediate)
+    restart = tuple(key for key in changed_keys if key not in (*immediate, *not_reported))
     if cluster_pools is None:
         return ReloadPlan(applied, restart)
     current = {pool.name: pool for pool in cluster_pools}
     listed = {pool.name: pool for pool in read.pools}
     if read.options["pool"].source in {"flag", "environment"}:
-        ignored = _ignored(read, listed.keys() - current.keys())
-        left = sorted(current.keys() - {pool.name for pool in ignored})
-        kept = [PoolOutcome(name, "unchanged" if name in listed else "unlisted") for name in left]
+        ignored = _ignored_outcomes(read, listed.keys() - current.keys())
+        remaining = sorted(current.keys() - {pool.name for pool in ignored})
+        kept = [PoolOutcome(name, "unchanged" if name in listed else "unlisted") for name in remaining]
         return ReloadPlan(applied, restart, others=(*kept, *ignored))
-    wanted, impossible = _wanted(listed, current, _tables(read), _tables(running))
+    wanted, rejected = _merge_pools(listed, current, _pool_tables(read), _pool_tables(running))
     changed = {target.name for target in wanted if not is_identical([current.get(target.name)], [target])}
-    same = [PoolOutcome(target.name, "unchanged") for target in wanted if target.name not in changed]
+    unchanged = [PoolOutcome(target.name, "unchanged") for target in wanted if target.name not in changed]
     unlisted = [PoolOutcome(name, "unlisted") for name in sorted(current.keys() - listed.keys())]
     return ReloadPlan(
         applied,
         restart,
         in_order(current, [target for target in wanted if target.name in changed]),
-        (*same, *unlisted, *impossible),
+        (*unchanged, *unlisted, *rejected),
     )
 
 
-def _ignored(read: Config, late: Collection[str]) -> list[PoolOutcome]:
+def _ignored_outcomes(read: Config, late: Collection[str]) -> list[PoolOutcome]:
     """
     Returns `ignored` outcomes for the pools in `late`, and for overridden pools in the file.
 
@@ -132,7 +132,7 @@ def _ignored(read: Config, late: Collection[str]) -> list[PoolOutcome]:
     return [PoolOutcome(name, "ignored", why) for name, why in sorted(ignored.items())]
 
 
-def _wanted(
+def _merge_pools(
     listed: Mapping[str, Pool],
     current: Mapping[str, Pool],
     tables: Mapping[str, Sequence[Mapping[str, Any]]],
@@ -140,7 +140,7 @@ def _wanted(
 ) -> tuple[list[Pool], list[PoolOutcome]]:
     """Merges the file's pools into the existing ones. Returns the results, and the rejected pools."""
     wanted: list[Pool] = []
-    impossible: list[PoolOutcome] = []
+    rejected: list[PoolOutcome] = []
     for name, pool in listed.items():
         try:
             target = (
@@ -148,13 +148,13 @@ def _wanted(
             )
         except ValueError as error:
             detail = f"{Reason.INVALID.value}: {'; '.join(str(error).splitlines())}"
-            impossible.append(PoolOutcome(name, "refused", detail))
+            rejected.append(PoolOutcome(name, "refused", detail))
             continue
         if name in current and (why := why_hold_is_lost(current[name], target)):
-            impossible.append(PoolOutcome(name, "refused", f"{Reason.IN_USE.value}: {why}"))
+            rejected.append(PoolOutcome(name, "refused", f"{Reason.IN_USE.value}: {why}"))
         else:
             wanted.append(target)
-    return wanted, impossible
+    return wanted, rejected
 
 
 def applied_to(running: Config, read: Config, keys: Sequence[str]) -> Config:
@@ -170,8 +170,8 @@ def edited_pools(running: Config, read: Config) -> set[str]:
 
     An edit counts even if it has no effect, such as adding a setting with its default value.
     """
-    before = _tables(running)
-    return {name for name, tables in _tables(read).items() if tables[:1] != before.get(name, [])[:1]}
+    before = _pool_tables(running)
+    return {name for name, tables in _pool_tables(read).items() if tables[:1] != before.get(name, [])[:1]}
 
 
 def with_former(config: Config, before: Config, names: Collection[str]) -> Config:
@@ -181,7 +181,7 @@ def with_former(config: Config, before: Config, names: Collection[str]) -> Confi
     These pools have not been changed yet, so the next reload needs their earlier tables to detect which
     settings were removed from the file.
     """
-    tables, former = _tables(config), _tables(before)
+    tables, former = _pool_tables(config), _pool_tables(before)
     if not tables or not any(name in former for name in names):
         return config
     earlier = [table for name in names for table in former.get(name, ()) if table not in tables.get(name, ())]
@@ -189,7 +189,7 @@ def with_former(config: Config, before: Config, names: Collection[str]) -> Confi
     return replace(config, options={**config.options, "pool": pools._replace(value=[*pools.value, *earlier])})
 
 
-def _tables(config: Config) -> dict[str, list[Mapping[str, Any]]]:
+def _pool_tables(config: Config) -> dict[str, list[Mapping[str, Any]]]:
     """Returns each pool's tables by name, the current one first. Empty if the pools are not from a file."""
     option = config.options["pool"]
     tables: dict[str, list[Mapping[str, Any]]] = {}
@@ -199,13 +199,13 @@ def _tables(config: Config) -> dict[str, list[Mapping[str, Any]]]:
     return tables
 
 
-def _plain(value: Any) -> Any:
+def _toml_value(value: Any) -> Any:
     """Converts a value to a type that TOML can represent."""
     match value:
         case None | bool() | int() | float() | str():
             return value
         case tuple() if not isinstance(value, Endpoint):
-            return [_plain(item) for item in value]
+            return [_toml_value(item) for item in value]
         case _:
             return str(value)
 
@@ -231,7 +231,7 @@ def pool_differences(before: Pool | None, after: Pool) -> tuple[Difference, ...]
 
     The entry for `ranges` lists only the ranges that differ.
     """
-    old, new = ({} if before is None else _settings(before)), _settings(after)
+    old, new = ({} if before is None else _display_settings(before)), _display_settings(after)
     old_ranges, new_ranges = old.pop("ranges", []), new.pop("ranges", [])
     found = [
         Difference(key, old.get(key), new.get(key))
@@ -245,7 +245,7 @@ def pool_differences(before: Pool | None, after: Pool) -> tuple[Difference, ...]
     return tuple(found)
 
 
-def _settings(pool: Pool) -> dict[str, Any]:
+def _display_settings(pool: Pool) -> dict[str, Any]:
     table = for_people(pool_table(pool))
     del table["name"]
     ranges = [part if isinstance(part, str) else for_people(part) for part in table["ranges"]]

@@ -30,15 +30,15 @@ def _whole(least: int, greatest: int) -> Callable[[object], int]:
     return parse
 
 
-def _names(value: object) -> tuple[str, ...]:
+def _parse_names(value: object) -> tuple[str, ...]:
     return tuple(dict.fromkeys(normal("texts", value)))
 
 
-def _address(value: object) -> IPv4Address | IPv6Address:
+def _parse_address(value: object) -> IPv4Address | IPv6Address:
     return ip_address(str(value))
 
 
-def _patterns(value: object) -> tuple[str, ...]:
+def _parse_patterns(value: object) -> tuple[str, ...]:
     patterns = tuple(value.split() if isinstance(value, str) else normal("texts", value))
     for pattern in patterns:
         try:
@@ -48,12 +48,12 @@ def _patterns(value: object) -> tuple[str, ...]:
     return patterns
 
 
-def _networks(value: object) -> tuple[IPv4Network | IPv6Network, ...]:
+def _parse_networks(value: object) -> tuple[IPv4Network | IPv6Network, ...]:
     texts = (text for entry in normal("texts", value) for text in normal("texts", entry))
-    return tuple(dict.fromkeys(map(_network, texts)))
+    return tuple(dict.fromkeys(map(_parse_network, texts)))
 
 
-def _network(text: str) -> IPv4Network | IPv6Network:
+def _parse_network(text: str) -> IPv4Network | IPv6Network:
     try:
         network = ip_network(text, strict=False)
     except ValueError:
@@ -65,7 +65,7 @@ def _network(text: str) -> IPv4Network | IPv6Network:
     return network
 
 
-def _device(value: object) -> str:
+def _parse_device(value: object) -> str:
     if isinstance(value, str) and re.fullmatch(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}", value):
         return value
     raise ValueError(f"expected the name of a device, with up to 15 letters, digits and _.-, not {value!r}")
@@ -76,7 +76,7 @@ class RoutesConfig(SharedConfig):
     """The configuration of the `weaveipam routes` process. docs/routes.md describes the options."""
 
     pools: tuple[str, ...] = option(
-        (), _names, "NAME", "A pool whose addresses to route. Can be repeated.", flag="--pool"
+        (), _parse_names, "NAME", "A pool whose addresses to route. Can be repeated.", flag="--pool"
     )
     """The names of the pools to route, or `*` for all pools."""
     pod_network: bool = switch("Route pod traffic. If disabled, only announce Services.", default=True)
@@ -85,7 +85,10 @@ class RoutesConfig(SharedConfig):
         "auto", ("auto", "direct", "vxlan"), "How pod traffic reaches other nodes. Default: {}."
     )
     node_address: IPv4Address | IPv6Address | None = option(
-        None, _address, "ADDRESS", "This node's IP address. Default: the address that its daemon advertises."
+        None,
+        _parse_address,
+        "ADDRESS",
+        "This node's IP address. Default: the address that its daemon advertises.",
     )
     vni: int = option(87, _whole(1, 2**24 - 1), "N", "VNI of the VXLAN tunnel. Default: {}.")
     port: int = option(6785, _whole(1, 65535), "N", "UDP port of the tunnel. Default: {}.")
@@ -100,7 +103,7 @@ class RoutesConfig(SharedConfig):
     )
     """The default for pools that have no `masquerade` setting of their own."""
     masquerade_except: tuple[IPv4Network | IPv6Network, ...] = option(
-        (), _networks, "CIDR", "Do not masquerade traffic to this CIDR. Can be repeated."
+        (), _parse_networks, "CIDR", "Do not masquerade traffic to this CIDR. Can be repeated."
     )
     forward_accept: bool = switch("Accept pod traffic in the firewall's FORWARD chain.", default=True)
     close_ports: bool = switch("Block pods from reaching the gossip and tunnel ports.", default=True)
@@ -114,7 +117,7 @@ class RoutesConfig(SharedConfig):
     )
     """The routing table to which this node's ranges are exported, or None to disable the export."""
     interfaces: tuple[str, ...] = option(
-        (), _patterns, "REGEX", "Announce Services only on matching interfaces. Can be repeated."
+        (), _parse_patterns, "REGEX", "Announce Services only on matching interfaces. Can be repeated."
     )
     """
     Regular expressions for the interfaces that may get Service addresses.
@@ -122,7 +125,7 @@ class RoutesConfig(SharedConfig):
     Each must match a whole interface name. If there are none, all interfaces are eligible.
     """
     service_device: str = option(
-        "kube-lb0", _device, "NAME", "Interface for Service addresses in remote mode. Default: {}."
+        "kube-lb0", _parse_device, "NAME", "Interface for Service addresses in remote mode. Default: {}."
     )
     gratuitous: bool = switch(
         "Send gratuitous ARP or NDP when a Service address moves to this node.", default=True

@@ -26,7 +26,7 @@ from weaveipam.config.options import (
     read_file,
 )
 
-_Found: TypeAlias = tuple[str, str, object]
+_RawSetting: TypeAlias = tuple[str, str, object]
 """A raw setting: its location for messages, its key and its value. None or `()` means that it is unset."""
 
 
@@ -59,7 +59,7 @@ class Section(NamedTuple):
         Flags override environment variables, which override the file.
         """
         table = {} if file is None else read_file(file, problems)
-        settings = self._in_table(table.get(self.name, {}), f"{file}: {self.name}", problems)
+        settings = self._raw_settings(table.get(self.name, {}), f"{file}: {self.name}", problems)
         settings += [(f"{file}: {key}", key, table.get(key)) for key in _SHARED]
         for key in sorted(self.options, key=lambda key: key in _SHARED):
             variable = self.options[key].variable("" if key in _SHARED else self.name)
@@ -70,10 +70,10 @@ class Section(NamedTuple):
     def problems(self, table: object, where: str) -> list[str]:
         """Validates the section, and returns a message for each problem. `where` is its location."""
         problems: list[str] = []
-        parsed(self._in_table(table, where, problems), problems, self.options)
+        parsed(self._raw_settings(table, where, problems), problems, self.options)
         return problems
 
-    def _in_table(self, table: object, where: str, problems: list[str]) -> list[_Found]:
+    def _raw_settings(self, table: object, where: str, problems: list[str]) -> list[_RawSetting]:
         """Returns the raw settings in the section, and records a problem for each unknown key."""
         if not isinstance(table, dict):
             problems.append(f"{where}: expected a table, not {table!r}")
@@ -83,7 +83,9 @@ class Section(NamedTuple):
         return [(f"{where}.{key}", key, value) for key, value in table.items() if key in known]
 
 
-def parsed(settings: Iterable[_Found], problems: list[str], options: Mapping[str, Option]) -> dict[str, Any]:
+def parsed(
+    settings: Iterable[_RawSetting], problems: list[str], options: Mapping[str, Option]
+) -> dict[str, Any]:
     """Parses raw settings, and returns their values by field name. Later settings override earlier ones."""
     values: dict[str, Any] = {}
     for where, key, value in settings:

@@ -9,7 +9,7 @@ import tomlkit
 
 from weaveipam.config.gateways import for_people
 
-_FIRST = ("name", "network", "range", "ranges")
+_LEADING_KEYS = ("name", "network", "range", "ranges")
 
 
 def toml_text(options: Mapping[str, tuple[Any, str]], pools: Sequence[Mapping[str, Any]], note: str) -> str:
@@ -30,16 +30,22 @@ def toml_text(options: Mapping[str, tuple[Any, str]], pools: Sequence[Mapping[st
         else:
             lines.append(f"{key} = {tomlkit.item(value).as_string()}  # {comment}")
     lines += ["", f"# {note}", ""]
-    return "\n".join(lines) + (tomlkit.dumps({"pool": [_sorted(pool) for pool in pools]}) if pools else "")
+    return "\n".join(lines) + (tomlkit.dumps({"pool": [_sort_keys(pool) for pool in pools]}) if pools else "")
 
 
-def _sorted(value: Any) -> Any:
-    """Recursively sorts the keys of tables alphabetically, except that those in `_FIRST` come first."""
+def _sort_keys(value: Any) -> Any:
+    """Recursively sorts the keys of tables, but puts those in `_LEADING_KEYS` first."""
     match value:
         case dict():
-            keys = sorted(value, key=lambda key: (_FIRST.index(key) if key in _FIRST else len(_FIRST), key))
+            keys = sorted(
+                value,
+                key=lambda key: (
+                    _LEADING_KEYS.index(key) if key in _LEADING_KEYS else len(_LEADING_KEYS),
+                    key,
+                ),
+            )
             written = for_people(value)
-            return {key: _sorted(written[key]) for key in keys}
+            return {key: _sort_keys(written[key]) for key in keys}
         case list():
-            return [_sorted(item) for item in value]
+            return [_sort_keys(item) for item in value]
     return value

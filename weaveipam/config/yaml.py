@@ -25,14 +25,14 @@ REPEATED_CHARACTERS_MAX = 1_000_000
 _PARSER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _INTEGER = re.compile(r"[-+]?(?:0|[1-9][0-9]{0,40})")
 _FRACTION = re.compile(r"-?(?:0|[1-9][0-9]*)\.[0-9]+")
-_WORDS: dict[str, bool | None] = {
+_KEYWORDS: dict[str, bool | None] = {
     spelling: meaning
     for words, meaning in (("null ~", None), ("true yes on", True), ("false no off", False))
     for word in words.split()
     for spelling in (word, word.title(), word.upper())
 } | {"": None}
 """The unquoted words that kubectl parses as booleans or null, with their values."""
-_STANDARD = "tag:yaml.org,2002:"
+_STANDARD_TAG_PREFIX = "tag:yaml.org,2002:"
 _TYPES: dict[str, tuple[type, ...]] = {
     "bool": (bool,),
     "int": (int,),
@@ -40,7 +40,7 @@ _TYPES: dict[str, tuple[type, ...]] = {
     "null": (type(None),),
 }
 """The Python types that each standard scalar tag allows, by tag name."""
-_SIGNS = {"an alias": "*", "an anchor": "&", "a tag": "!"}
+_INDICATORS = {"an alias": "*", "an anchor": "&", "a tag": "!"}
 """Maps the parser's terms in error messages to the indicator characters that they refer to."""
 
 
@@ -80,7 +80,7 @@ def first_document(text: str) -> object:
     stream = events(text)
     for event in stream:
         if isinstance(event, yaml.DocumentStartEvent):
-            return _Values(stream, fractions=False, repeats=True).value(next(stream))
+            return _ValueBuilder(stream, fractions=False, repeats=True).value(next(stream))
     return None
 
 
@@ -99,7 +99,7 @@ def _documents(stream: Iterator[Any], *, fractions: bool) -> Iterator[tuple[int,
     """Yields the first line number and the value of each document."""
     for event in stream:
         if isinstance(event, yaml.DocumentStartEvent):
-            yield _line(event), _Values(stream, fractions=fractions).value(next(stream))
+            yield _line(event), _ValueBuilder(stream, fractions=fractions).value(next(stream))
 
 
 def events(text: str, parser: Any = _PARSER) -> Iterator[Any]:
@@ -118,10 +118,10 @@ def events(text: str, parser: Any = _PARSER) -> Iterator[Any]:
             yield event
     except yaml.MarkedYAMLError as error:
         # The parser detects an unterminated key or quoted string only lines later, so report where it starts.
-        is_in_word = str(error.context).startswith("while scanning a")
-        mark = error.context_mark if is_in_word else error.problem_mark
+        is_in_token = str(error.context).startswith("while scanning a")
+        mark = error.context_mark if is_in_token else error.problem_mark
         problem = " ".join(filter(None, (error.problem, error.context)))
-        if sign := _SIGNS.get(str(error.context).removeprefix("while scanning ")):
+        if sign := _INDICATORS.get(str(error.context).removeprefix("while scanning ")):
             problem = f"a value that begins with {sign} needs quotes"
         raise TextError(mark.line + 1 if mark else 1, problem) from None
     except (yaml.reader.ReaderError, UnicodeEncodeError):
@@ -137,8 +137,8 @@ def plain(text: str, *, fractions: bool = False) -> Any:
     `1.10` becomes a float only if `fractions` is true, because in Kubernetes objects it is more likely to be
     a name or a version.
     """
-    if text in _WORDS:
-        return _WORDS[text]
+    if text in _KEYWORDS:
+        return _KEYWORDS[text]
     if _INTEGER.fullmatch(text):
         return int(text)
     return float(text) if fractions and _FRACTION.fullmatch(text) else text
@@ -192,7 +192,7 @@ class _Limits:
         elif isinstance(event, yaml.CollectionEndEvent):
             self._add(self._open.pop())
         elif isinstance(event, yaml.AliasEvent):
-            self._repeat(event)
+            self._count_alias(event)
         else:
             self._anchors.clear()
 
@@ -204,7 +204,7 @@ class _Limits:
             parent.characters += extent.characters
             parent.levels = max(parent.levels, extent.levels + 1)
 
-    def _repeat(self, event: Any) -> None:
+    def _count_alias(self, event: Any) -> None:
         extent = self._anchors.get(event.anchor)
         if extent is None:
             problem = f"the alias *{event.anchor} has no anchor before it. If it is a text, put it in quotes"
@@ -221,11 +221,11 @@ class _Limits:
             raise TextError(_line(event), f"nested too deeply: more than {DEPTH_MAX} levels")
 
 
-class _Values:
+class _ValueBuilder:
     """Builds the Python value of one document from the parser's events."""
 
     def __init__(self, stream: Iterator[Any], *, fractions: bool, repeats: bool = False) -> None:
-        self._repeats = repeats
+        self._allows_duplicates = repeats
         self._stream = stream
         self._fractions = fractions
         self._anchors: dict[str, Any] = {}
@@ -236,7 +236,7 @@ class _Values:
             return self._anchors[str(event.anchor)]
         if isinstance(event, yaml.ScalarEvent):
             value = self._scalar(event)
-        elif event.tag not in {None, f"{_STANDARD}map", f"{_STANDARD}seq"}:
+        elif event.tag not in {None, f"{_STANDARD_TAG_PREFIX}map", f"{_STANDARD_TAG_PREFIX}seq"}:
             raise _unknown_tag(event)
         else:
             value = self._mapping() if isinstance(event, yaml.MappingStartEvent) else self._sequence()
@@ -247,7 +247,7 @@ class _Values:
     def _scalar(self, event: Any) -> Any:
         if event.tag is None:
             return event.value if event.style else plain(event.value, fractions=self._fractions)
-        name = event.tag.removeprefix(_STANDARD)
+        name = event.tag.removeprefix(_STANDARD_TAG_PREFIX)
         if name == "str":
             return event.value
         if name not in _TYPES:
@@ -266,7 +266,7 @@ class _Values:
             name = event.value if isinstance(event, yaml.ScalarEvent) else key
             if not isinstance(name, str):
                 raise TextError(_line(event), "expected a name as the key")
-            if name in table and not self._repeats:
+            if name in table and not self._allows_duplicates:
                 raise repeated_key(_line(event), name)
             table[name] = self.value(next(self._stream))
         return merged(table) if MERGE in table else table
@@ -279,7 +279,7 @@ class _Values:
 
 
 def _unknown_tag(event: Any) -> TextError:
-    if event.tag.startswith(_STANDARD):
-        return TextError(_line(event), f"remove the tag !!{event.tag.removeprefix(_STANDARD)}")
+    if event.tag.startswith(_STANDARD_TAG_PREFIX):
+        return TextError(_line(event), f"remove the tag !!{event.tag.removeprefix(_STANDARD_TAG_PREFIX)}")
     written = f"{event.tag} {getattr(event, 'value', '')}".strip()[:100]
     return TextError(_line(event), f'{written} needs quotes, because it begins with !. Write "{written}"')

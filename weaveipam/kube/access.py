@@ -102,7 +102,7 @@ class Access:
         Raises:
             ConfigError: the token cannot be read.
         """
-        bearer = [] if self.token is None else [("Authorization", f"Bearer {_text(self.token).strip()}")]
+        bearer = [] if self.token is None else [("Authorization", f"Bearer {_read_text(self.token).strip()}")]
         return [*bearer, *self.more_headers]
 
     def tls(self) -> ssl.SSLContext:
@@ -114,15 +114,15 @@ class Access:
         Raises:
             ConfigError: a certificate or key is unreadable or invalid.
         """
-        texts = tuple(_text(part or "") for part in (self.authority, self.certificate, self.key))
+        texts = tuple(_read_text(part or "") for part in (self.authority, self.certificate, self.key))
         if self._tls is None or self._tls[0] != texts:
             try:
-                self._tls = texts, self._context(*texts)
+                self._tls = texts, self._create_context(*texts)
             except (ssl.SSLError, ValueError) as error:
                 raise ConfigError(f"the certificates for {self.server} cannot be used: {error}") from None
         return self._tls[1]
 
-    def _context(self, authority: str, certificate: str, key: str) -> ssl.SSLContext:
+    def _create_context(self, authority: str, certificate: str, key: str) -> ssl.SSLContext:
         context = ssl.create_default_context(cadata=authority.encode("ascii", "replace").decode() or None)
         # By default, Python 3.13 rejects CA certificates that lack certain extensions. Go accepts them, and
         # many clusters use them.
@@ -131,10 +131,10 @@ class Access:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
         if certificate:
-            with tempfile.NamedTemporaryFile("w") as both:  # `ssl` loads certificates only from files
-                both.write(f"{certificate}\n{key}\n")
-                both.flush()
-                context.load_cert_chain(both.name)
+            with tempfile.NamedTemporaryFile("w") as chain_file:  # `ssl` loads certificates only from files
+                chain_file.write(f"{certificate}\n{key}\n")
+                chain_file.flush()
+                context.load_cert_chain(chain_file.name)
         return context
 
 
@@ -154,7 +154,7 @@ def from_pod(environ: Mapping[str, str], account: Path = ACCOUNT) -> Access:
         f"https://{f'[{host}]' if ':' in host else host}:{port}",
         authority=account / "ca.crt",
         token=account / "token",
-        namespace=_text(account / "namespace").strip(),
+        namespace=_read_text(account / "namespace").strip(),
     )
 
 
@@ -167,15 +167,17 @@ def from_kubeconfig(paths: Iterable[Path]) -> Access:
     Raises:
         ConfigError: a file is unreadable, is incomplete, or has a misspelt key.
     """
-    files = [(path, _table(path)) for path in paths]
+    files = [(path, _read_kubeconfig(path)) for path in paths]
     names = ":".join(str(path) for path, _ in files)
     chosen = next((table["current-context"] for _, table in files if table.get("current-context")), "")
     if not chosen:
         raise ConfigError(f"{names} has no current-context: choose one with kubectl config use-context")
-    _, about = _named(files, "context", chosen)
-    home, cluster = _named(files, "cluster", about.get("cluster", ""))
-    place, user = _named(files, "user", about["user"]) if about.get("user") else (home, {})
-    who = f"{names}: user {about.get('user', '')!r}"
+    _, context = _find_entry(files, "context", chosen)
+    cluster_folder, cluster = _find_entry(files, "cluster", context.get("cluster", ""))
+    user_folder, user = (
+        _find_entry(files, "user", context["user"]) if context.get("user") else (cluster_folder, {})
+    )
+    where = f"{names}: user {context.get('user', '')!r}"
     proxy = str(cluster.get("proxy-url") or "")
     if proxy and not proxy.startswith(("http://", "https://")):
         raise ConfigError(
@@ -183,11 +185,11 @@ def from_kubeconfig(paths: Iterable[Path]) -> Access:
         )
     access = Access(
         str(cluster.get("server", "")).rstrip("/"),
-        authority=_part(cluster, "certificate-authority", home),
-        token=_token(user, place, who),
-        certificate=_part(user, "client-certificate", place),
-        key=_part(user, "client-key", place),
-        namespace=about.get("namespace") or "default",
+        authority=_data_or_path(cluster, "certificate-authority", cluster_folder),
+        token=_token(user, user_folder, where),
+        certificate=_data_or_path(user, "client-certificate", user_folder),
+        key=_data_or_path(user, "client-key", user_folder),
+        namespace=context.get("namespace") or "default",
         verifies=cluster.get("insecure-skip-tls-verify") not in (True, "true"),
         server_name=str(cluster.get("tls-server-name") or "") or None,
         proxy=proxy or None,
@@ -197,13 +199,13 @@ def from_kubeconfig(paths: Iterable[Path]) -> Access:
         return Access(f"http://{access.server}", namespace=access.namespace, proxy=access.proxy)
     if user.get("exec") and not (access.token or access.certificate):  # static credentials win, as in kubectl
         try:
-            access.program = _program(user["exec"], place, cluster, access)
+            access.program = _exec_plugin(user["exec"], user_folder, cluster, access)
         except ConfigError as error:
-            raise ConfigError(f"{who}: {error}") from None
+            raise ConfigError(f"{where}: {error}") from None
     return access
 
 
-def _token(user: Mapping[str, Any], folder: Path, who: str) -> Path | str | None:
+def _token(user: Mapping[str, Any], folder: Path, where: str) -> Path | str | None:
     """
     Returns a kubeconfig user's token, or the path of the token file.
 
@@ -214,7 +216,7 @@ def _token(user: Mapping[str, Any], folder: Path, who: str) -> Path | str | None
     if user.get("tokenFile") and ((file := folder / str(user["tokenFile"])).exists() or not token):
         return file
     if provider and not token and not (token := (provider.get("config") or {}).get("id-token")):
-        raise ConfigError(f"{who} has an auth-provider without an id-token. Run kubectl first, or use exec")
+        raise ConfigError(f"{where} has an auth-provider without an id-token. Run kubectl first, or use exec")
     return str(token) if token else None
 
 
@@ -223,29 +225,29 @@ def _more_headers(user: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     if user.get("username") and not user.get("token"):
         secret = f"{user['username']}:{user.get('password') or ''}"
         yield "Authorization", f"Basic {base64.b64encode(secret.encode()).decode()}"
-    acts_as = {"User": [user.get("as")], "Uid": [user.get("as-uid")], "Group": user.get("as-groups")}
+    impersonation = {"User": [user.get("as")], "Uid": [user.get("as-uid")], "Group": user.get("as-groups")}
     for key, values in (user.get("as-user-extra") or {}).items():
-        acts_as[f"Extra-{quote(key, safe='')}"] = values
-    for name, values in acts_as.items():
+        impersonation[f"Extra-{quote(key, safe='')}"] = values
+    for name, values in impersonation.items():
         yield from ((f"Impersonate-{name}", str(value)) for value in values or () if value)
 
 
-def _program(settings: object, folder: Path, cluster: Mapping[str, Any], access: Access) -> login.Login:
+def _exec_plugin(settings: object, folder: Path, cluster: Mapping[str, Any], access: Access) -> login.Login:
     """Creates the exec credential plugin from a kubeconfig user's `exec` settings."""
     if not isinstance(settings, dict):
         raise ConfigError("exec must have keys, such as command")
     if problem := misspelling(settings, login.KEYS):
         raise ConfigError(f"exec: {problem}")
     extensions = {entry.get("name"): entry.get("extension") for entry in cluster.get("extensions") or ()}
-    described = {
+    cluster_info = {
         "server": access.server,
         "tls-server-name": access.server_name,
         "insecure-skip-tls-verify": not access.verifies,
-        "certificate-authority-data": base64.b64encode(_text(access.authority or "").encode()).decode(),
+        "certificate-authority-data": base64.b64encode(_read_text(access.authority or "").encode()).decode(),
         "proxy-url": access.proxy,
         "config": extensions.get(_EXEC_EXTENSION),
     }
-    return login.Login(settings, folder, {key: value for key, value in described.items() if value})
+    return login.Login(settings, folder, {key: value for key, value in cluster_info.items() if value})
 
 
 def from_environment(environ: Mapping[str, str]) -> Access:
@@ -260,13 +262,13 @@ def from_environment(environ: Mapping[str, str]) -> Access:
     paths = [Path(path) for path in environ.get("KUBECONFIG", "").split(os.pathsep) if path]
     if paths:
         return from_kubeconfig([path for path in paths if path.exists()] or paths)
-    usual = Path(environ.get("HOME", "/"), ".kube", "config")
-    if not environ.get("KUBERNETES_SERVICE_HOST") and usual.exists():
-        return from_kubeconfig([usual])
+    default = Path(environ.get("HOME", "/"), ".kube", "config")
+    if not environ.get("KUBERNETES_SERVICE_HOST") and default.exists():
+        return from_kubeconfig([default])
     return from_pod(environ)
 
 
-def _text(part: Path | str) -> str:
+def _read_text(part: Path | str) -> str:
     if isinstance(part, str):
         return part
     try:
@@ -275,11 +277,11 @@ def _text(part: Path | str) -> str:
         raise ConfigError(f"{part} cannot be read: {error}") from None
 
 
-def _table(path: Path) -> dict[str, Any]:
+def _read_kubeconfig(path: Path) -> dict[str, Any]:
     from weaveipam.config import yaml  # noqa: PLC0415 - slow to import, and not needed in a pod
 
     try:
-        table = yaml.first_document(_text(path)) or {}
+        table = yaml.first_document(_read_text(path)) or {}
     except yaml.TextError as error:
         raise ConfigError(f"{path}: not valid YAML: line {error.line}: {error}") from None
     if not isinstance(table, dict):
@@ -287,7 +289,7 @@ def _table(path: Path) -> dict[str, Any]:
     return table
 
 
-def _named(
+def _find_entry(
     files: Iterable[tuple[Path, Mapping[str, Any]]], kind: str, name: str
 ) -> tuple[Path, dict[str, Any]]:
     """Finds a context, cluster or user by name. Returns its file's directory and its settings."""
@@ -302,7 +304,7 @@ def _named(
     raise ConfigError(f"{':'.join(str(path) for path, _ in files)} has no {kind} {name!r}")
 
 
-def _part(table: Mapping[str, Any], key: str, folder: Path) -> Path | str | None:
+def _data_or_path(table: Mapping[str, Any], key: str, folder: Path) -> Path | str | None:
     """Returns the decoded value of `KEY-data`, or else the path in `KEY`, or None if neither is set."""
     if data := table.get(f"{key}-data"):
         try:

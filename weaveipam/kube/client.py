@@ -102,7 +102,7 @@ class StrategicPatch(dict[str, Any]):
     """
 
 
-class _Applied(dict[str, Any]):
+class _ApplyPatch(dict[str, Any]):
     """A request body that is sent as a server-side apply."""
 
 
@@ -124,7 +124,7 @@ class _Connector(aiohttp.TCPConnector):
         connection = await super().connect(*arguments, **more)
         if connection.transport is not None and connection.transport not in self._transports:
             self._transports.add(connection.transport)
-            _keep_alive(connection.transport.get_extra_info("socket"))
+            _enable_keepalive(connection.transport.get_extra_info("socket"))
         return connection
 
     def abort(self) -> None:
@@ -132,13 +132,13 @@ class _Connector(aiohttp.TCPConnector):
             transport.abort()
 
 
-def _keep_alive(connected: socket.socket | None) -> None:
-    if connected is None:  # the connection is already closed
+def _enable_keepalive(sock: socket.socket | None) -> None:
+    if sock is None:  # the connection is already closed
         return
-    connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in KEEPALIVE.items():
         if hasattr(socket, name):  # CLI commands also run on systems other than Linux
-            connected.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 class Client:
@@ -169,7 +169,7 @@ class Client:
 
     async def get(self, kind: Kind, name: str, namespace: str | None = None) -> Object:
         """Returns one object. Raises `NotFoundError` if it does not exist."""
-        return await self._ask("GET", kind.path(namespace, name))
+        return await self._call("GET", kind.path(namespace, name))
 
     async def listing(
         self,
@@ -198,13 +198,13 @@ class Client:
         if since:
             # Send no limit, because the server would then look for exactly this version in etcd.
             with suppress(GoneError):
-                page = await self._ask("GET", kind.path(namespace), {**query, "resourceVersion": since})
+                page = await self._call("GET", kind.path(namespace), {**query, "resourceVersion": since})
                 return Listing([*map(keep, page.get("items") or ())], page["metadata"]["resourceVersion"])
         query["limit"] = str(PAGE)
         items: list[Object] = []
         while True:
             try:
-                page = await self._ask("GET", kind.path(namespace), query)
+                page = await self._call("GET", kind.path(namespace), query)
             except GoneError:
                 if "limit" not in query:
                     raise
@@ -225,7 +225,7 @@ class Client:
         """
         query = {"limit": str(size)}
         while True:
-            page = await self._ask("GET", kind.path(), query)
+            page = await self._call("GET", kind.path(), query)
             yield page.get("items") or []
             query["continue"] = page["metadata"].get("continue", "")
             if not query["continue"]:
@@ -233,7 +233,7 @@ class Client:
 
     async def create(self, kind: Kind, new: Object, namespace: str | None = None) -> Object:
         """Creates an object and returns it as stored. Raises `ExistsError` if the name is taken."""
-        return await self._ask("POST", kind.path(namespace), body=new)
+        return await self._call("POST", kind.path(namespace), body=new)
 
     async def ensure(self, kind: Kind, name: str, namespace: str, labels: Mapping[str, str]) -> Object:
         """
@@ -245,9 +245,9 @@ class Client:
         """
         with suppress(NotFoundError):
             return await self.get(kind, name, namespace)
-        about = {"name": name, "labels": dict(labels)}
-        empty = _Applied(apiVersion=kind.api_version, kind=kind.name, metadata=about)
-        return await self._ask("PATCH", kind.path(namespace, name), {"fieldManager": "weaveipam"}, empty)
+        metadata = {"name": name, "labels": dict(labels)}
+        empty = _ApplyPatch(apiVersion=kind.api_version, kind=kind.name, metadata=metadata)
+        return await self._call("PATCH", kind.path(namespace, name), {"fieldManager": "weaveipam"}, empty)
 
     async def update(self, kind: Kind, changed: Object) -> Object:
         """
@@ -255,8 +255,8 @@ class Client:
 
         Raises `ConflictError` if the stored `metadata.resourceVersion` differs from the one in `changed`.
         """
-        about = changed["metadata"]
-        return await self._ask("PUT", kind.path(about.get("namespace"), about["name"]), body=changed)
+        metadata = changed["metadata"]
+        return await self._call("PUT", kind.path(metadata.get("namespace"), metadata["name"]), body=changed)
 
     async def patch(
         self, kind: Kind, name: str, change: Object, namespace: str | None = None, *, part: str = ""
@@ -267,7 +267,7 @@ class Client:
         If `change` contains `metadata.resourceVersion`, a different stored version raises `ConflictError`.
         `part` selects a subresource such as `status`, which can only be patched separately.
         """
-        return await self._ask(
+        return await self._call(
             "PATCH", kind.path(namespace, name) + (f"/{part}" if part else ""), body=change
         )
 
@@ -282,9 +282,9 @@ class Client:
         """
         body = None
         if seen is not None:
-            about = seen["metadata"]
-            body = {"preconditions": {key: about[key] for key in ("uid", "resourceVersion")}}
-        response = await self._ask("DELETE", kind.path(namespace, name), body=body)
+            metadata = seen["metadata"]
+            body = {"preconditions": {key: metadata[key] for key in ("uid", "resourceVersion")}}
+        response = await self._call("DELETE", kind.path(namespace, name), body=body)
         return response if response["metadata"].get("finalizers") else None
 
     async def may(self, verb: str, kind: Kind, name: str = "") -> bool:
@@ -306,7 +306,7 @@ class Client:
         if body is not None:
             kind = "merge-patch+json" if method == "PATCH" else "json"
             kind = f"strategic-{kind}" if isinstance(body, StrategicPatch) else kind
-            kind = "apply-patch+yaml" if isinstance(body, _Applied) else kind
+            kind = "apply-patch+yaml" if isinstance(body, _ApplyPatch) else kind
             headers.append(("Content-Type", f"application/{kind}"))
         is_secure = self.access.server.startswith("https:")
         response = await self._session.request(
@@ -325,7 +325,7 @@ class Client:
             self.access.program.forget()
         return response
 
-    async def _ask(
+    async def _call(
         self, method: str, path: str, query: Mapping[str, str] | None = None, body: object = None
     ) -> Object:
         """Sends a request and returns the decoded response. Honours `Retry-After` until the timeout."""
@@ -337,8 +337,8 @@ class Client:
                 while True:
                     async with await self.request(method, path, query, body) as response:
                         if response.ok:
-                            answer: Object = await response.json()
-                            return answer
+                            document: Object = await response.json()
+                            return document
                         error = await refused(asked, response)
                         wait_s = response.headers.get("Retry-After", "")
                     if not wait_s.isdecimal() or isinstance(error, GoneError):

@@ -82,16 +82,16 @@ class Discovery:
     def __init__(self, client: Client, namespace: str | None = None) -> None:
         self._client = client
         self._namespace = namespace or client.access.namespace
-        self._object: Object = {}
+        self._config_map: Object = {}
         """The ConfigMap as it was last read or written."""
 
     async def read_entry(self) -> Entry | None:
         """Returns the contents of the cluster's ConfigMap, or None if it does not exist."""
         try:
-            self._object = await self._client.get(CONFIG_MAPS, OBJECT, self._namespace)
+            self._config_map = await self._client.get(CONFIG_MAPS, OBJECT, self._namespace)
         except NotFoundError:
             return None
-        return entry_of(self._object)
+        return entry_of(self._config_map)
 
     async def write_entry(self, entry: Entry) -> Entry | None:
         """
@@ -101,14 +101,14 @@ class Discovery:
         version that was last read or written.
         """
         values = {"founder": entry.founder, "cluster": entry.cluster, "ended": entry.ended}
-        data = {**(self._object.get("data") or {}), **values}
-        changed = {**self._object, "data": {key: value for key, value in data.items() if value}}
+        data = {**(self._config_map.get("data") or {}), **values}
+        changed = {**self._config_map, "data": {key: value for key, value in data.items() if value}}
         assert entry.version == changed["metadata"]["resourceVersion"]
         try:
-            self._object = await self._client.update(CONFIG_MAPS, changed)
+            self._config_map = await self._client.update(CONFIG_MAPS, changed)
         except (ConflictError, NotFoundError):
             return None
-        return entry_of(self._object)
+        return entry_of(self._config_map)
 
     async def list_agents(self, here: Endpoint) -> tuple[Agent, ...]:
         """
@@ -116,14 +116,18 @@ class Discovery:
 
         `here` is this daemon's own endpoint. All daemons are assumed to use the same port.
         """
-        return agents_of(await self._slices(), here)
+        return agents_of(await self._list_slices(), here)
 
     async def list_nodes(self) -> set[str]:
         """Returns the names of the nodes whose daemon pod has an IP address."""
-        slices = await self._slices()
-        return {node_of(endpoint) for part in slices for endpoint in part.get("endpoints") or ()} - {""}
+        slices = await self._list_slices()
+        return {
+            node_of(endpoint)
+            for endpoint_slice in slices
+            for endpoint in endpoint_slice.get("endpoints") or ()
+        } - {""}
 
-    async def _slices(self) -> list[Object]:
+    async def _list_slices(self) -> list[Object]:
         labels = f"kubernetes.io/service-name={SERVICE}"
         try:
             return (await self._client.listing(SLICES[0], self._namespace, labels=labels)).items
@@ -133,21 +137,21 @@ class Discovery:
     async def count_agents(self) -> int | None:
         """Returns how many pods the DaemonSet wants, or None if that is not known yet or cannot be read."""
         try:
-            found = await self._client.get(DAEMON_SETS, DAEMON_SET, self._namespace)
+            daemon_set = await self._client.get(DAEMON_SETS, DAEMON_SET, self._namespace)
         except (ForbiddenError, NotFoundError):
             return None
-        status = found.get("status") or {}
-        if status.get("observedGeneration", 0) < found["metadata"].get("generation", 1):
+        status = daemon_set.get("status") or {}
+        if status.get("observedGeneration", 0) < daemon_set["metadata"].get("generation", 1):
             return None
         return int(status.get("desiredNumberScheduled", 0))
 
     async def count_ready_agents(self) -> int:
         """Returns how many of the DaemonSet's pods are ready, or 0 if there is no DaemonSet."""
         try:
-            found = await self._client.get(DAEMON_SETS, DAEMON_SET, self._namespace)
+            daemon_set = await self._client.get(DAEMON_SETS, DAEMON_SET, self._namespace)
         except NotFoundError:
             return 0
-        return int((found.get("status") or {}).get("numberReady", 0))
+        return int((daemon_set.get("status") or {}).get("numberReady", 0))
 
 
 def entry_of(found: Object) -> Entry:
@@ -168,13 +172,15 @@ def agents_of(slices: Iterable[Mapping[str, Any]], here: Endpoint) -> tuple[Agen
     A dual-stack node appears in two slices. Its address in the same family as `here` is preferred.
     """
     found: dict[str, str] = {}
-    for part in slices:
-        for endpoint in part.get("endpoints") or ():
+    for endpoint_slice in slices:
+        for endpoint in endpoint_slice.get("endpoints") or ():
             address = (endpoint.get("addresses") or [""])[0]
             name = node_of(endpoint) or address
             if address and (name not in found or (":" in address) == (":" in here.host)):
                 found[name] = address
-    return tuple(sorted(Agent(name, Endpoint(_plain(address), here.port)) for name, address in found.items()))
+    return tuple(
+        sorted(Agent(name, Endpoint(_canonical(address), here.port)) for name, address in found.items())
+    )
 
 
 def node_of(endpoint: Mapping[str, Any]) -> str:
@@ -183,7 +189,7 @@ def node_of(endpoint: Mapping[str, Any]) -> str:
     return str(endpoint.get("nodeName") or topology.get("kubernetes.io/hostname") or "")
 
 
-def _plain(address: str) -> str:
+def _canonical(address: str) -> str:
     """Returns an address in canonical form, so that equal addresses compare equal as strings."""
     try:
         return str(ipaddress.ip_address(address))

@@ -99,10 +99,10 @@ class Informer:
         """Keeps the cache up to date until the task is cancelled."""
         kind, keep, namespace, labels, fields, may_lag = self.source
         follow_kind = partial(follow, self._client, kind, namespace, labels=labels, fields=fields)
-        async for changes in follow_kind(keep=keep, failed=self._fail, may_lag=may_lag):
+        async for changes in follow_kind(keep=keep, failed=self._on_error, may_lag=may_lag):
             self.take(changes)
 
-    def _fail(self, error: ApiError | ConfigError) -> None:
+    def _on_error(self, error: ApiError | ConfigError) -> None:
         if isinstance(error, ForbiddenError):
             self.answered.set()
         self._failed(error)
@@ -172,10 +172,10 @@ class Informer:
 
     async def write_finalizer(self, item: Object, name: str, *, is_there: bool) -> Object:
         """Adds or removes a finalizer if necessary. The result and errors are as for `patch`."""
-        present: Sequence[str] = item["metadata"].get("finalizers") or ()
-        if (name in present) is is_there:
+        current: Sequence[str] = item["metadata"].get("finalizers") or ()
+        if (name in current) is is_there:
             return item
-        wanted = [*present, name] if is_there else [other for other in present if other != name]
+        wanted = [*current, name] if is_there else [other for other in current if other != name]
         return await self.patch(item, {"metadata": {"finalizers": wanted}})
 
     def wrote(self, item: Object) -> Object:

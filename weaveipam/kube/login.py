@@ -65,7 +65,7 @@ class Login:
         self._hint = str(settings.get("installHint") or "").strip()
         self._spec = {"cluster": cluster} if settings.get("provideClusterInfo") is True else {}
         self._credentials: Credentials | None = None
-        self._running = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def credentials(self) -> Credentials:
         """
@@ -76,9 +76,9 @@ class Login:
         Raises:
             ConfigError: the plugin failed.
         """
-        async with self._running:
+        async with self._lock:
             if self._credentials is None or self._credentials.expires_s <= time.time():
-                self._credentials = self._parsed(await self._run())
+                self._credentials = self._parse_output(await self._run())
             return self._credentials
 
     def forget(self) -> None:
@@ -115,7 +115,7 @@ class Login:
             )
         return output
 
-    def _parsed(self, output: bytes) -> Credentials:
+    def _parse_output(self, output: bytes) -> Credentials:
         """Parses the plugin's ExecCredential. Errors never quote the output, which may contain secrets."""
         problem = f"the login program {self._program} has printed no"
         try:

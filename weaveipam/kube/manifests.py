@@ -12,7 +12,7 @@ from weaveipam.config.yaml import TextError, documents
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.kube.client import Object
 
-_BLANKS = re.compile(r"\s*")
+_WHITESPACE = re.compile(r"\s*")
 
 
 def read_objects(content: bytes) -> list[Object]:
@@ -48,30 +48,30 @@ def _objects(document: Any, inherited: Object) -> Iterator[Object]:
     if not isinstance(kind, str):
         raise ValueError("an object has no kind; use the output of kubectl get -o yaml")  # noqa: TRY004 - invalid input
     if kind.endswith("List") and isinstance(found.get("items", []), list | None):
-        of_items = {"apiVersion": found.get("apiVersion"), "kind": kind.removesuffix("List")}
-        yield from _objects(found.get("items") or [], of_items if of_items["kind"] else {})
+        item_defaults = {"apiVersion": found.get("apiVersion"), "kind": kind.removesuffix("List")}
+        yield from _objects(found.get("items") or [], item_defaults if item_defaults["kind"] else {})
     else:
         yield found
 
 
 def _json_documents(text: str) -> Iterator[Any]:
-    decoder, at = json.JSONDecoder(object_pairs_hook=no_doubles), _after_blanks(text, 0)
-    while at < len(text):
+    decoder, offset = json.JSONDecoder(object_pairs_hook=no_doubles), _skip_whitespace(text, 0)
+    while offset < len(text):
         try:
-            document, end = decoder.raw_decode(text, at)
+            document, end = decoder.raw_decode(text, offset)
         except ValueError as error:
             raise ValueError(f"not valid JSON: {error}") from None
         yield document
-        at = _after_blanks(text, end)
+        offset = _skip_whitespace(text, end)
 
 
-def _after_blanks(text: str, at: int) -> int:
-    found = _BLANKS.match(text, at)
-    return found.end() if found else at
+def _skip_whitespace(text: str, offset: int) -> int:
+    found = _WHITESPACE.match(text, offset)
+    return found.end() if found else offset
 
 
 def _yaml_documents(text: str) -> Iterator[Any]:
-    separated, added = _separated(text)
+    separated, added = _insert_separators(text)
     try:
         yield from documents(separated)
     except TextError as error:
@@ -79,7 +79,7 @@ def _yaml_documents(text: str) -> Iterator[Any]:
         raise ValueError(f"not valid YAML: line {line}: {error}") from None
 
 
-def _separated(text: str) -> tuple[str, list[int]]:
+def _insert_separators(text: str) -> tuple[str, list[int]]:
     """
     Inserts `---` between concatenated kubectl outputs, each of which starts with `apiVersion`.
 
@@ -87,14 +87,14 @@ def _separated(text: str) -> tuple[str, list[int]]:
     """
     lines: list[str] = []
     added: list[int] = []
-    begun = False
+    in_document = False
     for line in text.split("\n"):
         if line.startswith("---"):
-            begun = False
+            in_document = False
         elif line.startswith("apiVersion:"):
-            if begun:
+            if in_document:
                 lines.append("---")
                 added.append(len(lines))
-            begun = True
+            in_document = True
         lines.append(line)
     return "\n".join(lines), added

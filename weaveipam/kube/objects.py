@@ -28,8 +28,8 @@ class Condition(NamedTuple):
 
 def only_identity(item: Object) -> Object:
     """Returns an object stripped down to its namespace, name, UID, resource version and timestamps."""
-    about = item["metadata"]
-    return {"metadata": {key: about[key] for key in _IDENTITY if key in about}}
+    metadata = item["metadata"]
+    return {"metadata": {key: metadata[key] for key in _IDENTITY if key in metadata}}
 
 
 def condition_of(item: Mapping[str, Any], name: str) -> Mapping[str, Any]:
@@ -52,22 +52,22 @@ def with_conditions(item: Object, *conditions: Condition) -> list[dict[str, Any]
 
     A condition's `lastTransitionTime` changes only if its status changes.
     """
-    wall = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    written = {
+    now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    by_type = {
         condition["type"]: condition for condition in (item.get("status") or {}).get("conditions") or ()
     }
     for condition in conditions:
         status = str(condition.is_true)
-        before = written.get(condition.type, {})
-        written[condition.type] = {
+        before = by_type.get(condition.type, {})
+        by_type[condition.type] = {
             "type": condition.type,
             "status": status,
             "reason": condition.reason,
             "message": condition.message[:MESSAGE_CHARACTERS_MAX],
             "observedGeneration": item["metadata"]["generation"],
-            "lastTransitionTime": before["lastTransitionTime"] if before.get("status") == status else wall,
+            "lastTransitionTime": before["lastTransitionTime"] if before.get("status") == status else now,
         }
-    return list(written.values())
+    return list(by_type.values())
 
 
 async def definition_of(client: Client, kind: Kind) -> Object | None:
@@ -94,7 +94,9 @@ async def installed_kinds(client: Client, wanted: Mapping[Kind, Sequence[str]]) 
         with suppress(ForbiddenError):
             definition = await definition_of(client, kind)
             served = (
-                {it["name"] for it in definition["spec"]["versions"] if it["served"]} if definition else ()
+                {entry["name"] for entry in definition["spec"]["versions"] if entry["served"]}
+                if definition
+                else ()
             )
             if usable := [version for version in versions if version in served]:
                 found[kind] = replace(kind, version=usable[0])
@@ -134,10 +136,10 @@ async def patch_unchanged(client: Client, kind: Kind, item: Object, change: Obje
     Raises:
         ConflictError: the object has been modified since `item` was read.
     """
-    about = item["metadata"]
-    versioned = {**change.get("metadata", {}), "resourceVersion": about["resourceVersion"]}
+    metadata = item["metadata"]
+    versioned = {**change.get("metadata", {}), "resourceVersion": metadata["resourceVersion"]}
     change = {**change, "metadata": versioned}
-    return await client.patch(kind, about["name"], change, about.get("namespace"), part=part)
+    return await client.patch(kind, metadata["name"], change, metadata.get("namespace"), part=part)
 
 
 def difference(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]:

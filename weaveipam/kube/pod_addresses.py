@@ -14,7 +14,7 @@ NETWORKS = "k8s.v1.cni.cncf.io/networks"
 NETWORK_STATUS = "k8s.v1.cni.cncf.io/network-status"
 """The annotation in which Multus reports the addresses of all of a pod's interfaces."""
 
-_ENDED = ("Succeeded", "Failed")
+_TERMINAL_PHASES = ("Succeeded", "Failed")
 """The phases in which a pod's status still shows addresses that the pod no longer has."""
 
 
@@ -31,13 +31,13 @@ class PodAddress(NamedTuple):
 
 def addresses_of(pod: Object) -> list[PodAddress]:
     """Returns the addresses that a pod uses. Terminated pods and `hostNetwork` pods have none."""
-    if pod["spec"].get("hostNetwork") or pod["status"].get("phase") in _ENDED:
+    if pod["spec"].get("hostNetwork") or pod["status"].get("phase") in _TERMINAL_PHASES:
         return []
-    about = pod["metadata"]
-    name = f"{about['namespace']}/{about['name']}"
+    metadata = pod["metadata"]
+    name = f"{metadata['namespace']}/{metadata['name']}"
     found = [PodAddress(name, *parse_address(entry["ip"])) for entry in pod["status"].get("podIPs") or ()]
     with suppress(ValueError, TypeError, AttributeError, RecursionError):  # the annotation is user input
-        for interface in json.loads((about.get("annotations") or {}).get(NETWORK_STATUS, "[]")):
+        for interface in json.loads((metadata.get("annotations") or {}).get(NETWORK_STATUS, "[]")):
             nad = str(interface.get("name", ""))
             found += (PodAddress(name, *parse_address(text), nad) for text in interface.get("ips") or ())
     return found

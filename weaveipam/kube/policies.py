@@ -30,12 +30,12 @@ class Enforcement(NamedTuple):
 async def read_enforcement(client: Client, namespace: str) -> Enforcement:
     """Reads the enforcement state from weaveipam's DaemonSet. Raises the same errors as `Client`."""
     try:
-        daemons = await client.get(DAEMON_SETS, DAEMON_SET, namespace)
+        daemon_set = await client.get(DAEMON_SETS, DAEMON_SET, namespace)
     except NotFoundError:
         return Enforcement()
-    enforcer = (daemons["metadata"].get("annotations") or {}).get(ENFORCED_BY)
-    migrating = is_migrating(daemons["spec"]["template"]["spec"])
-    return Enforcement(not enforcer, enforcer == ENFORCER, migrating, daemons["status"]["numberReady"])
+    enforcer = (daemon_set["metadata"].get("annotations") or {}).get(ENFORCED_BY)
+    migrating = is_migrating(daemon_set["spec"]["template"]["spec"])
+    return Enforcement(not enforcer, enforcer == ENFORCER, migrating, daemon_set["status"]["numberReady"])
 
 
 def advice(namespace: str, *, migrating: bool) -> str:

@@ -91,7 +91,7 @@ def text_of(addresses: Sequence[Announced]) -> str:
 
 def recorded(service: Object) -> list[Announced]:
     """Returns the entries in the `RECORD` condition, including addresses that the Service no longer has."""
-    return _entries(condition_of(service, RECORD).get("message", "[]"))
+    return _decode_entries(condition_of(service, RECORD).get("message", "[]"))
 
 
 def is_announced(service: Object) -> bool:
@@ -114,10 +114,11 @@ def announced_by(service: Object) -> list[Announced]:
     """
     entries = recorded(service)
     if condition_of(service, ASSIGNED) and not condition_of(service, RECORD):
-        entries += _entries((service["metadata"].get("annotations") or {}).get(ANNOTATION, "[]"))
+        entries += _decode_entries((service["metadata"].get("annotations") or {}).get(ANNOTATION, "[]"))
     ingress = ((service.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ()
     found = (
-        next((entry for entry in entries if entry.address == given.get("ip")), None) for given in ingress
+        next((entry for entry in entries if entry.address == assigned.get("ip")), None)
+        for assigned in ingress
     )
     return [entry for entry in found if entry is not None]
 
@@ -135,7 +136,7 @@ def announcers_from(entries: Any) -> tuple[Announcers, ...]:
     return tuple(Announcers(str(selector), tuple(map(str, names))) for selector, names, *_ in entries)
 
 
-def _entries(text: str) -> list[Announced]:
+def _decode_entries(text: str) -> list[Announced]:
     try:
         return [Announced(**entry) for entry in json.loads(text)]
     except (ValueError, TypeError, RecursionError):

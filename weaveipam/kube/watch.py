@@ -144,9 +144,9 @@ async def _changes(
 ) -> AsyncGenerator[tuple[str, Object], None]:
     """Yields the type and object of each event of one watch request. Raises `ApiError` if it fails."""
     asked = f"watching {client.access.server}{path}"
-    lasts_s = int(WATCH_S * random.uniform(0.5, 1))
-    query = {**query, "watch": "1", "allowWatchBookmarks": "true", "timeoutSeconds": str(lasts_s)}
-    timeout = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=lasts_s + 10)
+    duration_s = int(WATCH_S * random.uniform(0.5, 1))
+    query = {**query, "watch": "1", "allowWatchBookmarks": "true", "timeoutSeconds": str(duration_s)}
+    timeout = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=duration_s + 10)
     await client.access.log_in()
     try:
         async with asyncio.timeout(TIMEOUT_S):  # in Python 3.11, `wait_for` can lose a cancellation
@@ -155,8 +155,8 @@ async def _changes(
             if not response.ok:
                 raise await refused(asked, response)
             rest, silent_s = b"", None
-            while part := await _next_part(response, silent_s):
-                *lines, rest = (rest + part).split(b"\n")
+            while chunk := await _next_chunk(response, silent_s):
+                *lines, rest = (rest + chunk).split(b"\n")
                 for line in lines:
                     event = json.loads(line)
                     if event["type"] == "ERROR":
@@ -175,7 +175,7 @@ async def _changes(
         raise unreachable(asked, error) from None
 
 
-async def _next_part(response: aiohttp.ClientResponse, silent_s: float | None) -> bytes:
+async def _next_chunk(response: aiohttp.ClientResponse, silent_s: float | None) -> bytes:
     """Returns the next chunk of a response, or `b""` at its end or after `silent_s` seconds without data."""
     try:
         async with asyncio.timeout(silent_s) as limit:

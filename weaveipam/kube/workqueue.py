@@ -55,7 +55,7 @@ class RetryError(Exception):
     """Raised by `reconcile` to be retried with backoff, without logging an error."""
 
 
-class _Line(Generic[K]):
+class _KeyQueue(Generic[K]):
     """A FIFO queue of unique keys, in which urgent keys come before all others."""
 
     def __init__(self) -> None:
@@ -116,7 +116,7 @@ class WorkQueue(Generic[K]):
         self._longest_retry_s = longest_retry_s
         self._added = added
         self._is_urgent = is_urgent
-        self._ready: _Line[K] = _Line()
+        self._ready: _KeyQueue[K] = _KeyQueue()
         self._due: set[K] = set()
         """The keys whose next call has not started. Those that are not in `_busy` are also in `_ready`."""
         self._busy: dict[K, set[Topic]] = {}
@@ -217,12 +217,12 @@ class WorkQueue(Generic[K]):
 
     def _wait(self, key: K, topics: Collection[Topic], number: int) -> None:
         """Replaces the topics that a key waits for. The key keeps its position in the topics that remain."""
-        before, now = self._topics.pop(key, ()), dict.fromkeys(topics)
-        if now:
-            self._topics[key] = now
-        for topic in now:
+        before, current = self._topics.pop(key, ()), dict.fromkeys(topics)
+        if current:
+            self._topics[key] = current
+        for topic in current:
             _insert(self._waiting.setdefault(topic, OrderedDict()), key, number)
-        for topic in (topic for topic in before if topic not in now):
+        for topic in (topic for topic in before if topic not in current):
             del self._waiting[topic][key]
             if not self._waiting[topic]:
                 del self._waiting[topic]
@@ -250,10 +250,10 @@ def paced(
 
     async def call() -> Result:
         nonlocal paused_until
-        if (began := clock.now()) < paused_until:
-            return Result(paused_until - began)
+        if (started := clock.now()) < paused_until:
+            return Result(paused_until - started)
         result = await work()
-        paused_until = clock.now() + max(pause_s, min(pause_factor * (clock.now() - began), pause_max_s))
+        paused_until = clock.now() + max(pause_s, min(pause_factor * (clock.now() - started), pause_max_s))
         return result or Result(interval_s)
 
     return call

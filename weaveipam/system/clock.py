@@ -38,10 +38,10 @@ class Clock:
 
     async def sleep(self, delay_s: float) -> None:
         """Sleeps for `delay_s` seconds on this clock."""
-        is_over = asyncio.Event()
-        timer = self.call_later(delay_s, is_over.set)
+        elapsed = asyncio.Event()
+        timer = self.call_later(delay_s, elapsed.set)
         try:
-            await is_over.wait()
+            await elapsed.wait()
         finally:
             timer.cancel()
 

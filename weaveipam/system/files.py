@@ -34,16 +34,16 @@ def replace(path: Path, content: bytes, mode: int) -> None:
     Raises:
         OSError: the file is unchanged, or it has the new content but could lose it in a power failure.
     """
-    draft = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
+    temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
     try:
-        with open(draft, "xb", opener=_private) as file:
+        with open(temporary, "xb", opener=_open_private) as file:
             file.write(content)
             os.fchmod(file.fileno(), mode)
             file.flush()
             os.fsync(file.fileno())
-        draft.replace(path)
+        temporary.replace(path)
     finally:
-        draft.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
     sync(path.parent)
 
 
@@ -64,7 +64,7 @@ def is_blank(content: bytes) -> bool:
     return not content.strip(b" \t\r\n\0")
 
 
-def _private(path: str, flags: int) -> int:
+def _open_private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
 
 
@@ -80,9 +80,9 @@ def remove_stale_socket(path: Path) -> str:
     """
     if not path.is_socket():
         return "it is not a socket. Remove it" if os.path.lexists(path) else ""
-    with socket.socket(socket.AF_UNIX) as asking:
-        asking.setblocking(False)
-        error = asking.connect_ex(str(path))
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.setblocking(False)
+        error = probe.connect_ex(str(path))
     if error in {0, errno.EAGAIN}:
         return "another program listens there. Stop it"
     if error != errno.ECONNREFUSED:

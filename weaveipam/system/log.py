@@ -44,7 +44,7 @@ class PlainLog:
         """Writes a report, unless it is below the minimum level."""
         if report.level < self._level:
             return
-        line = self._json(report) if self._style == "json" else self._text(report)
+        line = self._format_json(report) if self._style == "json" else self._text(report)
         with self._lock, suppress(OSError, ValueError):  # ValueError: the stream is closed
             self._stream.write(line + "\n")
             self._stream.flush()
@@ -62,8 +62,8 @@ class PlainLog:
     def update_all(self, group: str, reports: Mapping[str, Report]) -> None:
         """Calls `update` for each subject in `reports`, and marks the group's other subjects as resolved."""
         topics = {f"{group}: {subject}": report for subject, report in reports.items()}
-        over = [topic for topic in self._standing.copy() if topic.startswith(f"{group}: ")]
-        for topic, report in {**dict.fromkeys(over), **topics}.items():
+        group_topics = [topic for topic in self._standing.copy() if topic.startswith(f"{group}: ")]
+        for topic, report in {**dict.fromkeys(group_topics), **topics}.items():
             self.update(topic, report)
 
     def standing(self) -> list[Report]:
@@ -74,15 +74,15 @@ class PlainLog:
         """
         return list(self._standing.copy().values())
 
-    def _json(self, report: Report) -> str:
-        line = {"ts": self._now(), "level": report.level.name.lower(), "event": report.event}
+    def _format_json(self, report: Report) -> str:
+        line = {"ts": self._timestamp(), "level": report.level.name.lower(), "event": report.event}
         return json.dumps({**line, **dict(report.fields)}, ensure_ascii=False)
 
     def _text(self, report: Report) -> str:
         fields = " ".join(f"{name}={value!r}" for name, value in report.fields)
-        return f"{self._now()} [{report.level.name.lower():<7}] {report.event:<24} {fields}".rstrip()
+        return f"{self._timestamp()} [{report.level.name.lower():<7}] {report.event:<24} {fields}".rstrip()
 
-    def _now(self) -> str:
+    def _timestamp(self) -> str:
         seconds = self._clock()
         whole = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds))
         return f"{whole}.{int(seconds % 1 * 1_000_000):06d}Z"

@@ -60,14 +60,17 @@ class Endpoint(NamedTuple):
             raise ValueError(f"{why}. Specify a PEM file with {_ca_file_setting(setting)}") from None
 
     def __repr__(self) -> str:
-        return (
-            f"socket={self.path!r}" if self.token is None else f"host={self.url if self.tls else self.path!r}"
-        )
+        if self.token is None:
+            return f"socket={self.path!r}"
+        host = self.url if self.tls else self.path
+        return f"host={host!r}"
 
     @property
     def url(self) -> str:
         """The base URL for requests."""
-        return f"{'https' if self.tls else 'http'}://{'localhost' if self.token is None else self.path}"
+        scheme = "https" if self.tls else "http"
+        host = "localhost" if self.token is None else self.path
+        return f"{scheme}://{host}"
 
     @property
     def headers(self) -> dict[str, str]:

@@ -161,7 +161,9 @@ class ListParser:
             skipped = (_BEFORE_ENTRY if self._name else _BEFORE_NAME).match(text, offset)
             offset = offset if skipped is None else skipped.end()
             if text[offset : offset + 1] == ("]" if self._name else "}"):
-                self.is_done, self._name, offset = not self._name, "", offset + 1
+                self.is_done = not self._name  # the whole object has ended, not just one list
+                self._name = ""
+                offset += 1
                 continue
             try:
                 value, offset = _DECODER.raw_decode(text, offset)

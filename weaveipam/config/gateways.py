@@ -88,7 +88,8 @@ def _assign_explicit(table: Table, gateways: Sequence[Address], drafts: Sequence
         if on_link[1:]:
             table.wrong("gateway", f"{format_address(*on_link[1])} is a second gateway for {draft}")
         if on_link or not gateways:
-            draft.gateway, draft.silent = on_link[0][1] if on_link else None, False
+            draft.gateway = on_link[0][1] if on_link else None
+            draft.silent = False
     for gateway in gateways:
         if gateway not in used:
             table.wrong("gateway", f"{format_address(*gateway)} is not on the link of any range of the pool")
@@ -99,7 +100,9 @@ def _gateway_of(link: _Link, members: Sequence[Draft], *, subnets: bool) -> tupl
     for member in members:
         if member.gateway is not None:
             return member.gateway, True
-    return link[2] + 1 if _has_default(members, subnets=subnets) else None, False
+    if _has_default(members, subnets=subnets):
+        return link[2] + 1, False
+    return None, False
 
 
 def _has_default(members: Iterable[Draft], *, subnets: bool) -> bool:
@@ -217,7 +220,11 @@ def gateway_entries(
     entries: list[dict[str, Any]] = []
     for part in ranges:
         omit_none, omit_default = omittable[_link_key(part)]
-        if omit_none if part.gateway is None else omit_default and part.gateway == _link_key(part)[2] + 1:
+        if part.gateway is None:
+            can_omit = omit_none
+        else:
+            can_omit = omit_default and part.gateway == _link_key(part)[2] + 1
+        if can_omit:
             entries.append({})
         else:
             entries.append(
@@ -249,6 +256,6 @@ def _can_omit_gateway(members: Sequence[PoolRange], *, subnets: bool) -> tuple[b
         if cidr_length(member.family, member.range) is not None
         and _is_subnet(member.family, member.range, member.prefix_length)
     ]
-    return not (gateways or cidrs), defaults and any(
-        written_of(cidr).set_aside is not False for cidr in cidrs
-    )
+    omit_none = not (gateways or cidrs)
+    omit_default = defaults and any(written_of(cidr).set_aside is not False for cidr in cidrs)
+    return omit_none, omit_default

@@ -68,7 +68,10 @@ class Draft:
             self.by_default and (bool(gateway) or not gateway_in_pool),
         )
         holes, kept = [*written.exclude, *(own_edges if self.aside else ())], [*written.reserve]
-        (kept if self.by_default else holes).extend(gateway)
+        if self.by_default:
+            kept.extend(gateway)
+        else:
+            holes.extend(gateway)
         excluded = union(holes)
         reserved = subtract(kept, excluded) if kept else ()
         link = (self.length, self.gateway)
@@ -76,11 +79,9 @@ class Draft:
 
     def _clip(self, ranges: Sequence[Range]) -> tuple[Range, ...]:
         """Returns the parts of `ranges` that lie within this range."""
-        return (
-            union(overlap for addresses in ranges if (overlap := self.range.meet(addresses)))
-            if ranges
-            else ()
-        )
+        if not ranges:
+            return ()
+        return union(overlap for addresses in ranges if (overlap := self.range.meet(addresses)))
 
 
 def written_of(part: PoolRange) -> Written:

@@ -105,7 +105,11 @@ class Table:
     def _value(self, key: str, expected: str, kind: type, items: type = object) -> Any:
         """Returns the value of a key if it is a `kind` that contains only `items`, and otherwise None."""
         value = self.get(key)
-        inside = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
+        inside: Collection[Any] = ()
+        if isinstance(value, dict):
+            inside = value.values()
+        elif isinstance(value, list):
+            inside = value
         if value is None or (isinstance(value, kind) and all(isinstance(item, items) for item in inside)):
             return value
         self.expected(key, expected)

@@ -150,8 +150,10 @@ def from_pod(environ: Mapping[str, str], account: Path = ACCOUNT) -> Access:
         raise ConfigError(
             "this is not a Kubernetes pod: $KUBERNETES_SERVICE_HOST, the API server's address, is not set"
         )
+    if ":" in host:  # an IPv6 address
+        host = f"[{host}]"
     return Access(
-        f"https://{f'[{host}]' if ':' in host else host}:{port}",
+        f"https://{host}:{port}",
         authority=account / "ca.crt",
         token=account / "token",
         namespace=_read_text(account / "namespace").strip(),

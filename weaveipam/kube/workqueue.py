@@ -71,7 +71,8 @@ class _KeyQueue(Generic[K]):
             self._count.release()
         elif is_urgent:
             del self._others[key]
-        (self._urgent if is_urgent else self._others)[key] = None
+        queue = self._urgent if is_urgent else self._others
+        queue[key] = None
 
     async def get(self) -> K:
         """Waits until a key is available, and then removes and returns it."""

@@ -67,7 +67,7 @@ class Watch:
         Restarts the watch after an error, and returns the seconds to wait before sending `next`.
 
         Raises the error if it ends the watch. A ConflictError means that the daemon no longer knows the
-        position, and never ends it.
+        position, which the watch always recovers from.
         """
         is_unavailable = isinstance(error, UnreachableError | NotReadyError | OverloadedError)
         if not isinstance(error, ConflictError) and (not is_unavailable or self._reported is None):

@@ -57,7 +57,7 @@ def set_gateways(
     existing = _ExistingGateways(current, subnets=subnets)
     for link, members in _group_by_link(drafts).items():
         gateway, is_named = _gateway_of(link, members, subnets=subnets)
-        first = link[2] + 1
+        first = link[2] + 1  # the link's first usable address
         if gateway is None and existing.keeps(members, first):
             gateway = first
         if gateway is None:
@@ -114,7 +114,7 @@ def _has_default(members: Iterable[Draft], *, subnets: bool) -> bool:
 
 
 def _is_subnet(family: Family, cidr: Range, length: int) -> bool:
-    """Returns whether a CIDR's link has room for a gateway. CIDRs of name addresses never get one."""
+    """Returns whether a CIDR's link has room for a gateway, and is not for sticky names (`NAMES`)."""
     return cidr.size > 1 and has_edges(family, length) and not (family is Family.V6 and NAMES.covers(cidr))
 
 
@@ -230,6 +230,7 @@ def gateway_entries(
             entries.append(
                 {"gateway": [] if part.gateway is None else format_address(part.family, part.gateway)}
             )
+    # If no range relies on the default gateway, disable it once for the pool instead of for each range.
     if {"gateway": []} in entries and not any(
         part.gateway is not None and not entry for part, entry in zip(ranges, entries, strict=True)
     ):

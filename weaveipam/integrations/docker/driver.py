@@ -1,4 +1,10 @@
-"""Answers the calls of libnetwork's remote IPAM protocol."""
+"""
+Implements libnetwork's remote IPAM protocol, by translating dockerd's calls into daemon requests.
+
+dockerd calls `RequestPool` for each subnet of a new Docker network, and `RequestAddress` for each gateway,
+auxiliary address (`--aux-address`) and container. Where possible, a restarted container gets its previous
+address, which the driver finds in the daemon's allocation history. `README.md` describes dockerd's behaviour.
+"""
 
 from __future__ import annotations
 
@@ -28,17 +34,29 @@ MAC_OPTION = "com.docker.network.endpoint.macaddress"
 NAME_OPTION = "com.docker.network.endpoint.name"
 TYPE_OPTION, GATEWAY_TYPE = "RequestAddressType", "com.docker.network.gateway"
 ADDRESS_SPACE = "weaveipam"
-"""Both the local and the global one. Then Docker 27 accepts a subnet to which its host has a route."""
+"""
+The name of both the local and the global address space.
+
+If the two are the same, Docker 27 accepts a subnet to which its host has a route.
+"""
 OFFERS_MAX = 16
-"""How often dockerd gets a subnet that it does not use. Before Docker 27, it would ask again for ever."""
+"""
+How many times in a row the driver offers a subnet that dockerd then does not use.
+
+Without this limit, releases before Docker 27 would repeat the request forever.
+"""
 DAEMON_S = 10.0
-"""How long a request waits for a daemon that is down."""
+"""Seconds that a request waits for a daemon that is down."""
 RELEASE_S = 2.0
-"""How long dockerd waits for a release. After that, the release goes on without it."""
+"""Seconds that a `ReleaseAddress` call waits. After that, the release continues in the background."""
 
 
 class Driver:
-    """The methods raise CallError, DaemonError, or ValueError for a text that is no address or subnet."""
+    """
+    The handlers for dockerd's calls.
+
+    They raise CallError, DaemonError, or ValueError if a call contains an invalid address or subnet.
+    """
 
     def __init__(
         self,
@@ -57,14 +75,14 @@ class Driver:
         self._reconciler = reconciler
         self._require_mac = require_mac
         self._new_subnets: set[str] = set()
-        """The pool ids of networks that dockerd may still be creating."""
+        """The pool IDs of Docker networks that dockerd may still be creating."""
         self._lost: set[str] = set()
-        """The keys of ended allocations whose addresses could not be allocated again."""
+        """The keys of released allocations whose addresses could not be allocated again."""
         self._offers: Counter[str] = Counter()
-        """By pool id: how often the driver has chosen the subnet since dockerd last used or released it."""
+        """For each pool ID, how often the subnet was offered since dockerd last used or released it."""
 
     def methods(self) -> dict[str, Method]:
-        """The methods by their names in the protocol."""
+        """Returns the handlers, keyed by their method names in the protocol."""
         return {
             "Plugin.Activate": self._activate,
             "IpamDriver.GetCapabilities": self._capabilities,
@@ -97,7 +115,8 @@ class Driver:
                     f"only if you name it. Add --subnet {subnet.cidr}"
                 )
         self._new_subnets.add(subnet.pool_id)
-        # Docker 29 does not ask for the gateway of a macvlan network. `--gateway` overrides this one.
+        # Docker 29 does not request a gateway for a macvlan network, so the response includes the pool's
+        # gateway. `--gateway` overrides it.
         gateway = pool_gateway(pool, subnet)
         data = {GATEWAY_TYPE: subnet.with_length(gateway)} if gateway else {}
         return {"PoolID": subnet.pool_id, "Pool": str(subnet.cidr), "Data": data}
@@ -120,7 +139,7 @@ class Driver:
             address = address or default_gateway(pool, subnet)
             await self._gateways.keep_out(pool, address)
             return {"Address": subnet.with_length(address), "Data": {}}
-        # A release that still waits could otherwise meet the new allocation of its address.
+        # Drain the release queue first, or a queued release could free a new allocation of the same address.
         await self._releases.wait(DAEMON_S)
         if address is not None:
             await self._claim(subnet, mac, name, address, static=True)
@@ -134,9 +153,10 @@ class Driver:
 
     async def _is_creating(self, subnet: Subnet) -> bool:
         """
-        Whether dockerd is creating the network, so that a request is for `--aux-address` and not for `--ip`.
+        Returns whether dockerd is still creating the Docker network that has this subnet.
 
-        If in doubt it is False, because only a container's allocation is exclusive.
+        If so, an anonymous request for a specific address is for `--aux-address` rather than `--ip`. When in
+        doubt, the result is False, because only a container's allocation is exclusive.
         """
         if self._require_mac:
             return True
@@ -156,13 +176,13 @@ class Driver:
         return True
 
     async def _claim_last(self, subnet: Subnet, mac: str, name: str) -> IPAddress | None:
-        """Allocates the address that a container had last on this host. None: it needs a new one."""
+        """Allocates the container's previous address on this host. Returns None if it needs a new one."""
         try:
             last = await self._newest(subnet, name or mac)
             if last is None or endpoint_of(last) is None:
                 return None
             return await self._claim_again(subnet, mac, name, last)
-        except NotReadyError:  # the address may be free when this daemon is ready
+        except NotReadyError:  # the address may turn out to be free once the daemon is ready
             raise
         except RefusedError:
             return None
@@ -191,12 +211,17 @@ class Driver:
                 raise
             except RefusedError:
                 self._lost.add(last.key)
-                return None  # its owner may be down, and each further attempt would wait for it
+                # Its owner may be down, in which case every further attempt would wait for it too.
+                return None
             self._lost.add(last.key)
         return None
 
     async def _claim_again(self, subnet: Subnet, mac: str, name: str, last: Allocation) -> IPAddress | None:
-        """Allocates the address of an ended allocation. None: it is reserved, or has had another user."""
+        """
+        Allocates the address of the released allocation `last` again, and returns the address.
+
+        Returns None if the address is reserved, or has been allocated to another key since.
+        """
         address, pool = last.addresses[0].address, await self._client.pool(subnet.pool)
         if any(address in part for part in pool.reserved) or last != await self._newest(subnet, address):
             return None
@@ -207,7 +232,7 @@ class Driver:
         return address
 
     async def _newest(self, subnet: Subnet, subject: str | IPAddress) -> Allocation | None:
-        """The last allocation of a container or an address in a subnet, by this daemon's history."""
+        """Returns the latest allocation of a container or address in the subnet, from the local history."""
         for entry in (await self._client.history(subject, local=True)).entries:
             if _is_in(entry.allocation, subnet):
                 return entry.allocation
@@ -225,7 +250,8 @@ class Driver:
             address = allocation.addresses[0].address
             if not self._gateways.has(subnet.network, address):
                 return address
-            # Its owner was away when the network was created, and has given it to this daemon since.
+            # This is a gateway or an auxiliary address. Its owner was unreachable when the Docker network was
+            # created, and has since transferred the address to this daemon.
             pool = await self._client.pool(subnet.pool)
             await self._client.release(allocation)
             await self._gateways.keep_out(pool, address)
@@ -258,7 +284,7 @@ class Driver:
         network, address = _subnet(call).network, ip_address(_field(call, "Address", str))
         self._gateways.forget(network, address)
         self._releases.add(network, address)
-        with suppress(CallError):  # dockerd would only write it to its log
+        with suppress(CallError):  # dockerd would only log the error
             await self._releases.wait(RELEASE_S)
         return {}
 
@@ -268,9 +294,9 @@ def _is_in(allocation: Allocation, subnet: Subnet) -> bool:
 
 
 def _field(call: Document, name: str, kind: type) -> Any:
-    """A field of a call. Go writes an empty map as null."""
+    """Returns a field of a call, or its type's empty value, because Go encodes an empty map as null."""
     if not call:
-        # dockerd repeats a call whose connection broke, but has used up the body by then.
+        # dockerd retries a call whose connection broke, but has already consumed the request body.
         raise CallError("the driver was restarted during this call. Repeat the command")
     value = call.get(name)
     if value is not None and not isinstance(value, kind):

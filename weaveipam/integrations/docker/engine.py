@@ -1,4 +1,4 @@
-"""Asks dockerd's API which networks and containers it has, and starts containers."""
+"""A minimal Docker Engine API client, which lists networks and containers, and starts containers."""
 
 from __future__ import annotations
 
@@ -19,7 +19,11 @@ from weaveipam.integrations.docker.errors import EngineError
 
 TIMEOUT_S = 10.0
 START_S = 300.0
-"""dockerd accepts connections at once, and answers when it has started its containers."""
+"""
+Timeout in seconds for requests that wait for containers to start.
+
+At startup, dockerd accepts connections immediately, but responds only after it has started its containers.
+"""
 _KEEP_S = 86_400.0
 _BUILT_IN = frozenset({"default", "null"})
 
@@ -32,7 +36,7 @@ class Endpoint(NamedTuple):
 
 
 class IpamConfig(NamedTuple):
-    """The options of one subnet, as `docker network create` got them."""
+    """The IPAM options of one subnet, as passed to `docker network create`."""
 
     subnet: str
     gateway: IPAddress | None
@@ -40,23 +44,24 @@ class IpamConfig(NamedTuple):
 
 
 class Network(NamedTuple):
-    """A network of Docker."""
+    """A Docker network."""
 
     name: str
     ipam_driver: str
     options: Mapping[str, str]
     configs: tuple[IpamConfig, ...]
     endpoints: Mapping[Endpoint, str]
-    """With the names of their containers."""
+    """The container name for each endpoint in the network."""
     is_template: bool
-    """Whether it was created with `--config-only`."""
+    """Whether the network was created with `--config-only`."""
 
 
 class Engine:
     """
-    One connection to dockerd. Create it in the event loop.
+    A single connection to dockerd. It must be created in a running event loop.
 
-    Only `connect` opens it, because systemd starts a stopped dockerd when a program connects to its socket.
+    Only `connect` opens the connection, because systemd starts a stopped dockerd as soon as a process
+    connects to its socket.
     """
 
     def __init__(self, socket: Path, pidfile: Path) -> None:
@@ -74,11 +79,11 @@ class Engine:
         await self._session.close()
 
     def note_restart(self) -> None:
-        """Makes the next `connect` open a connection: dockerd may have closed the present one."""
+        """Makes the next `connect` reconnect, because dockerd may have closed the current connection."""
         self._is_connected = False
 
     async def connect(self) -> None:
-        """Waits until dockerd answers, unless there is a connection. Raises EngineError."""
+        """Connects to dockerd if necessary, and waits until it responds. Raises EngineError."""
         if self._is_connected:
             return
         if not self._pidfile.exists():
@@ -91,11 +96,16 @@ class Engine:
         self._is_connected = True
 
     async def networks(self) -> list[Network]:
-        """The networks of all IPAM plugins. Raises EngineError, at once if there is no connection."""
+        """
+        Returns the Docker networks that use an IPAM plugin, whether this one or another.
+
+        Raises:
+            EngineError: the request failed, or there is no connection. The method does not wait for one.
+        """
         if not self._is_connected:
             raise EngineError("there is no connection to dockerd")
         try:
-            # Only the document of a single network has its containers.
+            # The list omits containers, so each network has to be inspected separately.
             found = [
                 await self._get(f"/networks/{listed['Id']}", may_be_gone=True)
                 for listed in await self._get("/networks")
@@ -106,7 +116,11 @@ class Engine:
             raise EngineError(f"cannot read dockerd's networks: {error!r}. Please {REPORT_BUG}") from None
 
     async def failed_restarts(self, networks: Sequence[str]) -> dict[str, str]:
-        """The last error of each stopped container with a restart policy, by name. Raises EngineError."""
+        """
+        Returns the last error of each stopped container with a restart policy, by container name.
+
+        Only containers in the given Docker networks are included. Raises EngineError.
+        """
         filters = quote(json.dumps({"status": ["exited"], "network": networks}))
         errors = {}
         try:
@@ -119,7 +133,7 @@ class Engine:
         return errors
 
     async def start(self, name: str) -> str:
-        """Starts a container. Returns dockerd's reason if it does not. Raises EngineError."""
+        """Starts a container, and returns dockerd's error message, or "" on success. Raises EngineError."""
         async with self._request("POST", f"/containers/{name}/start", START_S) as response:
             text = await response.text()
             return "" if response.ok else text.strip()

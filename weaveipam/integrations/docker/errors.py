@@ -1,20 +1,24 @@
-"""The errors of the driver."""
+"""The exceptions of the Docker IPAM driver."""
 
 from __future__ import annotations
 
 from weaveipam.errors import WeaveipamError
 
 NO_DAEMON = "weaveipam: no address without the daemon"
-"""Begins the refusals that end when the daemon is ready. dockerd stores them with the container."""
+"""
+The prefix of error messages for calls that failed only because the daemon was not ready.
+
+dockerd stores the message with the container, so the reconciler can find that container and start it later.
+"""
 
 
 class CallError(WeaveipamError):
-    """The driver refuses a call of dockerd. `docker` prints the message."""
+    """The driver rejects a call from dockerd. The `docker` command prints the message."""
 
 
 class NoDaemonError(CallError):
-    """The driver refuses a call, because queued address releases are still waiting for the daemon."""
+    """The driver rejects a call because queued address releases are still waiting for the daemon."""
 
 
 class EngineError(WeaveipamError):
-    """dockerd does not say which containers it has."""
+    """dockerd is unreachable, or its API returned an error or an unexpected response."""

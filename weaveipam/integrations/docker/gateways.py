@@ -1,4 +1,9 @@
-"""Keeps gateways and auxiliary addresses from being given out. All hosts share them."""
+"""
+Prevents the gateways and auxiliary addresses of Docker networks from being assigned to containers.
+
+All hosts with the same Docker network share these addresses. The first host allocates each one durably, and
+the other hosts accept that allocation.
+"""
 
 from __future__ import annotations
 
@@ -12,35 +17,39 @@ from weaveipam.integrations.docker.errors import CallError
 from weaveipam.system.log import PlainLog
 
 WAIT_S = 2.0
-"""How long another daemon has to give up such an address."""
+"""Seconds to wait for another daemon to transfer a specific address."""
 
 
 class Gateways:
-    """Allocates these addresses to keys that the driver never releases."""
+    """Protects gateways and auxiliary addresses by allocating them to keys that are never released."""
 
     def __init__(self, client: AsyncClient, log: PlainLog) -> None:
         self._client = client
         self._log = log
         self._named: set[tuple[str, IPAddress]] = set()
-        """Those of this host's networks, with the network of their pool. Some may not be allocated yet."""
+        """
+        The addresses that this host's Docker networks use, each with its pool's weaveipam network.
+
+        Some of them may not be allocated yet.
+        """
 
     def has(self, network: str, address: IPAddress) -> bool:
-        """Whether a Docker network of this host has named an address."""
+        """Returns whether a Docker network on this host has the address as a gateway or auxiliary address."""
         return (network, address) in self._named
 
     def forget(self, network: str, address: IPAddress) -> None:
-        """Notes that a Docker network no longer names an address. Its allocation stays, for other hosts."""
+        """Records that a Docker network no longer uses an address. It stays allocated for other hosts."""
         self._named.discard((network, address))
 
     async def keep_out(self, pool: Pool, address: IPAddress) -> None:
         """
-        Allocates an address, unless the pool or another allocation keeps it out already.
+        Allocates an address, unless the pool's settings or a durable allocation already protect it.
 
-        If its owner is away, this only writes a warning. Call it again later.
+        If the address's owner is unreachable, this only logs a warning, and the caller must retry later.
 
         Raises:
-            CallError: a container has the address.
-            UnreachableError: the daemon does not answer.
+            CallError: a container is using the address.
+            UnreachableError: the local daemon does not respond.
         """
         is_set_apart = any(address in part for part in (*pool.excluded, *pool.reserved))
         warning = None
@@ -58,7 +67,12 @@ class Gateways:
         self._named.add((pool.network, address))
 
     async def _require_durable(self, pool: Pool, address: IPAddress) -> None:
-        """Accepts the key of another host's driver, and one that an operator has made for a router."""
+        """
+        Raises CallError unless the existing allocation of an address is durable.
+
+        A durable allocation belongs to the driver on another host, or an operator has created it for a
+        router.
+        """
         found = await self._client.lookup(address, network=pool.network, partial=True, wait=WAIT_S)
         for holder in found.allocations:
             if not holder.durable:

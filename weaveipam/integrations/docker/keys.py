@@ -1,4 +1,4 @@
-"""The keys under which containers have their addresses."""
+"""The keys and labels of the allocations that the Docker driver creates for containers."""
 
 from __future__ import annotations
 
@@ -12,12 +12,16 @@ from weaveipam.integrations.docker.engine import Endpoint
 
 PREFIX = DOCKER_PREFIX
 UNKNOWN_MAC = "unknown"
-"""The label `mac` until dockerd lists the container."""
+"""The value of the `mac` label until dockerd lists the container with its MAC address."""
 _KEY = re.compile(rf"{PREFIX}[^/]+/[0-9a-f]{{8}}")
 
 
 def new_key(mac: str, *, static: bool = False) -> str:
-    """A key for one address. The MAC address is not enough, because users can give it to two containers."""
+    """
+    Returns a new, unique key for one address.
+
+    The key has a random suffix, because users can assign the same MAC address to two containers.
+    """
     suffix = secrets.token_hex(4)
     if mac != UNKNOWN_MAC:
         return f"{PREFIX}{mac}/{suffix}"
@@ -25,12 +29,12 @@ def new_key(mac: str, *, static: bool = False) -> str:
 
 
 def labels_of(mac: str, name: str) -> dict[str, str]:
-    """The labels of a container's allocation. The name is empty if dockerd has not sent it."""
+    """Returns the labels for a container's allocation. `name` is empty if dockerd has not sent it."""
     return {MAC_LABEL: mac, CONTAINER_LABEL: name} if name else {MAC_LABEL: mac}
 
 
 def endpoint_of(allocation: Allocation) -> Endpoint | None:
-    """The interface for which the driver has made an allocation. None: another client has made it."""
+    """Returns the container endpoint of an allocation, or None if the driver did not create it."""
     mac = allocation.labels.get(MAC_LABEL)
     if mac is None or allocation.durable or not _KEY.fullmatch(allocation.key):
         return None
@@ -38,5 +42,9 @@ def endpoint_of(allocation: Allocation) -> Endpoint | None:
 
 
 def matches(endpoints: Iterable[Endpoint]) -> set[Endpoint]:
-    """The values of `endpoint_of` that belong to these interfaces, with and without their MAC addresses."""
+    """
+    Returns every `endpoint_of` result that matches one of the endpoints.
+
+    Each endpoint appears twice, with its MAC address and with `UNKNOWN_MAC`.
+    """
     return {each for endpoint in endpoints for each in (endpoint, endpoint._replace(mac=UNKNOWN_MAC))}

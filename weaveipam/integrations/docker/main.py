@@ -1,4 +1,4 @@
-"""The process `weaveipam docker`: its socket, its parts, and its end."""
+"""Runs the `weaveipam docker` process: opens the plugin socket, and wires up the driver's components."""
 
 from __future__ import annotations
 
@@ -28,17 +28,17 @@ from weaveipam.system.files import remove_stale_socket
 from weaveipam.system.log import PlainLog
 
 GRACE_S = 10.0
-"""Seconds for calls under way when the process stops."""
+"""Seconds that calls in progress get to finish at shutdown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriverSettings:
-    """The options of the process."""
+    """The command-line options of `weaveipam docker`."""
 
     daemon: str
     """The socket of the daemon's HTTP API."""
     listen: Path
-    """dockerd takes the driver's name from this path."""
+    """The path of the plugin socket, from which dockerd derives the driver's name."""
     docker_socket: Path
     docker_pidfile: Path
     interval_s: float
@@ -46,17 +46,21 @@ class DriverSettings:
 
 
 class DriverClient(AsyncClient):
-    """Releases only at its own daemon. Containers wait for releases, so these must not wait for a host."""
+    """
+    A client that releases allocations only on the local daemon.
+
+    Starting containers wait for pending releases, so a release must never wait for another host.
+    """
 
     release = method_of(release_at)
 
 
 async def run(settings: DriverSettings, log: PlainLog, on_ready: Callable[[], None]) -> None:
     """
-    Serves until it is cancelled. Neither the daemon nor dockerd has to run yet.
+    Serves dockerd's calls until cancelled. Neither the daemon nor dockerd has to be running yet.
 
     Raises:
-        ConfigError: it cannot listen.
+        ConfigError: the plugin socket cannot be opened.
     """
     async with AsyncExitStack() as stack:
         listener = stack.enter_context(_listen(settings.listen))
@@ -83,7 +87,7 @@ async def run(settings: DriverSettings, log: PlainLog, on_ready: Callable[[], No
 
 
 def _listen(path: Path) -> socket.socket:
-    """A socket that only this user can connect to."""
+    """Returns a listening Unix socket to which only the current user can connect."""
     listener = socket.socket(socket.AF_UNIX)
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -103,10 +107,11 @@ async def _answer(method: Method, log: PlainLog, request: web.Request) -> web.Re
     try:
         call = json.loads(await request.read() or "{}")
         if not isinstance(call, dict):
-            raise CallError("the call is no JSON object")  # noqa: TRY301 - answered as all refusals are
+            raise CallError("the call is no JSON object")  # noqa: TRY301 - handled with the other errors
         return web.json_response(await method(call))
     except (CallError, DaemonError, ValueError) as error:
         log(Report.warning("docker-refused", call=request.path[1:], detail=str(error)))
         is_early = isinstance(error, NoDaemonError | NotReadyError | UnreachableError)
         prefix = NO_DAEMON if is_early else "weaveipam"
-        return web.json_response({"Error": f"{prefix}: {error}"})  # libnetwork reads it only with status 200
+        # Libnetwork reads the `Error` field only if the HTTP status is 200.
+        return web.json_response({"Error": f"{prefix}: {error}"})

@@ -1,4 +1,9 @@
-"""Makes the daemon's allocations equal to the containers that dockerd has."""
+"""
+Periodically reconciles the daemon's allocations with the containers that dockerd reports.
+
+Each pass, called a round, labels allocations with their containers, releases leaked allocations, allocates
+addresses that are in use without an allocation, and starts containers that failed while the daemon was down.
+"""
 
 from __future__ import annotations
 
@@ -20,17 +25,17 @@ from weaveipam.integrations.docker.subnets import choose, default_gateway, pool_
 from weaveipam.system.log import PlainLog
 
 LISTED_AFTER_S = 0.3
-"""How long dockerd gets to list a container after its request."""
+"""Seconds to allow, after an address request, for dockerd to list the new container."""
 
 
 class Reconciler:
     """
-    Works in rounds, and changes nothing unless both dockerd and the daemon have answered.
+    The reconciliation loop. A round changes nothing unless both dockerd and the daemon have responded.
 
     Args:
-        name: The driver's name in `--ipam-driver`.
-        interval_s: The pause between two rounds. An allocation is released when it has had no container for
-            so long. Until then dockerd may still create the container, or send the release.
+        name: The driver's name, as passed to `--ipam-driver`.
+        interval_s: Seconds between rounds. An allocation is released only after it has had no container for
+            this long, because until then dockerd may still create the container or send the release.
     """
 
     def __init__(
@@ -53,15 +58,15 @@ class Reconciler:
         self._interval_s = interval_s
         self._is_due = asyncio.Event()
         self._unused_since: dict[str, float] = {}
-        """By key: when a round first found no container for it."""
+        """For each allocation key, the monotonic time at which a round first found no container for it."""
 
     def note_restart(self) -> None:
-        """Begins a round with a new connection, because dockerd may have started again."""
+        """Triggers a round on a new connection, because dockerd may have restarted."""
         self._engine.note_restart()
         self._is_due.set()
 
     def note_container(self) -> None:
-        """Begins a round soon, which adds the name and MAC address to a new container's allocation."""
+        """Schedules a round, which labels a new container's allocation with its name and MAC address."""
         asyncio.get_running_loop().call_later(LISTED_AFTER_S, self._is_due.set)
 
     async def run(self) -> None:
@@ -79,7 +84,8 @@ class Reconciler:
 
     async def _round(self) -> None:
         await self._engine.connect()
-        # In this order and without releases between, a container that is listed has its allocation listed.
+        # List the containers first, and hold back releases until the allocations are listed too. Otherwise a
+        # listed container could appear to have no allocation.
         async with self._releases.lock:
             networks = await self._engine.networks()
             now = time.monotonic()
@@ -89,7 +95,7 @@ class Reconciler:
                 if (endpoint := endpoint_of(allocation)) is not None
             ]
             await self._label(networks, dict(allocated))
-        # Those of other drivers count too, in case dockerd knows this one by a second name.
+        # Endpoints of other drivers count too, in case dockerd also knows this driver by a second name.
         used = matches(endpoint for network in networks for endpoint in network.endpoints)
         await self._collect([allocation for endpoint, allocation in allocated if endpoint not in used], now)
         own = [network for network in networks if network.ipam_driver == self._name]
@@ -106,7 +112,11 @@ class Reconciler:
             await self._start_refused(own)
 
     async def _label(self, networks: Sequence[Network], known: Mapping[Endpoint, Allocation]) -> None:
-        """Stores the names and MAC addresses of containers. Hold the lock, or this could undo a release."""
+        """
+        Labels allocations with the names and MAC addresses of their containers.
+
+        The caller must hold the release lock, because repeating a claim could otherwise undo a release.
+        """
         for network in networks:
             for endpoint, name in network.endpoints.items():
                 found = known.get(endpoint) or known.get(endpoint._replace(mac=UNKNOWN_MAC))
@@ -114,7 +124,7 @@ class Reconciler:
                 if found is None or found.labels == labels or not name:
                     continue
                 pool = found.addresses[0].pool
-                # Separate networks can have the same address.
+                # Separate networks can contain the same address.
                 if pool not in pool_names(network.options):
                     continue
                 with suppress(RefusedError):  # the next round tries again
@@ -123,16 +133,23 @@ class Reconciler:
                     )
 
     async def _start_refused(self, networks: Sequence[Network]) -> None:
-        """Starts the containers that dockerd could not restart without the daemon. It tries only once."""
+        """
+        Starts the containers that dockerd could not restart while the daemon was down.
+
+        dockerd does not try to restart such a container a second time.
+        """
         errors = await self._engine.failed_restarts([network.name for network in networks])
         for name in (name for name, error in errors.items() if NO_DAEMON in error):
-            await self._releases.wait(self._interval_s)  # they need the connection that a start occupies
+            # Let queued releases finish first, because they need the dockerd connection that a start
+            # occupies.
+            await self._releases.wait(self._interval_s)
             if why := await self._engine.start(name):
                 self._log(Report.warning("docker-not-started", container=name, detail=why))
             else:
                 self._log(Report.info("docker-started", container=name))
 
     async def _collect(self, unused: Sequence[Allocation], now: float) -> None:
+        """Releases the allocations that have had no container for at least `interval_s`."""
         self._unused_since = {found.key: self._unused_since.get(found.key, now) for found in unused}
         for allocation in unused:
             is_due = now - self._unused_since[allocation.key] >= self._interval_s
@@ -143,7 +160,7 @@ class Reconciler:
     async def _protect(
         self, network: Network, pools: Sequence[Pool], known: Mapping[Endpoint, Allocation]
     ) -> list[str]:
-        """Allocates the addresses that a network uses and the daemon lacks. Returns what has failed."""
+        """Allocates the addresses that a Docker network uses without an allocation. Returns any errors."""
         problems = []
         for config in network.configs:
             try:
@@ -162,6 +179,7 @@ class Reconciler:
         return problems
 
     async def _adopt(self, endpoint: Endpoint, name: str, pool: Pool) -> None:
+        """Allocates an address that a container is already using."""
         key, labels = new_key(endpoint.mac), labels_of(endpoint.mac, name)
         await self._client.claim(
             key, endpoint.address, pool=pool.name, network=pool.network, labels=labels, wait=WAIT_S

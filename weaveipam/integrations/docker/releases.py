@@ -1,4 +1,4 @@
-"""Releases the addresses that dockerd gives back, also if the daemon is down at that time."""
+"""Queues address releases from dockerd, and retries them while the daemon is down."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from weaveipam.integrations.docker.keys import endpoint_of, matches
 from weaveipam.system.log import PlainLog
 
 PAUSE_S = 0.5
+"""Seconds before a failed release is retried."""
 
 
 @dataclass(slots=True)
@@ -24,15 +25,19 @@ class _Release:
     network: str
     address: IPAddress
     key: str | None = None
-    """Once it is known, each attempt uses it: after a lost answer, another key may have the address."""
+    """
+    The allocation's key, once it has been looked up.
+
+    Retries use this key, because after a lost response the address may already belong to another key.
+    """
 
 
 class Releases:
-    """A queue in memory. If the process ends, `Reconciler` finds the addresses that were in it."""
+    """An in-memory queue of releases. If the process exits, `Reconciler` later finds the leaked addresses."""
 
     def __init__(self, client: AsyncClient, engine: Engine, log: PlainLog) -> None:
         self.lock = asyncio.Lock()
-        """While you hold it, nothing is released."""
+        """A lock that blocks all releases while it is held."""
         self._client = client
         self._engine = engine
         self._log = log
@@ -49,7 +54,7 @@ class Releases:
         self._has_work.set()
 
     async def wait(self, timeout_s: float) -> None:
-        """Waits until the queue is empty. Raises NoDaemonError if the time is over first."""
+        """Waits until the queue is empty. Raises NoDaemonError if the timeout expires first."""
         try:
             await asyncio.wait_for(self._is_done.wait(), timeout_s)
         except TimeoutError:
@@ -58,7 +63,7 @@ class Releases:
             ) from None
 
     async def run(self) -> None:
-        """Works on the queue until it is cancelled."""
+        """Processes the queue until cancelled."""
         while await self._has_work.wait():
             try:
                 async with self.lock:
@@ -76,17 +81,23 @@ class Releases:
                 self._is_done.set()
 
     async def _release(self, release: _Release) -> None:
-        with suppress(NotFoundError):  # the address is in no pool, as a gateway can be
+        with suppress(NotFoundError):  # the address may be outside all pools, as a gateway can be
             release.key = release.key or await self._key_to_release(release)
             if release.key is not None:
                 await self._client.release(release.key, network=release.network)
 
     async def _key_to_release(self, release: _Release) -> str | None:
-        """The key with the address, if the driver has made it, and dockerd does not show its container."""
+        """
+        Returns the key that has the address, or None if the address must not be released.
+
+        Only an allocation that the driver created is released, and only if dockerd no longer lists its
+        container.
+        """
         found = await self._client.lookup(release.address, network=release.network, local=True)
         for allocation in found.allocations:
             if (endpoint := endpoint_of(allocation)) is not None:
-                # dockerd gives no answer while it starts or stops. Then its call is all that is known.
+                # dockerd's API does not respond during startup or shutdown, so its release call has to be
+                # trusted then.
                 with suppress(EngineError):
                     networks = await self._engine.networks()
                     if any(endpoint in matches(network.endpoints) for network in networks):

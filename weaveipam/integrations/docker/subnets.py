@@ -1,4 +1,4 @@
-"""Finds the pool and the subnet for the options of a Docker network."""
+"""Chooses the weaveipam pool and the subnet for a Docker network, from its IPAM options."""
 
 from __future__ import annotations
 
@@ -13,35 +13,39 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.integrations.docker.errors import CallError
 
 OPTION = "pool"
-"""The only key of `--ipam-opt`."""
+"""The only key that `--ipam-opt` supports."""
 _LINK_SIZE_MIN = 4
-"""A smaller subnet has no network or broadcast address."""
+"""The size of the smallest subnet that has a network address and a broadcast address."""
 
 
 class Subnet(NamedTuple):
-    """One subnet of a Docker network. dockerd stores its `pool_id`, and sends that with each later call."""
+    """One subnet of a Docker network. dockerd stores its `pool_id`, and sends it with every later call."""
 
     network: str
-    """The network of the pool, not Docker's."""
+    """The weaveipam network of the pool, as opposed to the Docker network."""
     pool: str
     cidr: IPNetwork
     ip_range: IPNetwork
-    """Where containers get addresses, unless they ask for a particular one."""
+    """The range from which containers get their addresses, unless they request a specific one."""
 
     @property
     def pool_id(self) -> str:
-        """All fields as one text. Later releases must still read it."""
+        """All fields, encoded as one string. Future releases must still be able to parse this format."""
         return ",".join(map(str, self))
 
     @classmethod
     def of(cls, pool_id: str) -> Self:
-        """Reads a `pool_id`. Raises ValueError for other texts."""
+        """Parses a `pool_id`. Raises ValueError if it is malformed."""
         network, pool, cidr, ip_range = pool_id.split(",")
         return cls(network, pool, ip_network(cidr), ip_network(ip_range))
 
     @property
     def usable(self) -> AddressRange:
-        """`ip_range` without the network and broadcast address. The pool may have another subnet."""
+        """
+        `ip_range` without the network and broadcast addresses of `cidr`.
+
+        The pool cannot be relied on to exclude them, because it may have a different subnet.
+        """
         first, last = int(self.cidr[0]), int(self.cidr[-1])
         if self.cidr.num_addresses >= _LINK_SIZE_MIN:
             first, last = first + 1, last - (self.cidr.version == 4)  # noqa: PLR2004 - IPv4
@@ -49,7 +53,7 @@ class Subnet(NamedTuple):
         return AddressRange(kind(max(first, int(self.ip_range[0]))), kind(min(last, int(self.ip_range[-1]))))
 
     def with_length(self, address: IPAddress) -> str:
-        """An address as dockerd expects it in answers."""
+        """Formats an address with the subnet's prefix length, as dockerd expects in responses."""
         return f"{address}/{self.cidr.prefixlen}"
 
 
@@ -57,17 +61,17 @@ def choose(
     pools: Sequence[Pool], options: Mapping[str, str], version: int, subnet: str = "", ip_range: str = ""
 ) -> tuple[Pool, Subnet]:
     """
-    The first named pool that has addresses for a network, and the network's subnet.
+    Returns the first pool in `--ipam-opt` that can serve a Docker network, and the network's subnet.
 
     Args:
         pools: All pools.
-        options: Those of `--ipam-opt`.
-        version: Of IP, if there is no `subnet`.
-        subnet: `--subnet`. Empty: the subnet of the pool.
-        ip_range: `--ip-range`. Empty: the whole subnet.
+        options: The values of `--ipam-opt`.
+        version: The IP version. It is used only if `subnet` is empty.
+        subnet: The value of `--subnet`, or empty to use the pool's subnet.
+        ip_range: The value of `--ip-range`, or empty to use the whole subnet.
 
     Raises:
-        CallError: the options do not fit the pools.
+        CallError: the options do not match the pools.
     """
     named = _named(pools, options)
     cidr = ip_network(subnet, strict=False) if subnet else _only_subnet(named, version)
@@ -85,17 +89,21 @@ def choose(
 
 
 def pool_gateway(pool: Pool, subnet: Subnet) -> IPAddress | None:
-    """The gateway that a pool has in a subnet."""
+    """Returns the pool's gateway in the subnet, or None if it has none there."""
     return next((gateway for gateway in pool.gateways if gateway in subnet.cidr), None)
 
 
 def default_gateway(pool: Pool, subnet: Subnet) -> IPAddress:
-    """The gateway of a network without `--gateway`. It is the same on all hosts, whatever their ranges."""
+    """
+    Returns the gateway for a Docker network that was created without `--gateway`.
+
+    The result does not depend on `--ip-range`, so it is the same on all hosts.
+    """
     return pool_gateway(pool, subnet) or subnet._replace(ip_range=subnet.cidr).usable.first
 
 
 def pool_names(options: Mapping[str, str]) -> list[str]:
-    """The pools in the values of `--ipam-opt`."""
+    """Returns the pool names that the `--ipam-opt` values list."""
     return [name.strip() for name in options.get(OPTION, "").split(",")]
 
 
@@ -113,7 +121,7 @@ def _named(pools: Sequence[Pool], options: Mapping[str, str]) -> list[Pool]:
 
 
 def _only_subnet(pools: Sequence[Pool], version: int) -> IPNetwork:
-    """The subnet of the first pool with addresses of this version."""
+    """Returns the subnet of the first pool that has addresses of this IP version."""
     for pool in pools:
         subnets = {
             ip_network((ip_address(format_address(part.family, part.range.start)), part.prefix_length), False)

@@ -1,4 +1,9 @@
-"""The controller's interface to another address manager. It has the calls of PureLB's external groups."""
+"""
+The interface through which the controller gets Service addresses from an external IPAM.
+
+The external IPAM is called an address manager here. The operations are those of PureLB's external service
+groups, and they are implemented for gRPC servers (`grpc.external`) and for NetBox (`netbox.reserved`).
+"""
 
 from __future__ import annotations
 
@@ -10,68 +15,72 @@ from ring.address import Family
 from weaveipam.errors import WeaveipamError
 
 SHARING_LABEL = "weaveipam.io/sharing-key"
-"""The label of an allocation that Services share. Its value is their sharing key."""
+"""The label on an allocation that several Services share. Its value is their sharing key."""
 
 
 class ManagerError(WeaveipamError):
-    """The manager has refused. The message says why, and what to do."""
+    """A call to the address manager failed. The message gives the reason and the remedy."""
 
 
 class FullError(ManagerError):
-    """The manager has no free address now."""
+    """The address manager currently has no free address."""
 
 
 class AbsentError(ManagerError):
-    """The manager did not answer, or failed. It may have carried out the request."""
+    """The address manager did not respond or had an internal error. It may have executed the request."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wanted:
-    """The addresses that a Service asks for."""
+    """A Service's request for addresses."""
 
     service: str
-    """`NAMESPACE/NAME`."""
+    """The Service, as `NAMESPACE/NAME`."""
     sharing_key: str = ""
     addresses: Sequence[str] = ()
-    """Exactly these. Empty: one of each family in `families`."""
+    """The specific addresses to allocate. If empty, the Service needs one of each family in `families`."""
     families: Sequence[Family] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Usage:
-    """How full the pool of a manager is."""
+    """The utilization of an address manager's pool."""
 
     used: Mapping[Family, int] = field(default_factory=dict)
     sizes: Mapping[Family, int] | None = None
-    """None: the manager does not know."""
+    """The pool's capacity per address family, or None if the address manager does not know it."""
     ranges: Sequence[str] = ()
-    """Texts for people."""
+    """Human-readable descriptions of the pool's address ranges."""
 
 
 class Manager(ABC):
     """
-    One pool of another address manager.
+    One pool of an external address manager.
 
-    Every call can be repeated, has a time limit, and raises a `ManagerError` if it fails.
+    Every call is idempotent, has a timeout, and raises `ManagerError` if it fails.
     """
 
     can_list: bool = False
-    """Whether `holders` works. Then the controller can repeat a release that was missed."""
+    """Whether `holders` is supported, which lets the controller catch up on missed releases."""
 
     @abstractmethod
     async def allocate(self, wanted: Wanted) -> Sequence[str]:
-        """All wanted addresses or none, without prefix lengths. A Service keeps those that it has."""
+        """
+        Allocates all requested addresses or none, and returns them without prefix lengths.
+
+        A Service keeps the addresses that it already has.
+        """
 
     @abstractmethod
     async def release(self, service: str, address: str | None = None) -> None:
-        """Releases one address of a Service. None: all of them."""
+        """Releases one address of a Service, or all of its addresses if `address` is None."""
 
     @abstractmethod
     async def usage(self) -> Usage:
-        """Counts the addresses."""
+        """Returns the pool's utilization."""
 
     async def holders(self) -> Mapping[str, Sequence[str]]:
-        """The addresses that this cluster has allocated, by Service. It is empty unless `can_list`."""
+        """Returns this cluster's allocated addresses by Service, or an empty mapping unless `can_list`."""
         return {}
 
     @abstractmethod

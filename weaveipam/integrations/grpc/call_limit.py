@@ -1,4 +1,4 @@
-"""Limits the gRPC calls and streams that are under way at once: the option `--max-calls`."""
+"""Limits the number of concurrent gRPC calls and streams, as set by `--max-calls`."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from weaveipam.client.errors import RefusedError
 from weaveipam.core.protocol.refusals import Reason
 
 CALLS_MAX = 600
-"""Calls at once, and as many streams. Nokia's server allows its clients the same."""
+"""The default limit for calls, and separately for streams. Nokia's k8s-ipam server has the same limit."""
 
 
 class CallLimit:
-    """Counts the calls under way. Streams are counted apart, so that watchers never block other clients."""
+    """Counts the calls in progress. Streams have their own count, so watchers never block other clients."""
 
     def __init__(self, calls_max: int) -> None:
         self._calls_max = calls_max
@@ -23,7 +23,7 @@ class CallLimit:
 
     @contextmanager
     def counted(self, kind: str) -> Iterator[None]:
-        """Counts one of the `calls` or `streams`, or raises `RefusedError` if there are too many."""
+        """Counts the `with` block as one of the `calls` or `streams`. Raises `RefusedError` at the limit."""
         if self._counts[kind] >= self._calls_max:
             detail = f"{self._calls_max} {kind} are under way. Try again later, or raise --max-calls."
             raise RefusedError(Reason.OVERLOADED, detail)
@@ -35,7 +35,7 @@ class CallLimit:
 
     @asynccontextmanager
     async def stream(self) -> AsyncIterator[None]:
-        """Counts a stream, and interrupts it with a `RefusedError` at `end_streams`."""
+        """Counts the `with` block as a stream, which `end_streams` interrupts with a `RefusedError`."""
         limit = asyncio.timeout(None)
         try:
             with self.counted("streams"):
@@ -50,6 +50,6 @@ class CallLimit:
             self._streams.discard(limit)
 
     def end_streams(self) -> None:
-        """Ends all streams, which would otherwise delay the end of the process."""
+        """Ends all streams, which would otherwise delay shutdown."""
         while self._streams:
             self._streams.pop().reschedule(0)

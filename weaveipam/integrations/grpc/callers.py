@@ -1,7 +1,8 @@
 """
-Admits the pods of some namespaces to the port without TLS, whose clients cannot send a token.
+Restricts the plaintext gRPC port to pods in certain namespaces, since its clients cannot send a token.
 
-The daemons know which pod has an address. A client of TCP cannot forge it, because it needs the answers.
+A caller is identified by its source address, because the daemons know which pod has each address. A TCP
+client cannot spoof its address, since it has to receive the responses.
 """
 
 from __future__ import annotations
@@ -17,22 +18,26 @@ from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc.status import UNAUTHORIZED
 
 WAIT_S = 2.0
-"""Seconds for which a lookup waits for daemons that are away."""
+"""Seconds that a lookup waits for unreachable daemons."""
 ADMITTED_S = 60.0
-"""Seconds for which the calls of a connection need no further lookup."""
+"""Seconds for which an admitted connection is not checked again."""
 
 
 class Callers:
-    """Looks up the pods that call."""
+    """Authorizes callers by looking up the pod that has their source address."""
 
     def __init__(self, daemon: InternalClient, namespaces: Collection[str]) -> None:
         self._daemon = daemon
         self._namespaces = namespaces
         self._admitted: dict[str, float] = {}
-        """Until when, by address and port. So a new pod with the same address is looked up again."""
+        """
+        The monotonic time at which each peer's admission expires.
+
+        The key includes the port, so a new pod that reuses the address is looked up again.
+        """
 
     async def admit(self, peer: str) -> None:
-        """Raises `RefusedError` unless a peer, as gRPC writes it, is a pod of one of the namespaces."""
+        """Raises `RefusedError` unless `peer`, a gRPC peer string, is a pod in an allowed namespace."""
         now = time.monotonic()
         if now < self._admitted.get(peer, now):
             return
@@ -50,7 +55,7 @@ class Callers:
         self._admitted[peer] = now + ADMITTED_S
 
     async def _users(self, address: str) -> list[dict[str, str]]:
-        """The labels of the allocations that have an address. Raises as `admit`."""
+        """Returns the labels of each allocation of an address. Raises `RefusedError` if that is unknown."""
         try:
             response = await self._daemon.lookup(address, partial=True, wait=WAIT_S)
         except DaemonError as error:
@@ -64,7 +69,11 @@ class Callers:
 
 
 def address_of(peer: str) -> str:
-    """The address in a text such as `ipv4:192.0.2.1:4000` or `ipv6:%5B2001:db8::1%5D:4000`."""
+    """
+    Extracts the IP address from a gRPC peer string.
+
+    Peer strings look like `ipv4:192.0.2.1:4000` or `ipv6:%5B2001:db8::1%5D:4000`.
+    """
     host = unquote(peer).partition(":")[2].rpartition(":")[0]
     address = ip_address(host.strip("[]").partition("%")[0])
     return str(address.ipv4_mapped or address if isinstance(address, IPv6Address) else address)

@@ -1,4 +1,4 @@
-"""Converts between messages and the JSON documents of HTTP, whose fields have the same names."""
+"""Converts between protobuf messages and the HTTP API's JSON documents, which share their field names."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from weaveipam.integrations.grpc.schemas import DESCRIPTORS, Message
 
 
 def document_of(message: Message) -> dict[str, Any]:
-    """The fields of a request that are set. Enums are numbers."""
+    """Returns the fields that are set in a request message, as a JSON document. Enums become numbers."""
     return {field.name: _plain(value) for field, value in message.ListFields()}
 
 
@@ -24,7 +24,11 @@ def _plain(value: Any) -> object:
 
 
 def fields_of(name: str, document: Document) -> dict[str, Any]:
-    """The values for the message with this full name. It leaves out nulls, and what the message lacks."""
+    """
+    Converts a JSON document to constructor arguments for the message type with the full name `name`.
+
+    Null values, and keys that the message type does not have, are omitted.
+    """
     fields: dict[str, Any] = {}
     for key, inner in _shape(name):
         value = document.get(key)
@@ -41,7 +45,11 @@ def fields_of(name: str, document: Document) -> dict[str, Any]:
 
 @functools.cache
 def _shape(name: str) -> tuple[tuple[str, str | None], ...]:
-    """The fields of a message, each with the name of its message. None for other values, also for maps."""
+    """
+    Returns the name and the full type name of each field in a message type.
+
+    The type name is None for scalars and maps.
+    """
     types = {field.name: field.message_type for field in DESCRIPTORS.FindMessageTypeByName(name).fields}
     return tuple(
         (key, None if inner is None or inner.GetOptions().map_entry else inner.full_name)

@@ -1,4 +1,8 @@
-"""Asks a gRPC server for the addresses of Services, as PureLB does for its external groups."""
+"""
+A client for PureLB's external IPAM protocol, which requests Service addresses from a gRPC server.
+
+The controller uses this client for external service groups. `purelb` implements the server side.
+"""
 
 from __future__ import annotations
 
@@ -22,18 +26,18 @@ from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.schemas import Message
 
 DEADLINE_S = 10.0
-"""Seconds for a call. PureLB gives its servers as many."""
+"""The deadline for each call, in seconds. PureLB uses the same value."""
 RECONNECT_S = 1.5
-"""Seconds that a call waits for a server that does not listen. The channel tries at least once meanwhile."""
+"""Seconds that a call waits for a server that is not listening. This covers at least one reconnect."""
 RETRY_S = 0.05
 DETAIL_CHARACTERS_MAX = 500
-"""A server's sentence ends up in events and conditions."""
+"""The most characters quoted from a server's message, which ends up in Kubernetes events and conditions."""
 
 _OPTIONS = (
-    # By default, the channel would wait up to two minutes before it notices that the server is back.
+    # By default, the channel would take up to two minutes to notice that the server is back.
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1000),
-    # The default is the path of the socket, which some servers refuse.
+    # The default authority is the socket path, which some servers reject.
     ("grpc.default_authority", "localhost"),
 )
 _FAILED = {
@@ -45,20 +49,24 @@ _FAILED = {
     grpc.StatusCode.UNAVAILABLE,
     grpc.StatusCode.UNKNOWN,
 }
-"""Codes after which the server may have carried out the request. All others are refusals."""
+"""The status codes after which the server may have executed the request. All others are rejections."""
 
 
 class ExternalManager(Manager):
-    """One pool of a server. Keep it as long as you need the pool: grpcio leaks memory with each channel."""
+    """
+    One pool of an external gRPC server.
+
+    Reuse the instance for as long as the pool is needed, because grpcio leaks memory with each channel.
+    """
 
     def __init__(self, socket: str, pool: str, deadline_s: float = DEADLINE_S) -> None:
         """
-        Connects at the first call, and again whenever the server has restarted.
+        Creates the client, which connects on the first call and reconnects after a server restart.
 
         Args:
-            socket: The path of the server's unix socket.
+            socket: The path of the server's Unix socket.
             pool: The name of the service group.
-            deadline_s: For each call.
+            deadline_s: The deadline for each call, in seconds.
         """
         self._socket = socket
         self._pool = pool
@@ -67,7 +75,7 @@ class ExternalManager(Manager):
         self._channel: grpc.aio.Channel | None = None
 
     async def allocate(self, wanted: Wanted) -> Sequence[str]:
-        """The wanted addresses, in the order of the request. Others in the server's answer are left out."""
+        """Returns the requested addresses in request order, ignoring any others in the server's response."""
         exact = _parse(wanted.addresses, "the Service asks for")
         families = {"want_ipv4": Family.V4 in wanted.families, "want_ipv6": Family.V6 in wanted.families}
         selector = {"explicit": {"ips": _texts(exact)}} if exact else {"families": families}
@@ -90,12 +98,12 @@ class ExternalManager(Manager):
         return _texts((family, first[family]) for family in wanted.families or first)
 
     async def release(self, service: str, address: str | None = None) -> None:
-        """Releases one address of a Service. None: all of them."""
+        """Releases one address of a Service, or all of its addresses if `address` is None."""
         target = {"all": True} if address is None else {"ip": address}
         await self._call("Release", service=service, **target)
 
     async def usage(self) -> Usage:
-        """Counts the addresses."""
+        """Returns the pool's utilization, as reported by the server."""
         stats = await self._call("Stats")
         return Usage(
             used={Family.V4: stats.in_use_v4, Family.V6: stats.in_use_v6},
@@ -121,6 +129,7 @@ class ExternalManager(Manager):
         )
 
     async def _call(self, name: str, **fields: object) -> Message:
+        """Calls an RPC method, and retries for `RECONNECT_S` while the server is unreachable."""
         if self._channel is None:
             self._channel = grpc.aio.insecure_channel(f"unix:{quote(self._socket)}", _OPTIONS)
         channel, method = self._channel, self._methods[name]
@@ -134,15 +143,15 @@ class ExternalManager(Manager):
             except grpc.aio.AioRpcError as error:
                 if error.code() != grpc.StatusCode.UNAVAILABLE:
                     raise self._error(error) from None
-                # A broken connection ends the call first, and changes the state of the channel later.
+                # When a connection breaks, the call fails before the channel's state changes.
                 await asyncio.sleep(RETRY_S)
                 if was_ready and channel.get_state() == grpc.ChannelConnectivity.READY:
-                    raise self._error(error) from None  # the server itself has said so
+                    raise self._error(error) from None  # the server itself returned UNAVAILABLE
                 if time.monotonic() - began > RECONNECT_S:
                     advice = "Start it, or correct the socket in the service group"
                     raise AbsentError(f"no address manager answers at {self._socket}. {advice}") from None
                 continue
-            if response is None:  # grpcio's result for bytes that it cannot decode
+            if response is None:  # grpcio returns None for a response that it cannot decode
                 raise AbsentError(f"{self._server} has sent an invalid answer to {name}. See its log")
             return response
 
@@ -159,7 +168,7 @@ class ExternalManager(Manager):
 
 
 def _parse(texts: Iterable[str], source: str) -> list[tuple[Family, int]]:
-    """Reads addresses. `source` begins the sentence about one that is invalid."""
+    """Parses addresses. `source` is the start of the error message for an invalid address."""
     addresses = []
     for text in texts:
         try:

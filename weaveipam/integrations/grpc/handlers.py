@@ -1,4 +1,9 @@
-"""Connects the functions of a service to gRPC: messages, deadlines, status codes and the log."""
+"""
+Adapts the functions that implement a service to grpcio's handler interface.
+
+This module does the work that all services share: authentication, the concurrency limit, encoding and
+decoding messages, mapping exceptions to status codes, and logging.
+"""
 
 from __future__ import annotations
 
@@ -20,46 +25,59 @@ from weaveipam.integrations.grpc.status import TYPES, code_of
 from weaveipam.integrations.nephio.errors import PlanError
 
 DETAIL_BYTES_MAX = 2000
-"""The sentence travels in a header, where a byte can take three. Clients drop headers of more than 8 KiB."""
+"""
+The maximum size of an error message.
+
+The message is sent in a header, where percent-encoding can triple its size, and clients drop headers that
+exceed 8 KiB.
+"""
 REQUEST_BYTES_MAX = 1 << 20
-"""The same limit as in the HTTP API."""
+"""The maximum size of a request, which is the same as in the HTTP API."""
 TYPE_TRAILER = "weaveipam-type"
-"""The trailer with the `type` of the problem document."""
+"""The trailer that carries the error's `type`, as in the HTTP API's problem documents."""
 
 Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
 Fields: TypeAlias = Mapping[str, object]
-"""The fields of a response."""
+"""The fields of a response message, by name."""
 Call: TypeAlias = Callable[[Message], Awaitable[Fields]]
-"""Answers a request, or raises `RefusedError` or `PlanError`. It is cancelled if the client has gone."""
+"""
+The implementation of a unary method, which returns a response or raises `RefusedError` or `PlanError`.
+
+It is cancelled if the client disconnects.
+"""
 Stream: TypeAlias = Callable[[Message], AsyncGenerator[Fields, None]]
-"""The same with many responses. If the client streams too, it is called for each request."""
+"""
+The implementation of a streaming method, which yields responses and otherwise behaves like a `Call`.
+
+If the client streams too, the function is called once for each request.
+"""
 Authenticate: TypeAlias = Callable[[str], None]
-"""Takes the header `authorization`, which may be empty. Raises `RefusedError` if the client may not call."""
+"""A check of the `authorization` header, which may be empty. It raises `RefusedError` to deny the call."""
 Admit: TypeAlias = Callable[[str], Awaitable[None]]
-"""The same for the address and port of the client, as gRPC writes them."""
+"""A check of the client's gRPC peer string (address and port). It raises `RefusedError` to deny the call."""
 
 _CONTEXT: ContextVar[Context] = ContextVar("context")
 
 
 def time_left_s() -> float | None:
-    """Seconds until the deadline of the present call. None: it has none."""
+    """Returns the seconds until the current call's deadline, or None if it has no deadline."""
     return _CONTEXT.get().time_remaining()
 
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """A service with a function for each method."""
+    """A service's schema, together with the function that implements each method."""
 
     service: ServiceSchema
     calls: Mapping[str, Call]
     streams: Mapping[str, Stream] = field(default_factory=dict)
     limited: bool = True
-    """Whether its calls count towards the limit. Streams always do."""
+    """Whether the service's unary calls count towards the concurrency limit. Streams always count."""
 
 
 @dataclass(frozen=True, slots=True)
 class Handlers:
-    """Makes the handlers for one socket or port."""
+    """Builds the grpcio handlers for one socket or port."""
 
     limit: CallLimit
     report: Callable[[Report], None]
@@ -67,7 +85,7 @@ class Handlers:
     admit: Admit | None = None
 
     def of(self, served: Served) -> grpc.GenericRpcHandler:
-        """The handler of a service, for `grpc.aio.server`."""
+        """Returns the handler for a service, to be passed to `grpc.aio.server`."""
         methods = {
             name: self._stream(method, served.streams[name])
             if name in served.streams
@@ -92,7 +110,7 @@ class Handlers:
                 async for fields in responses:
                     try:
                         await context.write(_encode(method, fields))
-                    except grpc.aio.InternalError:  # the client has gone during the write
+                    except grpc.aio.InternalError:  # the client disconnected during the write
                         return
 
         async def handle_one(request: bytes, context: Context) -> None:
@@ -110,7 +128,7 @@ class Handlers:
 
     @asynccontextmanager
     async def _answering(self, method: Method, context: Context) -> AsyncIterator[None]:
-        """Authenticates the client, and ends the call with a status if the block raises."""
+        """Authenticates the client, and aborts the call with an error status if the `with` block raises."""
         _CONTEXT.set(context)
         try:
             if self.authenticate is not None:
@@ -125,7 +143,7 @@ class Handlers:
             detail = str(error) if isinstance(error, PlanError) else error.detail
             detail = detail.encode(errors="replace")[:DETAIL_BYTES_MAX].decode(errors="ignore")
             self.report(Report.warning("grpc-refused", method=method.path, code=code.name, detail=detail))
-        except Exception:  # noqa: BLE001 - one call fails, and the log says where
+        except Exception:  # noqa: BLE001 - fail only this call, and log the traceback
             reason, detail = "internal", "weaveipam has failed. See the log of `weaveipam grpc`."
             where = traceback.format_exc(limit=-2)
             self.report(Report.error("grpc-failed", method=method.path, detail=where))

@@ -1,4 +1,4 @@
-"""The two services that gRPC's tools expect of every server: health checks and reflection."""
+"""Implements the standard gRPC health checking and server reflection services, which gRPC tools expect."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from weaveipam.integrations.grpc.handlers import Fields, Served
 from weaveipam.integrations.grpc.schemas import DESCRIPTORS, Message
 
 FRESH_S = 0.5
-"""All health checks within this time share one answer of the daemon."""
+"""Seconds for which the daemon's readiness is cached, so that health checks share one request."""
 ANSWER_S = 5.0
-"""A daemon that takes longer counts as not ready."""
+"""Seconds after which a daemon that has not responded counts as not ready."""
 
 
 class DaemonHealth:
-    """Whether the daemon can allocate."""
+    """A cached check of whether the daemon is ready to allocate addresses."""
 
     def __init__(self, daemon: InternalClient) -> None:
         self._daemon = daemon
@@ -32,7 +32,7 @@ class DaemonHealth:
         self._status, self._asked_at = "NOT_SERVING", -math.inf
 
     async def status(self) -> str:
-        """`SERVING` or `NOT_SERVING`."""
+        """Returns `SERVING` if the daemon is ready, and otherwise `NOT_SERVING`."""
         async with self._asking:
             if time.monotonic() - self._asked_at >= FRESH_S:
                 try:
@@ -46,7 +46,7 @@ class DaemonHealth:
 
 
 def with_standard(services: Sequence[Served], readiness: DaemonHealth) -> list[Served]:
-    """These services, and health checks and reflection for them."""
+    """Returns the given services, followed by the health and reflection services that describe them."""
     names = [served.service.name for served in services]
     health = _health(names, readiness)
     reflection = _reflection([*names, health.service.name])
@@ -95,7 +95,7 @@ def _reflection(names: Sequence[str]) -> Served:
 
 
 def _reflected(request: Message, names: Sequence[str]) -> Fields:
-    """The answer to a request. Raises KeyError if it names something unknown."""
+    """Returns the response to a reflection request. Raises KeyError if the requested item is unknown."""
     match request.WhichOneof("message_request"):
         case "list_services":
             return {"list_services_response": {"service": [{"name": name} for name in names]}}
@@ -114,5 +114,5 @@ def _reflected(request: Message, names: Sequence[str]) -> Fields:
 def _file_of(symbol: str) -> str:
     try:
         return str(DESCRIPTORS.FindFileContainingSymbol(symbol).name)
-    except KeyError:  # the search above leaves out methods
+    except KeyError:  # FindFileContainingSymbol does not find methods
         return str(DESCRIPTORS.FindMethodByName(symbol).containing_service.file.name)

@@ -1,4 +1,8 @@
-"""The service `weaveipam.v1.IPAM`. It passes calls to the daemon's HTTP API, which checks them."""
+"""
+Implements weaveipam's own gRPC service, `weaveipam.v1.IPAM`.
+
+Each call is translated into a request to the daemon's HTTP API, which also validates it.
+"""
 
 from __future__ import annotations
 
@@ -18,20 +22,24 @@ from weaveipam.integrations.grpc.schemas import Message
 from weaveipam.integrations.grpc.watch import Selection, Watchers
 
 WAIT_S_MAX = 60.0
-"""The longest wait, because a waiting request occupies one of few connections to the daemon."""
+"""The longest wait in seconds, because a waiting request occupies one of the few daemon connections."""
 MARGIN_S = 0.5
-"""The daemon gives up this long before a deadline, so that the client gets its reason."""
+"""Seconds before the call's deadline at which the daemon gives up, so that the client gets the reason."""
 PAGE_CHARACTERS_MAX = 1 << 18
-"""The size of a page. Clients refuse messages of more than 4 MiB by default."""
+"""The approximate size of one `List` response. By default, clients reject messages larger than 4 MiB."""
 TEXT_BYTES_MAX = 2048
-"""Most bytes of a field in a URL. No valid value is longer, and the daemon cannot read very long URLs."""
+"""
+The maximum size of a field that becomes part of a URL.
+
+No valid value is longer, and the daemon cannot parse very long URLs.
+"""
 
 _DUAL = 10
 _COUNTS = ("size", "used", "cooling", "free", "set_apart", "unreachable")
 
 
 def served(daemon: InternalClient, watchers: Watchers) -> Served:
-    """The handlers of this service, to register with a gRPC server."""
+    """Returns the service's implementation, to be registered with a gRPC server."""
     calls = _Calls(daemon, watchers)
     unary = {
         "Allocate": calls.allocate,
@@ -75,7 +83,8 @@ class _Calls:
             yield _fields("ListResponse", page)
 
     async def watch(self, request: Message) -> AsyncGenerator[Fields, None]:
-        # Refuses a pool that does not exist, with the daemon's sentence. The label keeps the answer empty.
+        # Let the daemon reject an unknown pool with its own error message. The label matches nothing, which
+        # keeps the response empty.
         if request.pool:
             name = (await self._daemon.status())["name"]
             await self._daemon.listing(
@@ -101,7 +110,12 @@ class _Calls:
 
 
 def _query(request: Message, *, members: bool) -> dict[str, Any]:
-    """The fields of a request as arguments. If other members are asked, `wait_s` ends before the deadline."""
+    """
+    Converts a request's fields to keyword arguments for the daemon client.
+
+    If the request goes to other `members`, the result includes a `wait_s` that ends before the call's
+    deadline.
+    """
     query = {name: _short(name, value) for name, value in document_of(request).items() if name != "cluster"}
     wait_s, left_s = query.pop("wait", MEMBERS_WAIT_S), time_left_s()
     if members:
@@ -116,7 +130,7 @@ def _short(name: str, value: Any) -> Any:
 
 
 def _pages(response: Document) -> Iterator[Document]:
-    """At least one page. The last one has the members that did not answer."""
+    """Splits a listing into one or more pages. The last page lists the members that did not respond."""
     page: list[Document] = []
     size = 0
     for allocation in response["allocations"]:

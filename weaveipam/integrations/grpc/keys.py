@@ -1,4 +1,10 @@
-"""Durable allocations under keys of the whole cluster, which are found and released from any node."""
+"""
+Creates, finds and releases durable allocations that have cluster-wide keys.
+
+The PureLB service keeps all of its state in such allocations, because they can be found and released from any
+node. A lookup fails, rather than reporting that nothing exists, if a daemon that might have the allocation
+does not respond.
+"""
 
 from __future__ import annotations
 
@@ -21,22 +27,22 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import did_you_mean
 
 WAIT_S = 4.0
-"""Seconds for other members. PureLB waits 10 s, and should get the daemon's reason before that."""
+"""Seconds to wait for other members. PureLB's deadline is 10 s, and the error should reach it sooner."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyEntry:
-    """An allocation with one address."""
+    """An allocation of a single address."""
 
     key: str
     address: str
     labels: Mapping[str, str]
     node: str
-    """The daemon that has it."""
+    """The name of the daemon that stores the allocation."""
 
 
 class Keys:
-    """The allocations in the network of one pool. All methods raise `RefusedError`."""
+    """Access to the allocations in one pool's network. All methods can raise `RefusedError`."""
 
     def __init__(self, daemon: InternalClient, pool: Pool, pools: Sequence[Pool]) -> None:
         self.pool = pool["name"]
@@ -47,7 +53,11 @@ class Keys:
 
     @classmethod
     async def of(cls, daemon: InternalClient, pool: str) -> Keys:
-        """Reads the pools. Refused as `no-such-pool` only by a daemon that is ready, and so knows all."""
+        """
+        Returns an instance for the named pool.
+
+        `no-such-pool` is raised only if the daemon is ready, because until then it may not know all pools.
+        """
         status = await daemon.status()
         if not status["ready"]:
             raise RefusedError(Reason.NOT_READY, f"the daemon is not ready: {status['why_not_ready']}")
@@ -61,7 +71,12 @@ class Keys:
         return cls(daemon, pools[pool], status["pools"])
 
     async def provide(self, name: str, addresses: str, **settings: object) -> str:
-        """Returns the name of the pool with this range. Creates it if needed, as `name` if that is free."""
+        """
+        Returns the name of the pool that overlaps the IPv6 range `addresses`, creating one if necessary.
+
+        A new pool's name is `name`, followed by the network unless that is the default, and by a number if
+        the name is taken.
+        """
         if (found := self._pool_with(addresses)) is not None:
             return found
         taken = {pool["name"] for pool in self._pools}
@@ -73,30 +88,38 @@ class Keys:
             created = (await self._daemon.document(creation))["pool"]
         except DaemonError as error:
             self._pools = await self._daemon.pool_documents()
-            if (found := self._pool_with(addresses)) is not None:  # another call was quicker
+            if (found := self._pool_with(addresses)) is not None:  # a concurrent call has created it
                 return found
             raise RefusedError(error.reason, f"cannot create the pool {name}: {error.detail}") from None
         self._pools.append(created)
         return name
 
     async def find(self, key: str) -> KeyEntry | None:
-        """The allocation of a key. Only the daemon that may have it must answer."""
+        """Returns the allocation of a key, if any. Only the daemon that may have the key must respond."""
         listed = await ask_owner(self._daemon, cluster_name(key), network=self._network, wait=WAIT_S)
         return _first(listed, key=key)
 
     async def holder(self, address: str) -> KeyEntry | None:
-        """The allocation that has an address."""
+        """Returns the allocation of an address, or None if the address is not allocated."""
         return _first(await self._daemon.listing(within=address, network=self._network, wait=WAIT_S))
 
     async def another(self, label: str, value: str, *, than: str) -> KeyEntry | None:
-        """An allocation with a label, except that of a key. If there is none, owners of names must answer."""
+        """
+        Returns an allocation that has the given label and whose key is not `than`.
+
+        None is returned only if every daemon that may have a cluster-wide key has responded.
+        """
         listed = await list_named(self._daemon, label=f"{label}={value}", network=self._network, wait=WAIT_S)
         return _first(listed, other_than=than)
 
     async def allocate(
         self, key: str, labels: Mapping[str, str], pool: str, wanted: str | Family | None = None
     ) -> str:
-        """Returns the address of a key, which can be new: exactly the wanted one, or any of a family."""
+        """
+        Returns the address of a key, and allocates one if the key has none.
+
+        `wanted` is a specific address, an address family, or None for any address.
+        """
         common: dict[str, Any] = {"pool": pool, "network": self._network, "labels": labels, "wait": WAIT_S}
         if isinstance(wanted, str):
             given = await self._daemon.claim(key, wanted, durable=True, cluster_key=True, **common)
@@ -105,7 +128,7 @@ class Keys:
         return str(given.addresses[0].address)
 
     async def release(self, entry: KeyEntry) -> None:
-        """Releases an allocation at its daemon."""
+        """Releases an allocation on the daemon that stores it."""
         try:
             await self._daemon.release(entry.key, network=self._network, node=entry.node, wait=WAIT_S)
         except IncompleteError as error:
@@ -122,6 +145,7 @@ class Keys:
 
 
 def _first(listed: Listed, *, key: str | None = None, other_than: str = "") -> KeyEntry | None:
+    """Returns the first matching allocation. Raises `RefusedError` if an incomplete list has none."""
     for found in listed.allocations:
         if key in {None, found.key} and found.key != other_than:
             return KeyEntry(found.key, str(found.addresses[0].address), found.labels, found.node or "")

@@ -1,4 +1,9 @@
-"""Tells the clients of Nokia's service which of their claims they must make again."""
+"""
+Detects lost k8s-ipam claims, and notifies the clients that watch them, so that they claim again.
+
+A claim is lost if its allocation no longer exists, or if a prefix that contains it has changed. Only claims
+that this process has served are tracked. The notifications are the responses of the `WatchClaim` method.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +26,9 @@ from weaveipam.integrations.nephio.planner import Planner
 from weaveipam.integrations.nephio.values import Holding, InstanceName, Owner
 
 LOOK_S = 1.0
-"""Seconds between two checks whether a prefix has changed."""
+"""Seconds between checks for changed prefixes."""
 SWEEP_S = 30.0
-"""Seconds between two checks of all claims. They find expired claims, and addresses released by hand."""
+"""Seconds between full checks of all claims, which find expired claims and manually released addresses."""
 
 
 class _Answered(NamedTuple):
@@ -32,28 +37,29 @@ class _Answered(NamedTuple):
 
 
 class LostClaims:
-    """The claims that this process has answered, and the clients that watch them."""
+    """The claims that this process has served, and the clients that watch them."""
 
     def __init__(self, planner: Planner, *, expires: bool) -> None:
         self._planner = planner
         self._expires = expires
         self._answered: dict[tuple[InstanceName, Owner], _Answered] = {}
         self._watchers: dict[asyncio.Queue[Message], Message] = {}
-        """The headers that wait for each client, and the kind of owners that it watches."""
+        """Maps each client's queue of lost claims' headers to the owner kind (`GVK`) that it watches."""
         self._revision, self._swept_at = "", -math.inf
         self._unchecked: set[InstanceName] = set()
-        """Instances whose check is due, or was refused."""
+        """The network instances whose check is due or has failed."""
         self._expiry_refusal: PlanError | None = None
-        """The refusal of the last attempt to delete expired claims."""
+        """The error from the last attempt to delete expired claims, or None if it succeeded."""
 
     def note(self, holding: Holding, header: Message) -> None:
-        """Watches an answer from now on."""
-        copy = type(header).FromString(header.SerializeToString())  # the original keeps its whole request
+        """Starts tracking a served claim. `header` is sent to the watchers if the claim is lost."""
+        # Copy the header, because the original would keep its whole request in memory.
+        copy = type(header).FromString(header.SerializeToString())
         self._answered[holding.instance, holding.owner] = _Answered(holding, copy)
 
     @contextmanager
     def deleting(self, instance: InstanceName, owner: Owner) -> Iterator[None]:
-        """Stops watching a claim that its owner deletes in the block, unless that fails."""
+        """Stops tracking a claim that the `with` block deletes. Tracking resumes if the block raises."""
         answered = self._answered.pop((instance, owner), None)
         try:
             yield
@@ -64,10 +70,12 @@ class LostClaims:
 
     async def watch(self, kind: Message) -> AsyncGenerator[Fields, None]:
         """
-        Yields a `WatchResponse` for each lost claim whose owner has this `GVK`. An empty one matches all.
+        Yields a `WatchResponse` for each lost claim whose owner has the `GVK` in `kind`.
+
+        An empty `GVK` matches all owners.
 
         Raises:
-            RefusedError: the client is too slow.
+            RefusedError: the client has fallen too far behind.
         """
         waiting: asyncio.Queue[Message] = asyncio.Queue(BEHIND_MAX)
         self._watchers[waiting] = kind
@@ -80,7 +88,7 @@ class LostClaims:
         raise RefusedError(Reason.OVERLOADED, detail)
 
     async def follow(self, report: Callable[[Report], None]) -> None:
-        """Finds lost claims until it is cancelled. It reports a failure once, and tries again."""
+        """Polls for lost claims until cancelled. A failed check is retried, and its error is logged once."""
         complaint = ""
         while True:
             await asyncio.sleep(LOOK_S)
@@ -89,7 +97,7 @@ class LostClaims:
                 await self._look()
             except (PlanError, DaemonError) as error:
                 complaint = str(error) if isinstance(error, PlanError) else error.detail
-            except Exception:  # noqa: BLE001 - the log says where, and the next check may succeed
+            except Exception:  # noqa: BLE001 - log the traceback; the next check may succeed
                 complaint = traceback.format_exc(limit=-2)
             if complaint not in {"", before}:
                 report(Report.warning("grpc-claims-unchecked", detail=complaint))
@@ -115,7 +123,7 @@ class LostClaims:
             try:
                 await self._tell_of_stale(instance)
                 self._unchecked.discard(instance)
-            except PlanError as error:  # a daemon that is away must not stop the other instances
+            except PlanError as error:  # an unreachable daemon must not block the other instances
                 refusal = refusal or error
         if refusal is not None:
             raise refusal.with_traceback(None)
@@ -125,7 +133,7 @@ class LostClaims:
         for holding in await self._planner.stale([answered.holding for answered in before.values()]):
             names = (holding.instance, holding.owner)
             if self._answered.get(names) is not before[names]:
-                continue  # claimed again or deleted meanwhile
+                continue  # the claim was repeated or deleted in the meantime
             header = self._answered.pop(names).header
             for waiting, kind in list(self._watchers.items()):
                 if kind.kind and kind != header.ownerGvk:

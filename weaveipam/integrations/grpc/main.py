@@ -1,4 +1,4 @@
-"""The process `weaveipam grpc`: its services, where it listens, and its end."""
+"""Runs the `weaveipam grpc` process: creates the services, opens the listeners, and shuts them down."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ from weaveipam.integrations.nephio.planner import Planner
 from weaveipam.system.signals import stop_event
 
 GRACE_S = 10.0
-"""Seconds for calls under way when the process stops."""
+"""Seconds that calls in progress get to finish at shutdown."""
 OPTIONS = (
-    # Otherwise a second server could take the same port, and get half of the connections.
+    # Otherwise a second server could bind the same port, and receive half of the connections.
     ("grpc.so_reuseport", 0),
-    # Above our own limit, whose refusal is clearer.
+    # Set above our own limit, which gives a clearer error message.
     ("grpc.max_receive_message_length", 2 * REQUEST_BYTES_MAX),
-    # Ends the streams of clients whose host is gone.
+    # Keepalive pings end the streams of clients whose host has disappeared.
     ("grpc.keepalive_time_ms", 60_000),
     ("grpc.http2.max_pings_without_data", 0),
-    # Lets clients do the same.
+    # Allow clients to send keepalive pings too.
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.min_ping_interval_without_data_ms", 5_000),
 )
@@ -44,7 +44,7 @@ OPTIONS = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerSettings:
-    """The options of the process."""
+    """The command-line options of `weaveipam grpc`."""
 
     daemon: DaemonEndpoint | str
     """The port or the socket of the daemon's HTTP API."""
@@ -53,16 +53,16 @@ class ServerSettings:
     """The group whose members may connect to `listen`."""
     tcp: TlsPort | None = None
     insecure_nephio: Endpoint | None = None
-    """A port without TLS and authentication, for Nokia's service only."""
+    """A port without TLS or authentication, which serves only the k8s-ipam service."""
     nephio_namespaces: Sequence[str] = ()
-    """Only pods of these namespaces may call at that port. Empty: anybody may."""
+    """The namespaces whose pods may use the `insecure_nephio` port. If empty, any client may use it."""
     expire_claims: bool = False
-    """Whether claims of Nokia's service end at their `expiryTime`."""
+    """Whether k8s-ipam claims are deleted at their `expiryTime`."""
     calls_max: int = CALLS_MAX
 
 
 class _Servers:
-    """One server for each socket or port, because each has its own services and authentication."""
+    """The running gRPC servers. Each socket or port needs its own, with its services and authentication."""
 
     def __init__(self, readiness: DaemonHealth, limit: CallLimit, report: Callable[[Report], None]) -> None:
         self._readiness = readiness
@@ -78,7 +78,8 @@ class _Servers:
         admit: Admit | None = None,
     ) -> None:
         handlers = Handlers(self._limit, self._report, authenticate)
-        guarded = replace(handlers, admit=admit)  # not the health checks, because kubelet is no pod
+        # Health checks and reflection skip the `admit` check, because the kubelet is not a pod.
+        guarded = replace(handlers, admit=admit)
         made = [
             (guarded if served in services else handlers).of(served)
             for served in with_standard(services, self._readiness)
@@ -96,14 +97,14 @@ class _Servers:
 @asynccontextmanager
 async def running(settings: ServerSettings, report: Callable[[Report], None]) -> AsyncIterator[None]:
     """
-    Serves during the `with` block. The daemon does not have to run yet.
+    Runs the gRPC servers for the duration of the `with` block. The daemon need not be running yet.
 
     Raises:
-        ConfigError: it cannot listen, or cannot use the files of its port.
+        ConfigError: a socket or port cannot be opened, or the TLS or token files are unusable.
     """
     async with AsyncExitStack() as stack:
         daemon = await stack.enter_async_context(aclosing(InternalClient(settings.daemon)))
-        # Connections of their own, so that health checks and watches never wait behind calls.
+        # Health checks and watches have their own connections, so they never queue behind other calls.
         aside = await stack.enter_async_context(aclosing(InternalClient(settings.daemon)))
         planner, expires = Planner(daemon), settings.expire_claims
         lost = LostClaims(planner, expires=expires)
@@ -137,12 +138,12 @@ async def running(settings: ServerSettings, report: Callable[[Report], None]) ->
 
 
 def _beside(stack: AsyncExitStack, work: Coroutine[None, None, None]) -> None:
-    """Runs the work until the stack ends."""
-    stack.callback(asyncio.create_task(work).cancel)  # noqa: TID251 - the stack keeps the task
+    """Runs a coroutine as a background task, which is cancelled when the stack is closed."""
+    stack.callback(asyncio.create_task(work).cancel)  # noqa: TID251 - the stack holds a reference
 
 
 async def run(settings: ServerSettings, report: Callable[[Report], None]) -> None:
-    """Serves until SIGTERM or SIGINT. Raises as `running` does."""
+    """Serves until SIGTERM or SIGINT. Raises the same errors as `running`."""
     stopping = stop_event()
     async with running(settings, report):
         await stopping.wait()

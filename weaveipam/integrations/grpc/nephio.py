@@ -1,8 +1,10 @@
 """
-The service `resource.Resource` of Nokia's k8s-ipam, on the planner.
+Implements `resource.Resource`, the gRPC service of Nokia's k8s-ipam, on top of the Nephio planner.
 
-Source: nokia/k8s-ipam, pkg/proxy. As there, the object in `spec` names a claim and its owner. The header
-only chooses the kind of resource, and the watchers that get the claim's events.
+As in k8s-ipam, the Kubernetes object in a request's `spec` identifies the claim and its owner. The request's
+header only selects the kind of resource, and the watchers that receive the claim's events.
+
+Source: nokia/k8s-ipam, pkg/proxy.
 """
 
 from __future__ import annotations
@@ -31,12 +33,13 @@ NEVER = "never"
 
 def served(planner: Planner, lost: LostClaims, *, expires: bool) -> Served:
     """
-    The handlers of this service, to register with a gRPC server.
+    Returns the service's implementation, to be registered with a gRPC server.
 
     Args:
-        planner: Carries out the claims.
-        lost: Gets all answered claims, and notifies the watchers.
-        expires: Whether claims end at their `expiryTime`. Nokia's client sends one, but never refreshes.
+        planner: Executes the claims.
+        lost: Tracks every served claim, and notifies the watchers if it is lost.
+        expires: Whether claims are deleted at their `expiryTime`. Nokia's client sends an expiry time, but
+            never refreshes its claims.
     """
     calls = _Calls(planner, lost, expires=expires)
     unary = {
@@ -56,7 +59,7 @@ class _Calls:
         self._expires = expires
 
     async def create_index(self, request: Message) -> Fields:
-        # Without its prefixes, as the client claims and deletes them one by one.
+        # Ignore the instance's prefixes, because the client claims and deletes them individually.
         await self._planner.create_instance(Instance(read_instance({**_object(request), "spec": {}}).name))
         return {}
 
@@ -75,7 +78,7 @@ class _Calls:
         document = _object(request)
         query = read_query(document)
         holding = await self._planner.query(query)
-        if holding.owner == query.owner:  # otherwise this header would replace that of the owner
+        if holding.owner == query.owner:  # otherwise this header would replace the real owner's header
             self._lost.note(holding, request.header)
         return _response(request, document, holding)
 
@@ -91,7 +94,7 @@ class _Calls:
 
 
 def _check_group(header: Message) -> None:
-    """Nokia's server has VLANs and more, under other groups."""
+    """Rejects requests for other API groups, under which Nokia's server offers VLANs and more."""
     named = f"{header.gvk.group}/{header.gvk.version}"
     if named != f"{GROUP}/{VERSION}":
         detail = f"header.gvk: this server has only {GROUP}/{VERSION}, not {named[:100]!r}."
@@ -107,13 +110,13 @@ def _object(request: Message) -> Document:
 
 
 def _ttl_s(expiry: str) -> int | None:
-    """Seconds until an `expiryTime`. None: never."""
+    """Returns the seconds until an `expiryTime`, or None if the claim never expires."""
     if expiry.strip().lower() in {"", NEVER}:
         return None
     now = datetime.now(UTC)
     try:
         left_s = (datetime.fromisoformat(expiry.strip().upper()) - now).total_seconds()
-    except (ValueError, TypeError):  # TypeError: it has no time zone
+    except (ValueError, TypeError):  # a TypeError means that the time zone is missing
         detail = f'expiryTime: expected "never" or a time such as {now:%FT%TZ}, not {expiry[:100]!r}.'
         raise RefusedError(Reason.INVALID, detail) from None
     if left_s <= 0:
@@ -123,7 +126,12 @@ def _ttl_s(expiry: str) -> int | None:
 
 
 def _response(request: Message, document: Document, holding: Holding) -> Fields:
-    """The client decodes `status` as a whole IPClaim, and sends `header` and `spec` again to refresh."""
+    """
+    Builds the response to a claim or a query.
+
+    The client decodes `status` as a complete IPClaim, and sends `header` and `spec` back to refresh the
+    claim.
+    """
     status = holding.status
     if request.expiryTime not in {"", NEVER}:
         status["expiryTime"] = request.expiryTime

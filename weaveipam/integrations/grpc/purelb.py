@@ -1,4 +1,9 @@
-"""The service `purelb.ipam.v1.IPAM`: answers PureLB from the pools of the cluster."""
+"""
+Implements `purelb.ipam.v1.IPAM`, the gRPC service through which PureLB gets Service addresses.
+
+The addresses come from the weaveipam pool that has the name of PureLB's service group. This module validates
+the requests, and `purelb_store` allocates and releases the addresses.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +26,7 @@ _SERVICE = re.compile(r"([^/\s]{1,63})/([^/\s]{1,253})")
 
 
 def served(daemon: InternalClient) -> Served:
-    """The handlers of this service, to register with a gRPC server."""
+    """Returns the service's implementation, to be registered with a gRPC server."""
     calls = _Calls(daemon)
     return Served(
         schemas.purelb(), {"Allocate": calls.allocate, "Release": calls.release, "Stats": calls.stats}
@@ -38,6 +43,8 @@ class _Calls:
         _check_sharing_key(request.sharing_key)
         holder = PoolService(await Keys.of(self._daemon, request.pool), *service)
         if not wanted:
+            # No family was specified, so keep the Service's current families. A new Service gets IPv4 if the
+            # pool has it.
             usual = min(parse_range(text)[0] for text in holder.keys.ranges)
             wanted = dict.fromkeys(await self._holdings.addresses(holder) or [usual])
         addresses = await self._holdings.allocate(holder, wanted, request.sharing_key)
@@ -56,7 +63,9 @@ class _Calls:
         except DaemonError as error:
             if error.reason != Reason.NO_SUCH_POOL:
                 raise
-            return {}  # PureLB asks all external groups, and serves no Service while one of them refuses
+            # PureLB sends a release to every external group, and stops serving Services while any group
+            # returns an error.
+            return {}
         await self._holdings.release(PoolService(keys, *service), wanted)
         return {}
 
@@ -71,7 +80,7 @@ class _Calls:
 
 
 def _service(text: str) -> tuple[str, str]:
-    """The namespace and the name."""
+    """Splits `NAMESPACE/NAME` into its two parts. Raises `RefusedError` if it is malformed."""
     found = _SERVICE.fullmatch(text)
     if found is None or not text.isprintable():
         raise RefusedError(Reason.INVALID, f"service: expected NAMESPACE/NAME, not {text[:100]!r}")
@@ -79,14 +88,18 @@ def _service(text: str) -> tuple[str, str]:
 
 
 def _check_sharing_key(key: str) -> None:
-    """Refuses a key that cannot be stored as a label."""
+    """Rejects a sharing key that cannot be stored as a label value."""
     if not key.isprintable() or len(key.encode()) > LABEL_BYTES_MAX:
         detail = f"sharing_key: expected one line of at most {LABEL_BYTES_MAX} bytes, not {key[:100]!r}"
         raise RefusedError(Reason.INVALID, detail)
 
 
 def _wanted(request: Message) -> dict[Family, str | None]:
-    """The address that a request names for each family, or None for any. Empty: the server chooses."""
+    """
+    Maps each requested family to a specific address, or to None if any address will do.
+
+    An empty result leaves the choice of families to the server.
+    """
     if request.HasField("explicit"):
         if not request.explicit.ips:
             raise RefusedError(Reason.INVALID, "explicit: name an address, or ask for families")

@@ -1,10 +1,11 @@
 """
-Stores the addresses of PureLB's Services at the daemons, and nothing in this process.
+Allocates addresses for PureLB's Services. All state is stored in the daemons, and none in this process.
 
-A Service has one key for each pool and family. Without a sharing key, this key has the address. With one, the
-address has a key of its own, and the key of each Service is a *share*: an allocation of a dummy address whose
-label names that key. A share is written before its address and released after it, so that no address is left
-without a Service if the process is killed in between.
+A Service has one key for each pool and address family. If the Service has no sharing key, the address is
+allocated to that key. Otherwise the shared address has a key of its own, and each Service's key holds a
+*share*: an allocation of a dummy address, with a label that refers to the shared address's key. A share is
+created before the shared address and released after it, so that killing the process between the two steps
+never leaves an address without a Service.
 """
 
 from __future__ import annotations
@@ -27,32 +28,32 @@ T = TypeVar("T")
 
 MANAGED = {"weaveipam.io/managed-by": "grpc"}
 SHARE_OF = "weaveipam.io/share-of"
-"""The label of a share. Its value is the key of the shared address."""
+"""The label that marks a share. Its value is the key of the shared address."""
 SHARES_POOL = "grpc-shares"
 SHARES_RANGE = "100:0:0:1::/64"
-"""The dummy prefix of IPv6, which no host uses."""
+"""The IPv6 dummy prefix, which no host uses."""
 
 
 @dataclass(frozen=True, slots=True)
 class PoolService:
-    """A Service in a pool."""
+    """A Service, together with the pool from which it gets addresses."""
 
     keys: Keys
     namespace: str
     name: str
 
     def key(self, family: Family) -> str:
-        """The key of its address or share."""
+        """Returns the key of the Service's address or share for one family."""
         return f"service/{self.namespace}/{self.name}/grpc/{self.keys.pool}/ipv{family:d}"
 
     @property
     def labels(self) -> dict[str, str]:
-        """The labels of its allocations."""
+        """The labels for the Service's allocations."""
         return {"namespace": self.namespace, "service": self.name, **MANAGED}
 
 
 class ServiceStore:
-    """Allocates and releases addresses. Calls for one Service or sharing key run one after the other."""
+    """Allocates and releases Service addresses. Calls for the same Service or sharing key are serialized."""
 
     def __init__(self) -> None:
         self._locks: WeakValueDictionary[tuple[str, ...], asyncio.Lock] = WeakValueDictionary()
@@ -61,26 +62,30 @@ class ServiceStore:
         self, holder: PoolService, wanted: Mapping[Family, str | None], sharing_key: str
     ) -> list[str]:
         """
-        Returns an address for each family: the one that the Service has, or a new one.
+        Returns an address for each wanted family: the Service's current address, or else a new one.
 
         Args:
             holder: The Service.
-            wanted: An address in its usual form, or None for any.
-            sharing_key: Matters only for new addresses.
+            wanted: For each family, a specific address in canonical form, or None for any address.
+            sharing_key: The Service's sharing key, if any. It affects only new addresses.
 
         Raises:
-            RefusedError: the Service keeps what it had, and gets nothing new.
+            RefusedError: the allocation failed. The Service keeps its addresses, and gets no new ones.
         """
         async with self._lock("service", holder.keys.pool, holder.namespace, holder.name):
             return await _to_its_end(self._allocate(holder, wanted, sharing_key))
 
     async def release(self, holder: PoolService, wanted: Mapping[Family, str | None]) -> None:
-        """Takes these addresses from a Service, if it has them. None: any. Raises `RefusedError`."""
+        """
+        Releases the given addresses, if the Service has them. Raises `RefusedError`.
+
+        A value of None in `wanted` matches any address of that family.
+        """
         async with self._lock("service", holder.keys.pool, holder.namespace, holder.name):
             await _to_its_end(self._release(holder, wanted))
 
     async def addresses(self, holder: PoolService) -> dict[Family, str]:
-        """The addresses of a Service. Raises `RefusedError`."""
+        """Returns the Service's current address for each family. Raises `RefusedError`."""
         return {family: address for family in Family if (address := await _address(holder, family))}
 
     async def _allocate(
@@ -100,14 +105,15 @@ class ServiceStore:
                 begun[family] = None
                 held[family] = await self._take(holder, family, wanted[family], sharing_key)
         except DaemonError:
-            with suppress(DaemonError):  # what remains belongs to the Service, until its next call
+            # If the rollback fails, the leftovers belong to the Service until its next call.
+            with suppress(DaemonError):
                 await self._release(holder, begun)
             raise
         return [held[family] for family in wanted]
 
     async def _take(self, holder: PoolService, family: Family, address: str | None, sharing_key: str) -> str:
         keys = holder.keys
-        await self._drop(holder, family, None)  # a share without an address, left by a killed process
+        await self._drop(holder, family, None)  # A killed process may have left a share without an address.
         if not sharing_key:
             return await keys.allocate(holder.key(family), holder.labels, keys.pool, address or family)
         async with self._lock("sharing", keys.pool, sharing_key):
@@ -122,7 +128,7 @@ class ServiceStore:
             return await keys.allocate(shared, labels, keys.pool, address or family)
 
     async def _release(self, holder: PoolService, wanted: Mapping[Family, str | None]) -> None:
-        """Releases as much as it can, even if the daemon of one family is away."""
+        """Releases every address that it can, even if the daemon that has one of them is unreachable."""
         refusals: list[DaemonError] = []
         for family, address in wanted.items():
             try:
@@ -133,6 +139,7 @@ class ServiceStore:
             raise refusals[0]
 
     async def _drop(self, holder: PoolService, family: Family, address: str | None) -> None:
+        """Releases a Service's address or share. The last share also releases the shared address."""
         keys = holder.keys
         own = await keys.find(holder.key(family))
         if own is None:
@@ -155,7 +162,7 @@ class ServiceStore:
 
 
 async def _address(holder: PoolService, family: Family) -> str | None:
-    """The address that a Service has, alone or with others."""
+    """Returns the Service's address of one family, whether exclusive or shared, or None."""
     entry = await holder.keys.find(holder.key(family))
     if entry is not None and SHARE_OF in entry.labels:
         entry = await holder.keys.find(entry.labels[SHARE_OF])
@@ -163,7 +170,11 @@ async def _address(holder: PoolService, family: Family) -> str | None:
 
 
 async def _shared_key(keys: Keys, family: Family, address: str | None, sharing_key: str) -> str:
-    """The key of a shared address. A sharing key can have several, if Services name their addresses."""
+    """
+    Returns the allocation key for a shared address.
+
+    One sharing key can have several addresses, if its Services request specific ones.
+    """
     digest = hashlib.sha256(sharing_key.encode()).hexdigest()[:32]
     usual = f"service/shared/grpc/{keys.pool}/ipv{family:d}-{digest}"
     if address is None:
@@ -175,7 +186,7 @@ async def _shared_key(keys: Keys, family: Family, address: str | None, sharing_k
 
 
 async def _to_its_end(work: Coroutine[object, object, T]) -> T:
-    """Awaits work that goes on if the client has gone, so that it is never half done."""
+    """Runs a coroutine to completion even if the client cancels the call, so it is never left half done."""
     task = asyncio.ensure_future(work)
     try:
         return await asyncio.shield(task)

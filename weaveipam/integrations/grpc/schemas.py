@@ -1,4 +1,4 @@
-"""Compiles the `.proto` files of this package at run time, so that there is no generated code to keep."""
+"""Compiles this package's `.proto` files at run time, so that no generated code has to be maintained."""
 
 from __future__ import annotations
 
@@ -15,40 +15,40 @@ from grpc_tools import protoc
 from weaveipam.system.memory_file import memory_file
 
 Message: TypeAlias = Any
-"""A message of protobuf. Its fields are known only at run time."""
+"""A protobuf message, whose fields are known only at run time."""
 
 DecodeError = message.DecodeError
-"""Bytes are not a message of the expected type."""
+"""The exception for bytes that are not a valid message of the expected type."""
 
 DESCRIPTORS = descriptor_pool.DescriptorPool()
-"""All schemas that are loaded."""
+"""The descriptors of all schemas that have been loaded."""
 
 
 @dataclass(frozen=True, slots=True)
 class Method:
-    """A call of a service."""
+    """An RPC method of a service."""
 
     path: str
-    """`/PACKAGE.SERVICE/METHOD`."""
+    """The method's path, as `/PACKAGE.SERVICE/METHOD`."""
     request: type[Message]
     response: type[Message]
-    """Both take fields as keyword arguments, and dictionaries for the messages inside."""
+    """The response class. Both message classes take keyword arguments, with dicts for nested messages."""
     client_streams: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceSchema:
-    """A service of a schema."""
+    """The definition of a gRPC service."""
 
     name: str
-    """With its package."""
+    """The full name, including the package."""
     methods: Mapping[str, Method]
-    """By name."""
+    """The service's methods, by name."""
 
 
 @functools.cache
 def load(file: str, name: str) -> ServiceSchema:
-    """Returns the service with this full name, from a `.proto` file beside this module."""
+    """Loads a `.proto` file from this package, and returns the service with the full name `name`."""
     for compiled in _compile(file).file:
         DESCRIPTORS.Add(compiled)
     methods = {
@@ -64,26 +64,26 @@ def load(file: str, name: str) -> ServiceSchema:
 
 
 def purelb() -> ServiceSchema:
-    """The service of PureLB's external groups."""
+    """Returns the schema of the service that PureLB calls for its external groups."""
     return load("purelb.proto", "purelb.ipam.v1.IPAM")
 
 
 def ipam() -> ServiceSchema:
-    """Our own service."""
+    """Returns the schema of weaveipam's own service."""
     return load("weaveipam.proto", "weaveipam.v1.IPAM")
 
 
 def nephio() -> ServiceSchema:
-    """The service of Nokia's k8s-ipam."""
+    """Returns the schema of the service of Nokia's k8s-ipam."""
     return load("resource.proto", "resource.Resource")
 
 
 def described(file: str) -> list[bytes]:
     """
-    The encoded descriptors of a loaded file, with its comments, and then of the files that it imports.
+    Returns the serialized descriptor of a loaded file, with comments, followed by those of its imports.
 
     Raises:
-        KeyError: it is not loaded.
+        KeyError: the file has not been loaded.
     """
     files = _compile(DESCRIPTORS.FindFileByName(file).name).file
     return [compiled.SerializeToString() for compiled in reversed(files)]
@@ -91,7 +91,7 @@ def described(file: str) -> list[bytes]:
 
 @functools.cache
 def _compile(file: str) -> descriptor_pb2.FileDescriptorSet:
-    """The descriptors of a file, after those of the files that it imports."""
+    """Runs protoc, and returns the descriptors of a file's imports, followed by the file's own."""
     with memory_file("descriptors") as output:
         status = protoc.main(
             [

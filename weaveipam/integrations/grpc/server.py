@@ -1,4 +1,4 @@
-"""Starts a gRPC server on a unix socket or a TCP port."""
+"""Binds a gRPC server to a Unix socket or a TCP port."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ PATH_BYTES_MAX = 107
 
 def listen_unix(server: grpc.aio.Server, path: Path, group: int | None) -> None:
     """
-    Adds a socket to a server that has not started yet. The server removes the socket when it stops.
+    Adds a Unix socket to a server that has not started yet. The server removes it when it stops.
 
     Args:
         server: The gRPC server.
-        path: Its directory is created if it is missing.
-        group: Its members may connect. None: only this user and root.
+        path: The socket's path. Its directory is created if necessary.
+        group: The ID of a group whose members may connect. If None, only this user and root may connect.
 
     Raises:
         ConfigError: the path is in use, or cannot be used.
@@ -35,7 +35,7 @@ def listen_unix(server: grpc.aio.Server, path: Path, group: int | None) -> None:
     try:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o755)
         with _alone_in(path.parent):
-            if why := remove_stale_socket(path):  # grpcio would also remove that of a running server
+            if why := remove_stale_socket(path):  # grpcio would also remove a running server's socket
                 raise _cannot(path, f"{why}, or set --listen")
             _bind(server, path)
     except OSError as error:
@@ -50,10 +50,10 @@ def listen_unix(server: grpc.aio.Server, path: Path, group: int | None) -> None:
 
 def listen_tcp(server: grpc.aio.Server, endpoint: Endpoint, tls: grpc.ServerCredentials | None) -> None:
     """
-    Adds a port to a server that has not started yet. Without `tls` it is not encrypted.
+    Adds a TCP port to a server that has not started yet. If `tls` is None, the port is unencrypted.
 
     Raises:
-        ConfigError: the port is in use, or the address is not one of this host.
+        ConfigError: the port is in use, or the address does not belong to this host.
     """
     try:
         if tls is None:
@@ -68,7 +68,7 @@ def listen_tcp(server: grpc.aio.Server, endpoint: Endpoint, tls: grpc.ServerCred
 
 @contextmanager
 def _alone_in(directory: Path) -> Iterator[None]:
-    """Locks a directory. So if two servers start at once, the second one finds the socket of the first."""
+    """Locks a directory, so that if two servers start concurrently, the second finds the first's socket."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)
@@ -78,7 +78,7 @@ def _alone_in(directory: Path) -> Iterator[None]:
 
 
 def _bind(server: grpc.aio.Server, path: Path) -> None:
-    before = os.umask(0o177)  # so that the socket is never open to others, not even for a moment
+    before = os.umask(0o177)  # the socket must never be accessible to other users, even briefly
     try:
         server.add_insecure_port(f"unix:{quote(os.fsencode(path))}")
     except RuntimeError:

@@ -1,4 +1,4 @@
-"""The status codes of gRPC for the daemon's refusals, in all services."""
+"""Maps the errors of the daemon and of the Nephio planner to gRPC status codes, for all services."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from weaveipam.integrations.nephio.errors import Reason as PlanReason
 UNAUTHORIZED = "unauthorized"
 
 CODES: Mapping[str, StatusCode] = {
-    # PureLB repeats a call by itself only after these two codes.
+    # PureLB retries a call automatically only after RESOURCE_EXHAUSTED or UNAVAILABLE.
     Reason.EXHAUSTED: StatusCode.RESOURCE_EXHAUSTED,
     Reason.NOT_OWNER: StatusCode.UNAVAILABLE,
     Reason.NOT_READY: StatusCode.UNAVAILABLE,
     Reason.OVERLOADED: StatusCode.UNAVAILABLE,
-    # Not ALREADY_EXISTS, which in PureLB's schema means that the Service itself has the address.
+    # Not ALREADY_EXISTS, which in PureLB's schema means that the Service itself already has the address.
     Reason.IN_USE: StatusCode.FAILED_PRECONDITION,
     Reason.CONFLICT: StatusCode.FAILED_PRECONDITION,
     Reason.NO_SUCH_POOL: StatusCode.NOT_FOUND,
@@ -38,9 +38,9 @@ TYPES: Mapping[PlanReason, Reason] = {
     PlanReason.REFERRED: Reason.IN_USE,
     PlanReason.UNAVAILABLE: Reason.NOT_READY,
 }
-"""The `type` for each refusal of the planner."""
+"""Maps each planner error reason to the corresponding error `type` of the HTTP API."""
 
 
 def code_of(reason: str) -> StatusCode:
-    """The code for the `type` of a problem document."""
+    """Returns the status code for an error `type` of the HTTP API, or INTERNAL if it has none."""
     return CODES.get(reason, StatusCode.INTERNAL)

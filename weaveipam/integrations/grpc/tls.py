@@ -1,4 +1,8 @@
-"""The certificates and the token of the TCP port. Their files can be replaced while the server runs."""
+"""
+Loads the TLS certificates and the bearer token for the gRPC server's TCP port.
+
+The files are polled, so they can be replaced while the server is running.
+"""
 
 from __future__ import annotations
 
@@ -20,12 +24,16 @@ from weaveipam.errors import ConfigError
 from weaveipam.integrations.grpc.status import UNAUTHORIZED
 
 LOOK_S = 1.0
-"""Seconds between two reads of the files."""
+"""Seconds between checks of the files for changes."""
 
 
 @dataclass(frozen=True, slots=True)
 class TlsPort:
-    """A port with TLS. It needs `client_ca` or `token`. With both, a client needs both."""
+    """
+    The settings of a TLS port.
+
+    At least one of `client_ca` and `token` is required. If both are set, a client must pass both checks.
+    """
 
     endpoint: Endpoint
     certificate: Path
@@ -42,14 +50,14 @@ class _Contents(NamedTuple):
 
 
 class Credentials:
-    """The latest usable contents of a port's files."""
+    """The most recent valid contents of a TLS port's certificate, key and token files."""
 
     def __init__(self, port: TlsPort) -> None:
         """
-        Reads the files.
+        Reads and validates the files.
 
         Raises:
-            ConfigError: a file is missing or unusable, or clients would not have to authenticate.
+            ConfigError: a file is missing or invalid, or the port has no form of client authentication.
         """
         if port.client_ca is None and port.token is None:
             raise ConfigError("clients of --tcp must authenticate. Set --client-ca or --client-token")
@@ -59,7 +67,7 @@ class Credentials:
         self._offered = self._contents
 
     def for_server(self) -> grpc.ServerCredentials:
-        """Each new connection gets the latest certificates."""
+        """Returns server credentials that use the latest certificates for each new connection."""
         return grpc.dynamic_ssl_server_credentials(
             _configuration(self._contents),
             self._renewed,  # type: ignore[arg-type]  # the stubs lack the documented None
@@ -67,14 +75,14 @@ class Credentials:
         )
 
     def authenticate(self, authorization: str) -> None:
-        """Raises `RefusedError` if the port has a token, and this header does not have it."""
+        """Raises `RefusedError` if the port requires a token that the `authorization` header lacks."""
         token = self._contents.token
         if token is not None and not hmac.compare_digest(authorization.encode(), b"Bearer " + token):
             detail = "send the header Authorization: Bearer TOKEN, or use the unix socket, which needs none"
             raise RefusedError(UNAUTHORIZED, detail)
 
     async def follow(self, report: Callable[[Report], None]) -> None:
-        """Takes over new contents until it is cancelled. Unusable ones are reported once, and ignored."""
+        """Reloads changed files until cancelled. Invalid files are logged once and ignored."""
         complaint = ""
         while True:
             await asyncio.sleep(LOOK_S)
@@ -91,7 +99,11 @@ class Credentials:
                     report(Report.warning("grpc-credentials-unusable", detail=complaint))
 
     def _renewed(self) -> grpc.ServerCertificateConfiguration | None:
-        """Called by gRPC before each handshake, in one of its threads. None: nothing has changed."""
+        """
+        Returns the new certificate configuration, or None if it is unchanged.
+
+        gRPC calls this method from one of its own threads before each handshake.
+        """
         before, self._offered = self._offered, self._contents
         return None if before is self._offered else _configuration(self._offered)
 
@@ -105,7 +117,7 @@ class Credentials:
         )
 
     def _check(self, contents: _Contents) -> None:
-        """Finds unusable files. gRPC would only fail to listen, or fail all handshakes."""
+        """Raises ConfigError for invalid files, with which gRPC would just fail to listen or to handshake."""
         port, context = self._port, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         try:
             context.load_cert_chain(port.certificate, port.key, password="")
@@ -121,6 +133,7 @@ class Credentials:
                 raise ConfigError(
                     f"--client-ca {port.client_ca} has no certificate. Give it as PEM"
                 ) from None
+        # The ssl module has read the files from disk, so make sure that it validated the same contents.
         if self._read() != contents:
             raise ConfigError("the files of --tcp changed while they were read. Try again")
 

@@ -1,4 +1,9 @@
-"""Follows the allocations of the daemon, once for all clients that watch them."""
+"""
+Streams allocation changes to the clients of the `Watch` method.
+
+All watchers share one in-memory copy of the local daemon's allocations, which is kept up to date by
+long-polling the daemon's change feed. A watch ends with an error rather than miss a change.
+"""
 
 from __future__ import annotations
 
@@ -15,27 +20,27 @@ from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason
 
 BEHIND_MAX = 10_000
-"""Events that wait for one watcher. With more, its stream ends."""
+"""The most events that can be queued for one watcher. A watcher that falls further behind is dropped."""
 POLL_S = 300.0
-"""How long one request waits at the daemon while nothing changes."""
+"""Seconds that one long poll waits at the daemon if nothing changes."""
 
 Event: TypeAlias = tuple[str, Document | None]
-"""The name of a `WatchEvent.Type`, and the allocation."""
+"""The name of a `WatchEvent.Type`, and the allocation that it concerns (None for `SYNCED`)."""
 
 _VOLATILE = dict.fromkeys(("expires_in", "expires_at"))
-"""A renewal changes these fields, and the daemon does not report it."""
+"""Null values for the expiry fields, which a renewal changes without appearing in the change feed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """The allocations that a client watches. An empty field matches all."""
+    """A client's filter for the allocations that it watches. An empty field matches everything."""
 
     pool: str = ""
     network: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
 
     def of(self, allocation: Document | None) -> Document | None:
-        """The allocation if it matches, otherwise None."""
+        """Returns the allocation if it matches the filter, and otherwise None."""
         if allocation is None or self.network not in {"", allocation["network"]}:
             return None
         if self.pool and all(address["pool"] != self.pool for address in allocation["addresses"]):
@@ -44,7 +49,7 @@ class Selection:
 
 
 class _Watcher:
-    """The events that wait for one client."""
+    """The event queue of one client."""
 
     def __init__(self, selection: Selection, behind_max: int) -> None:
         self._selection = selection
@@ -54,6 +59,7 @@ class _Watcher:
         self._error: Exception | None = None
 
     def tell(self, old: Document | None, new: Document | None) -> None:
+        """Queues an event if an allocation's change is visible through the client's filter."""
         old, new = self._selection.of(old), self._selection.of(new)
         if old == new or self._error is not None:
             return
@@ -79,7 +85,7 @@ class _Watcher:
 
 
 class _Mirror:
-    """A copy of the daemon's allocations. It follows them until it fails or its task is cancelled."""
+    """A copy of the daemon's allocations, which is updated until an error occurs or `task` is cancelled."""
 
     def __init__(self, daemon: InternalClient) -> None:
         self._daemon = daemon
@@ -87,9 +93,9 @@ class _Mirror:
         self.allocations: dict[tuple[str, str], Document] = {}
         self.watchers: set[_Watcher] = set()
         self.users = 0
-        """The watchers, and the clients that wait for `settled`."""
+        """The number of watchers, including clients that are still waiting for `settled`."""
         self.settled = asyncio.Event()
-        """Set when the copy is complete, or has failed."""
+        """Set when the initial copy is complete, or has failed."""
         self.error: Exception | None = None
         self.task = asyncio.create_task(self._run())  # noqa: TID251 - the last watcher cancels it
 
@@ -99,18 +105,18 @@ class _Mirror:
             self.settled.set()
             while True:
                 position = await self._follow(position, POLL_S)
-        except Exception as error:  # noqa: BLE001 - each watcher raises it
+        except Exception as error:  # noqa: BLE001 - re-raised in every watcher
             self.error = error
             self.settled.set()
             for watcher in self.watchers:
                 watcher.end(error)
 
     async def _copy(self) -> str:
-        """Lists the allocations, applies what has changed meanwhile, and returns the position after that."""
+        """Lists all allocations, applies the changes made meanwhile, and returns the new feed position."""
         position = (await self._daemon.changes())["last"]
         status = await self._daemon.status()
         self._node = {"node": status["name"], "node_incarnation": status["incarnation"]}
-        # This route reads page by page, so the daemon answers other clients meanwhile.
+        # This endpoint reads one page at a time, so the daemon can serve other clients in between.
         listed = await self._daemon.document(operations.allocations(node=status["name"]).request())
         if listed["unanswered"]:
             raise RefusedError(Reason.NOT_READY, listed["unanswered"][0]["why"])
@@ -119,7 +125,7 @@ class _Mirror:
         return await self._follow(position, 0.0)
 
     async def _follow(self, position: str, wait_s: float) -> str:
-        """Applies all changes after a position, and returns the next one."""
+        """Applies all changes after a position in the change feed, and returns the new position."""
         while True:
             try:
                 response = await self._daemon.changes(position, wait_s)
@@ -142,7 +148,7 @@ class _Mirror:
 
 
 class Watchers:
-    """All watches of one process. While there is none, it keeps no copy and asks the daemon nothing."""
+    """All watches of this process. While there are none, it keeps no copy and does not poll the daemon."""
 
     def __init__(self, daemon: InternalClient, behind_max: int = BEHIND_MAX) -> None:
         self._daemon = daemon
@@ -151,10 +157,10 @@ class Watchers:
 
     async def watch(self, selection: Selection) -> AsyncGenerator[Event, None]:
         """
-        Yields the present allocations, `SYNCED`, and then all changes.
+        Yields a `PRESENT` event for each existing allocation, then `SYNCED`, and then every change.
 
         Raises:
-            RefusedError: a change cannot be delivered, because the daemon has stopped or the client is slow.
+            RefusedError: a change cannot be delivered, because the daemon stopped or the client is too slow.
         """
         if self._mirror is None or not self._mirror.users or self._mirror.error is not None:
             self._mirror = _Mirror(self._daemon)
@@ -164,7 +170,8 @@ class Watchers:
             await mirror.settled.wait()
             if mirror.error is not None:
                 raise mirror.error
-            # No await between these two lines, so every change is in exactly one of them.
+            # There is no await between these two lines, so each change is either in the snapshot or queued
+            # for the watcher, but never both.
             present = deque(filter(selection.of, mirror.allocations.values()))
             mirror.watchers.add(watcher)
             while present:

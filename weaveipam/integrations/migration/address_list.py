@@ -1,7 +1,8 @@
 """
-Reads a plain list of addresses in use: one on each line, optionally with its key.
+Parses a plain-text list of addresses that are in use, with one address and an optional key per line.
 
-Files of spreadsheets, with commas or semicolons and a line of headings, are accepted too.
+Spreadsheet exports are accepted too: CSV files with commas, semicolons or tabs, and optionally a header row.
+Lines above the header, such as the name of the spreadsheet, are called title lines.
 """
 
 from __future__ import annotations
@@ -19,39 +20,46 @@ from weaveipam.integrations.migration.entries import Address, Fault, Findings, S
 from weaveipam.integrations.migration.headings import Columns, columns_of
 
 PREFIX = "imported/"
-"""Prefix of the keys for addresses without one."""
+"""The prefix of the keys that are generated for addresses without a key."""
 
 _FIELDS_MAX = 2
 _LENGTHS = tuple(map(str, range(Family.V6.bits + 1)))
 _CELLS = re.compile(r"""(?:"[^"]*"|[^\s,;"]*)\s*([,;])|"[^"]*"$""")
-"""The first cell of a line in a spreadsheet's file, and the separator after it."""
+"""Matches the first cell of a CSV line, and captures the separator after it."""
 _OPEN_QUOTE = re.compile(r'(?:^|[,;\t]) *"(?:[^"]|"")*$')
-"""A quoted cell that continues on the next line."""
+"""Matches a quoted cell that continues on the next line."""
 _WORDS = re.compile(r'"([^"]+)"(?!\S)|(\S+)')
 _SEPARATOR_LINE = re.compile(r'"?sep=.?"?\s*', re.IGNORECASE)
-"""Excel's line about the separator."""
+"""Matches the `sep=` line with which Excel declares the separator."""
 _BLANKS = re.compile(r"\s+(?!\s*ad?dr)|(?<![pP46\s])\s+", re.IGNORECASE)
-"""Blanks between headings, but not the one in `IP address`."""
+"""Matches the whitespace between column headings, but not the space within `IP address`."""
 _DOTTED = re.compile(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}(?:/[0-9]+)?")
 _COMMENT_OF_WORDS = re.compile(r'"[^"]*"|(?<!\S)#(?!\d)|#(?=\s)')
 _COMMENT_OF_CELLS = re.compile(r'"[^"]*"|(?<![^\s,;"])#(?!\S)')
-"""Both find quotes too, to skip them. Spreadsheets write `Printer #A` without quotes."""
+"""
+Matches the `#` that starts a comment in a CSV line, as `_COMMENT_OF_WORDS` does in other lines.
+
+Both patterns also match quoted strings, so that a `#` inside quotes is skipped. In CSV, a `#` with text
+attached is not a comment, because spreadsheets write `Printer #A` without quotes.
+"""
 _TAB_COMMENT = re.compile(r"\t *#(?!\d).*")
 _TITLES_MAX = 20
-"""Most title lines above a header."""
+"""The most title lines that can precede the header."""
 _TOKENS = re.compile(r'[^\s,;"()]+')
 _SINGLE_CELL = re.compile(r'[\s,;]*+(?:"[^"]*"|[^\t,;]+)[\s,;]*')
 _NAME_COLUMNS = "name the columns in the first line, such as ipv4,ipv6,name"
 
 
 class _Heading(NamedTuple):
+    """The header row of a table, and its location for messages."""
+
     where: str
     columns: Columns
     separator: str
-    """Empty: blanks."""
+    """The cell separator, or empty if whitespace separates the cells."""
 
     def is_needed_for(self, line: str) -> bool:
-        """Whether a row is more than an address and a key on one line, which can be told apart."""
+        """Returns whether a row needs the header, because it is more than one address and key on one line."""
         if self.separator and _OPEN_QUOTE.search(line):
             return True
         return len(self.columns.addresses) != 1 or bool(self.columns.ignored)
@@ -65,17 +73,18 @@ class _Heading(NamedTuple):
 
 def read_list(text: bytes, name: str) -> Findings:
     """
-    The addresses of a list. Comments after `# ` and empty lines are ignored.
+    Parses an address list. Empty lines, and comments that start with `# `, are ignored.
 
-    A line is `ADDRESS`, `ADDRESS KEY` or `KEY ADDRESS`, separated by blanks, tabs, a comma or a semicolon. If
-    all host bits are zero, a prefix length means a block, and all its addresses are taken over. Otherwise it
-    is ignored.  Several lines can have the same key. Below a line of headings, a line can have several
-    addresses, and other columns. The fact `ignored_columns` names these. Title lines above the headings are
-    skipped, and listed in the fact `skipped_title_lines`.
+    A line is `ADDRESS`, `ADDRESS KEY` or `KEY ADDRESS`, separated by spaces, tabs, a comma or a semicolon.
+    Several lines can have the same key. An address with a prefix length stands for the whole block if all its
+    host bits are zero. Otherwise the prefix length is ignored.
+
+    Below a header, a line can have several addresses, as well as other columns, which the result lists in
+    `facts["ignored_columns"]`. Title lines are skipped, and listed in `facts["skipped_title_lines"]`.
 
     Args:
-        text: In an encoding that `decode_text` supports.
-        name: Of the file, for messages.
+        text: The file's content, in an encoding that `decode_text` supports.
+        name: The file's name, for messages.
     """
     try:
         numbered = list(enumerate(decode_text(text, lenient=True).split("\n"), 1))
@@ -101,7 +110,8 @@ def read_list(text: bytes, name: str) -> Findings:
                 entries += _pair(where, fields, is_key_first=heading is not None and heading.is_key_first)
         except ValueError as error:
             faults.append(Fault(where, str(error)))
-    if heading and not entries and not faults:  # this may not be a list, but for example JSON on one line
+    # This may not be an address list at all, but for example JSON on a single line.
+    if heading and not entries and not faults:
         why = "no line below this one has an address; write ADDRESS KEY on each line"
         faults.append(Fault(heading.where, why))
     facts = {
@@ -117,14 +127,14 @@ def _has_content(line: str) -> bool:
 
 
 def _find_titles(lines: Sequence[tuple[int, str]]) -> set[int]:
-    """The numbers of the title lines above the header, and of repeated headers with their titles."""
+    """Returns the line numbers of the titles above the header, and of repeated headers and their titles."""
     header = _find_header([line for _, line in lines[: _TITLES_MAX + 1]])
     if header is None:
         return set()
     titles = {number for number, _ in lines[:header]}
     section_title: list[int] = []
     for number, line in lines[header + 1 :]:
-        if line == lines[header][1]:  # an export of several subnets has one section for each
+        if line == lines[header][1]:  # an export of several subnets has one section per subnet
             titles.update(section_title, [number])
             section_title = []
         elif _SINGLE_CELL.fullmatch(line) and not _mentions_host(line):
@@ -135,7 +145,11 @@ def _find_titles(lines: Sequence[tuple[int, str]]) -> set[int]:
 
 
 def _find_header(lines: Sequence[str]) -> int | None:
-    """The index of the header. A title can look like one too, such as `IP addresses`, but is narrower."""
+    """
+    Returns the index of the header line, or None if there is no header.
+
+    A title such as `IP addresses` can look like a header too, so the candidate with the most columns wins.
+    """
     best, best_width, hosts = None, (False, 0), 0
     for index, line in enumerate(lines):
         if found := _heading("", line):
@@ -152,7 +166,7 @@ def _find_header(lines: Sequence[str]) -> int | None:
 
 
 def _mentions_host(line: str) -> bool:
-    """Whether a line contains an address that is not a subnet."""
+    """Returns whether a line contains a host address, as opposed to a subnet."""
     return any(_is_address(token) and not _is_subnet(token) for token in _TOKENS.findall(line))
 
 
@@ -176,6 +190,7 @@ def _check_title(line: str) -> None:
 
 
 def _heading(where: str, line: str) -> _Heading | None:
+    """Parses a line as a header. Returns None if it is not one."""
     separator = max("\t;,", key=line.count)
     if separator not in line.partition("#")[0].rstrip():
         separator = ""
@@ -190,7 +205,7 @@ def _heading(where: str, line: str) -> _Heading | None:
 
 
 def _cells(lines: Iterator[str], separator: str) -> list[str]:
-    """The cells of the first row. It takes further lines if a cell in quotes has several."""
+    """Parses one CSV row. It consumes additional lines if a quoted cell spans several lines."""
     rows = csv.reader(
         (f"{line}\n" for line in lines), delimiter=separator, skipinitialspace=True, strict=True
     )
@@ -202,13 +217,14 @@ def _cells(lines: Iterator[str], separator: str) -> list[str]:
 
 
 def _row(where: str, heading: _Heading, line: str, following: Iterator[str]) -> list[SourceEntry]:
-    """The addresses in a line of a table."""
+    """Returns the entries for one row of a table that has a header."""
     columns = heading.columns
     cells = _cells(chain([line], following), heading.separator) if heading.separator else _fields(line)
     if not any(cells):
         return []
     if not heading.separator and len(cells) <= _FIELDS_MAX < len(columns.names):
-        # Blanks do not show which cells are empty, or which words of the heading belong together.
+        # With whitespace as the separator, there is no way to tell which cells are empty, or which words of
+        # the header belong together.
         return _pair(where, cells)
     if not columns.addresses:
         raise ValueError(f"several headings in {heading.where} mention an address; name the right one ip")
@@ -231,7 +247,7 @@ def _row(where: str, heading: _Heading, line: str, following: Iterator[str]) -> 
 
 def _fields(line: str, separator: str = "") -> list[str]:
     """
-    Split a line into cells or words, without its comment.
+    Splits a line into cells or words, and drops its comment.
 
     Args:
         line: One line of the list.
@@ -257,11 +273,11 @@ def _fields(line: str, separator: str = "") -> list[str]:
 
 
 def _guess_separator(text: str) -> str:
-    """The comma or semicolon that separates the cells of a line. Empty if blanks separate them."""
+    """Returns the comma or semicolon that separates a line's cells, or "" if whitespace does."""
     if cells := _CELLS.match(text):
         return cells[1] or ","
     for separator in ",;":
-        # A name with blanks can come first, as in `File server,10.0.0.1`.
+        # The first cell can be a name with spaces, as in `File server,10.0.0.1`.
         name, _, address = text.rstrip(separator).rpartition(separator)
         if name and _is_address(address.strip(' "')) and not _mentions_host(name):
             return separator
@@ -269,7 +285,7 @@ def _guess_separator(text: str) -> str:
 
 
 def _without_comment(text: str, pattern: re.Pattern[str]) -> str:
-    """A line or cell up to its comment. After an address, every `#` begins one."""
+    """Strips the comment from a line or cell. Directly after an address, any `#` starts a comment."""
     head = text.partition("#")[0].strip()
     if _is_address(head):
         return head
@@ -287,9 +303,9 @@ def _is_address(text: str) -> bool:
 
 def _pair(where: str, fields: list[str], *, is_key_first: bool = False) -> list[SourceEntry]:
     """
-    The addresses of a line with an address and an optional key, in any order.
+    Returns the entries for a line that has an address and an optional key, in either order.
 
-    If both fields or neither look like an address, `is_key_first` decides which one is the key.
+    If both fields look like an address, or neither does, `is_key_first` decides which one is the key.
     """
     if len(fields) > _FIELDS_MAX:
         raise ValueError(
@@ -304,7 +320,7 @@ def _pair(where: str, fields: list[str], *, is_key_first: bool = False) -> list[
 
 
 def _entries(where: str, texts: list[str], key: str) -> list[SourceEntry]:
-    """An entry for each address in `texts`. With an empty `key`, each gets the key `imported/ADDRESS`."""
+    """Returns an entry for each address in `texts`. If `key` is empty, each gets `imported/ADDRESS`."""
     if any("\udc80" <= character <= "\udcff" for character in "".join([*texts, key])):
         raise ValueError("the line is not UTF-8; save the file as UTF-8")
     addresses = [address for text in texts for address in _block(text)]
@@ -318,17 +334,17 @@ def _entries(where: str, texts: list[str], key: str) -> list[SourceEntry]:
 
 def _block(text: str) -> list[Address]:
     """
-    The addresses that a text stands for: all of a block without host bits, otherwise one.
+    Expands a CIDR without host bits to all of its addresses. Any other input yields a single address.
 
     Raises:
-        ValueError: there is no address, or there are too many.
+        ValueError: the text is not an address, is ambiguous, or covers too many addresses.
     """
     family, address = read_address(text)
     length = int(text.partition("/")[2] or family.bits)
     size = 1 << (family.bits - length)
     if size == 1 or address % size:
         return [(family, address)]
-    if size == 2:  # noqa: PLR2004 - both addresses of a link between two hosts can be used
+    if size == 2:  # noqa: PLR2004 - on a point-to-point link, both addresses are usable
         raise ValueError(f"{text} may be one address or two; write those in use, without the /{length}")
     if size > ADDRESSES_MAX:
         raise ValueError(
@@ -340,10 +356,10 @@ def _block(text: str) -> list[Address]:
 
 def read_address(text: str) -> Address:
     """
-    An address, with or without a prefix length.
+    Parses an address, and validates but ignores an optional prefix length.
 
     Raises:
-        ValueError: there is no address. The message contains only a short part of the text.
+        ValueError: the text is not an address. The message quotes only the start of a long text.
     """
     head, slash, length = text.partition("/")
     try:

@@ -1,4 +1,4 @@
-"""Reads and writes weaveipam's own allocations, as they appear in a backup and in `allocations -o json`."""
+"""Parses and serializes weaveipam's own allocations, as they appear in backups and `allocations -o json`."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ _TYPE_NAMES: Mapping[type, str] = {
 
 
 class RecordedRange(NamedTuple):
-    """An address or a block of an allocation."""
+    """An address or a block that belongs to an allocation."""
 
     family: Family
     range: Range
     pool: str
-    """The pool that it came from; empty if unknown."""
+    """The pool from which the range was allocated, or empty if unknown."""
 
     def __str__(self) -> str:
         return format_range(self.family, self.range)
@@ -38,47 +38,47 @@ class RecordedRange(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class AllocationRecord:
-    """Everything that is needed to claim an allocation again. The fields are those of the HTTP API."""
+    """The data that is needed to recreate an allocation. The fields match those of the HTTP API."""
 
     key: str
     network: str
     addresses: tuple[RecordedRange, ...]
     name: str = ""
-    """The sticky name; empty if there is none."""
+    """The sticky name, or empty if there is none."""
     cluster_key: bool = False
     durable: bool = False
     labels: tuple[tuple[str, str], ...] = ()
     ttl: int | None = None
     node: str = ""
-    """The daemon that had the allocation; empty if unknown."""
+    """The daemon that stored the allocation, or empty if unknown."""
 
     @property
     def is_idle(self) -> bool:
-        """Whether this is a sticky name that no key uses."""
+        """Whether the record keeps a sticky name's addresses while no client is using them."""
         return bool(self.name) and self.key == kept_key(self.name)
 
     @property
     def is_shared(self) -> bool:
-        """Whether this is a sticky name that several containers can use at the same time."""
+        """Whether the record belongs to a sticky name that several containers can use at the same time."""
         return bool(self.name) and self.key == shared_key(self.name)
 
     @property
     def unique_name(self) -> str:
-        """The name that identifies the allocation at every daemon; empty if its key is local to one."""
+        """The allocation's cluster-wide name, or empty if its key is local to one daemon."""
         return cluster_name(self.key) if self.cluster_key else self.name
 
     @property
     def ranges(self) -> frozenset[tuple[Family, Range]]:
-        """The addresses, without their order and their pools."""
+        """The set of allocated ranges, without their pools."""
         return frozenset((each.family, each.range) for each in self.addresses)
 
     def as_idle(self) -> AllocationRecord:
-        """The record of its sticky name after the key is released."""
+        """Returns the record that the sticky name would have after the key is released."""
         labels = tuple(label for label in self.labels if label[0] == STATEFUL_POD_LABEL)
         return replace(self, key=kept_key(self.name), durable=True, labels=labels, ttl=None)
 
     def document(self) -> dict[str, Any]:
-        """The JSON object that `read_record` reads. Fields with default values are omitted."""
+        """Returns the record as a JSON object for `read_record`. Fields with default values are omitted."""
         fields = {
             "key": self.key,
             "network": self.network,
@@ -95,7 +95,7 @@ class AllocationRecord:
 
 def read_record(document: object) -> AllocationRecord:
     """
-    Reads one allocation. Unknown fields are ignored, because later releases can add some.
+    Parses one allocation. Unknown fields are ignored, because later releases may add fields.
 
     Raises:
         FormatError: a field is missing or invalid.
@@ -120,7 +120,7 @@ def read_record(document: object) -> AllocationRecord:
 
 
 def read_records(documents: list[Any]) -> list[AllocationRecord]:
-    """Reads a list of allocations. Raises FormatError with the position of the first invalid one."""
+    """Parses a list of allocations. Raises FormatError with the position of the first invalid one."""
     records = []
     for number, document in enumerate(documents, 1):
         try:
@@ -131,7 +131,11 @@ def read_records(documents: list[Any]) -> list[AllocationRecord]:
 
 
 def read_field(document: object, name: str, kind: type[T], default: T | None = None) -> T:
-    """A field of a JSON object, which is required unless it has a default. Raises FormatError."""
+    """
+    Returns a field of a JSON object. Raises FormatError if it has the wrong type, or is missing.
+
+    A field is optional if `default` is not None.
+    """
     if not isinstance(document, dict):
         raise FormatError("expected an object")
     value = document.get(name)

@@ -1,12 +1,14 @@
 """
-Reads the key-value pairs of one bucket of a BoltDB file.
+Reads the key-value pairs of one bucket from a BoltDB file, the format of Weave Net's store.
 
-A file consists of pages of the same size: two meta pages, of which the one with the highest transaction
-counts, and B+ trees of branches and leaves.  A bucket is an entry of a leaf. Its value is the number of its
-root page, or, for a small bucket, the page itself.  Numbers are little-endian here. A big-endian machine
-would write its own order. The file does not show whether it was written while it was read, so stop its writer
-first.
-Source: `page.go`, `bucket.go` and `db.go` of boltdb/bolt 1.3.1, whose format bbolt still has.
+The file consists of equally sized pages: two meta pages, of which the one with the higher transaction ID is
+current, followed by B+ trees of branch and leaf pages. A bucket is an entry in a leaf. Its value holds the
+number of the bucket's root page, or for a small bucket, the page itself (an inline bucket).
+
+BoltDB writes integers in the machine's byte order, and this reader supports only little-endian files. It
+cannot detect a file that was modified while it was being read, so stop the writing process first.
+
+Source: `page.go`, `bucket.go` and `db.go` of boltdb/bolt 1.3.1. bbolt still uses the same format.
 """
 
 from __future__ import annotations
@@ -20,15 +22,16 @@ from weaveipam.integrations.migration.entries import FormatError
 MAGIC = 0xED0CDAED
 VERSION = 2
 PAGE_SIZES = tuple(1 << bits for bits in range(10, 17))
-"""In bytes."""
+"""The supported page sizes, in bytes."""
 DEPTH_MAX = 32
-"""Most levels of a tree. A branch has at least two children."""
+"""The maximum depth of a tree. This is ample, because every branch has at least two children."""
 
-_PAGE = struct.Struct("<QHHI")  # its number, kind, count of elements, count of further pages that it fills
-_META = struct.Struct("<IIIIQQQQQ")  # ..., page size, ..., root page, ..., transaction
+_PAGE = struct.Struct("<QHHI")  # page number, page kind, element count, number of overflow pages
+# The fields of _META: magic, version, page size, flags, root page, sequence, freelist, size, transaction ID.
+_META = struct.Struct("<IIIIQQQQQ")
 _CHECKSUM = struct.Struct("<Q")
-_BRANCH = struct.Struct("<IIQ")  # position of the key, its size, child page
-_LEAF = struct.Struct("<IIII")  # kind, position of the key, its size, the value's size
+_BRANCH = struct.Struct("<IIQ")  # key offset, key size, child page
+_LEAF = struct.Struct("<IIII")  # element kind, key offset, key size, value size
 _BUCKET = struct.Struct("<QQ")  # root page, sequence
 _IS_BRANCH, _IS_LEAF = 0x01, 0x02
 _HOLDS_BUCKET = 0x01
@@ -48,7 +51,7 @@ class _Item(NamedTuple):
 
 def read_bucket(content: bytes, name: bytes) -> dict[bytes, bytes]:
     """
-    The key-value pairs of a top-level bucket, without nested buckets.
+    Returns the key-value pairs of a top-level bucket, omitting nested buckets.
 
     Raises:
         FormatError: this is not a BoltDB file, it is incomplete or damaged, or the bucket does not exist.
@@ -64,7 +67,7 @@ def read_bucket(content: bytes, name: bytes) -> dict[bytes, bytes]:
 
 
 class _Pages:
-    """The pages of a file. Each byte is read at most once, so a damaged file cannot cause endless work."""
+    """A reader for a file's pages. It reads no more bytes than the file has, so a cycle cannot hang it."""
 
     def __init__(self, content: bytes, page_bytes: int) -> None:
         self._content = content
@@ -72,7 +75,7 @@ class _Pages:
         self._left_bytes = len(content)
 
     def items(self, number: int, depth: int = 0) -> Iterator[_Item]:
-        """The entries of all leaves below a page, ordered by key."""
+        """Yields the leaf entries of the tree that is rooted at page `number`, in key order."""
         where = f"page {number}"
         start = number * self._page_bytes
         if start + _PAGE.size > len(self._content):
@@ -113,7 +116,7 @@ def _leaf(page: bytes, where: str) -> Iterator[_Item]:
 
 
 def _elements(page: bytes, form: struct.Struct, count: int, where: str) -> range:
-    """The positions of a page's elements."""
+    """Returns the byte offsets of a page's element headers."""
     if _PAGE.size + count * form.size > len(page):
         raise FormatError(f"{where} has {count} elements, more than fit")
     return range(_PAGE.size, _PAGE.size + count * form.size, form.size)
@@ -121,9 +124,9 @@ def _elements(page: bytes, form: struct.Struct, count: int, where: str) -> range
 
 def _meta(content: bytes) -> _Meta:
     """
-    The valid meta page.
+    Returns the valid meta page with the highest transaction ID.
 
-    The second one is searched for at every page size, because the first may be damaged.
+    The first meta page may be damaged, so the second one is looked for at every possible page size.
     """
     places = (0, *PAGE_SIZES)
     found = [meta for meta in (_meta_at(content, place) for place in places) if meta is not None]
@@ -133,7 +136,7 @@ def _meta(content: bytes) -> _Meta:
 
 
 def _meta_at(content: bytes, place: int) -> _Meta | None:
-    """The meta page at this position; None if there is none, or its checksum is wrong."""
+    """Parses the meta page at a byte offset. Returns None if there is none, or its checksum is wrong."""
     start = place + _PAGE.size
     if start + _META.size + _CHECKSUM.size > len(content):
         return None
@@ -147,7 +150,7 @@ def _meta_at(content: bytes, place: int) -> _Meta | None:
 
 
 def _fnv1a(content: bytes) -> int:
-    """The 64-bit FNV-1a hash.  Source: draft-eastlake-fnv, section 2."""
+    """Returns the 64-bit FNV-1a hash, as defined in draft-eastlake-fnv, section 2."""
     value = 0xCBF29CE484222325
     for byte in content:
         value = (value ^ byte) * 0x100000001B3 % (1 << 64)

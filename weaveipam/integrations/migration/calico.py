@@ -1,9 +1,10 @@
 """
-Reads pools, reservations and addresses in use from Calico's objects.
+Extracts pools, reservations and allocated addresses from Calico's Kubernetes resources.
 
-Calico stores the addresses of a pool in blocks. `allocations` of an `IPAMBlock` has an entry for each
-address: null, or the index of its owner in `attributes`.  `IPAMHandle` only lists the blocks of each owner,
-so it is not read.
+Calico divides each pool into blocks. The `allocations` list of an `IPAMBlock` has one entry per address,
+which is either null or the index of the address's owner in `attributes`. `IPAMHandle` resources are not
+needed, because they only list each owner's blocks.
+
 Source: `api/pkg/apis/projectcalico/v3`, `libcalico-go/lib/backend/model/block.go` and `design/ipam` of
 projectcalico/calico, and "Resource definitions" in its documentation.
 """
@@ -44,7 +45,7 @@ from weaveipam.integrations.migration.fields import unknown_keys
 from weaveipam.integrations.migration.range_index import Ranges
 
 PLACES = ("crd.projectcalico.org/v1", "projectcalico.org/v3")
-"""The API version of the stored objects, and that of `calicoctl` and of Calico's own API server."""
+"""The API version of the stored resources, and the one that `calicoctl` and Calico's API server use."""
 KINDS = {
     "IPPool": SpecKeys(
         (
@@ -71,40 +72,40 @@ KINDS = {
 }
 
 BLOCK_LENGTHS = {Family.V4: 26, Family.V6: 122}
-"""The prefix lengths of blocks in pools that do not name another one."""
+"""The default prefix length of a block, for pools that do not set `blockSize`."""
 
 _SANDBOX = re.compile(r".+(?<!\.vmi)\.([0-9a-f]{64})")
-"""The handle of a pod: the name of the CNI network, and the container's id."""
+"""Matches a pod's IPAM handle, which consists of the CNI network's name and the container ID."""
 _HOST = "host:"
 _EDGES_MIN = 4
-"""A pool of fewer addresses has no gateway, and no addresses that are not for pods."""
+"""The size of the smallest pool that gets a gateway, and whose first and last addresses are reserved."""
 
 
 class _Use(NamedTuple):
-    """One address in use."""
+    """An address that Calico has allocated."""
 
     where: str
     address: Address
     attribute: Object
     node: str
-    """Empty if the address belongs to no node, as those of Services."""
+    """The node that uses the address, or empty if there is none, as for a Service address."""
 
 
 class _Addresses(NamedTuple):
-    """Calico's reservations, blocks and used addresses."""
+    """Calico's reservations, blocks and allocated addresses."""
 
     reserved: Ranges
     blocks: Ranges
-    """Calico gives out the addresses of these."""
+    """The IPAM blocks, from which Calico allocates addresses."""
     used: Ranges
 
 
 def read_calico(objects: Iterable[Object]) -> SourceCluster:
     """
-    The pools and used addresses in the objects of Calico. Objects of other kinds are ignored.
+    Returns the pools and allocated addresses in Calico's resources, and ignores other objects.
 
     Raises:
-        FormatError: there is no pool and no block, or a name in an object is misspelt.
+        FormatError: there is neither a pool nor a block, or a kind, API version or key is misspelt.
     """
     found, facts = sorted_by_kind(objects, PLACES, KINDS)
     if not found["IPPool"] and not found["IPAMBlock"]:
@@ -137,7 +138,7 @@ def _blocks(found: Iterable[Object]) -> Iterator[tuple[Family, Range]]:
 
 
 def _uses(block: Object, faults: list[Fault]) -> Iterator[_Use]:
-    """The addresses of a block that are in use."""
+    """Yields the allocated addresses of an `IPAMBlock`, and appends its invalid entries to `faults`."""
     where = name_of(block)
     try:
         spec = table(block, "spec")
@@ -155,7 +156,7 @@ def _uses(block: Object, faults: list[Fault]) -> Iterator[_Use]:
         address = (family, addresses.start + ordinal)
         try:
             attribute = _attribute(attributes, index)
-            if not any(key.lower() == "releasedat" for key in attribute):  # otherwise it is cooling
+            if not any(key.lower() == "releasedat" for key in attribute):  # skip addresses in cooldown
                 yield _Use(f"{where}, address {ordinal}", address, attribute, _node(attribute, host))
         except FormatError as error:
             faults.append(Fault(where, str(error), address))
@@ -170,14 +171,14 @@ def _attribute(attributes: list[Any], index: object) -> Object:
 
 
 def _node(attribute: Object, host: str) -> str:
-    """The node that uses an address; empty for none."""
+    """Returns the name of the node that uses an address, or "" if there is none."""
     owner = table(attribute, "secondary")
-    # Old releases recorded no node. Then the pod is on the node that has the block.
+    # Old Calico releases did not record the node. In that case, the pod is on the block's node.
     return "" if owner.get("service") else str(owner.get("node") or host)
 
 
 def _entry(use: _Use) -> SourceEntry:
-    # Calico's own import from host-local has left carriage returns.
+    # Calico's own migration from host-local leaves carriage returns in handles.
     handle = str(use.attribute.get("handle_id") or "").split("\r")[0]
     owner = table(use.attribute, "secondary")
     sandbox = _SANDBOX.fullmatch(handle)
@@ -187,7 +188,7 @@ def _entry(use: _Use) -> SourceEntry:
 
 
 def _pools(found: Object, known: _Addresses, faults: list[Fault]) -> Iterator[SourcePool]:
-    """The pool of an object, unless the object is wrong."""
+    """Yields the pool for an `IPPool`, or appends to `faults` if the resource is invalid."""
     try:
         spec = table(found, "spec")
         family, whole = subnet(spec.get("cidr"))
@@ -200,7 +201,8 @@ def _pools(found: Object, known: _Addresses, faults: list[Fault]) -> Iterator[So
         edges = (whole.start, whole.stop - 1) if whole.size >= _EDGES_MIN else ()
         gateway = _free_gateway(whole, [*reserved, *used], busy) if edges else None
         own = {
-            # Pods of Calico may have the first and the last address. New pods do not get them.
+            # Existing Calico pods may have the first and last address, so these are only reserved. New pods
+            # do not get them.
             "set_aside": False,
             "reserve": texts(family, (Range(at, at + 1) for at in edges)),
             "gateway": "none" if gateway is None else format_address(family, gateway),
@@ -213,9 +215,10 @@ def _pools(found: Object, known: _Addresses, faults: list[Fault]) -> Iterator[So
 
 def _free_gateway(whole: Range, taken: Sequence[Range], busy: Sequence[Range]) -> int | None:
     """
-    The last address but one that can become the gateway, because Calico has none. None: all are taken.
+    Chooses a gateway address, because Calico pools have none. Returns None if all addresses are taken.
 
-    If possible, it is in no block, where Calico could still give it to a pod.
+    The result is the highest free address, excluding the pool's first and last. If possible, it lies outside
+    Calico's blocks (`busy`), where Calico could still assign it to a pod.
     """
     inner = [Range(whole.start + 1, whole.stop - 1)]
     free = subtract(inner, [*taken, *busy]) or subtract(inner, taken)
@@ -223,7 +226,7 @@ def _free_gateway(whole: Range, taken: Sequence[Range], busy: Sequence[Range]) -
 
 
 def _settings(spec: Object, *, in_use: bool) -> tuple[dict[str, Any], list[str]]:
-    """The settings of a pool here, and sentences about those that have no equivalent."""
+    """Translates an `IPPool` spec to pool settings, plus notes about settings that have no equivalent."""
     settings: dict[str, Any] = {}
     notes: list[str] = []
     uses = items(spec, "allowedUses")

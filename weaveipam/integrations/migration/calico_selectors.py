@@ -1,8 +1,9 @@
 """
-Translates selectors of Calico to those of Kubernetes.
+Translates Calico selectors to Kubernetes label selectors.
 
-Calico's selectors are expressions with `&&`, `||`, `!` and parentheses. Those of Kubernetes are conditions
-that must all hold.
+A Calico selector is a boolean expression with `&&`, `||`, `!` and parentheses, whereas a Kubernetes selector
+is a list of requirements that must all hold. So not every Calico selector can be translated.
+
 Source: `libcalico-go/lib/selector` of projectcalico/calico, and "Selectors" in its documentation.
 """
 
@@ -24,7 +25,7 @@ _TEXTUAL = {
     **dict.fromkeys(("starts", "startswith"), "starts with"),
     **dict.fromkeys(("ends", "endswith"), "ends with"),
 }
-"""Comparisons with a part of a value."""
+"""Maps the keywords of Calico's substring operators to their names in error messages."""
 _NONE = "selectors of Kubernetes have no"
 _OPPOSITE = {
     Operator.IN: Operator.NOT_IN,
@@ -36,7 +37,11 @@ _OPPOSITE = {
 
 @dataclass(frozen=True, slots=True)
 class _Group:
-    """Expressions of which all must hold, or any. An empty group always holds if `every`, otherwise never."""
+    """
+    A conjunction of expressions if `every` is true, and otherwise a disjunction.
+
+    An empty conjunction is always true, and an empty disjunction is always false.
+    """
 
     every: bool
     parts: tuple[_Expression, ...] = ()
@@ -48,13 +53,15 @@ _ALWAYS, _NEVER = _Group(True), _Group(False)
 
 def translate(text: str) -> str | None:
     """
-    The selector for `kubectl -l` that selects the same; empty: everything. None: it selects nothing.
+    Returns the equivalent of a Calico selector, in the syntax of `kubectl -l`.
+
+    The result is empty if the selector matches everything, and None if it matches nothing.
 
     >>> translate("zone in {'a', 'b'} && !has(gpu)")
     '!gpu,zone in (a,b)'
 
     Raises:
-        ValueError: Kubernetes has no such selector, or the text is no selector. The message says why.
+        ValueError: the selector is invalid, or has no Kubernetes equivalent. The message gives the reason.
     """
     parser = _Parser(text)
     found = _all_of(parser.whole())
@@ -62,13 +69,13 @@ def translate(text: str) -> str | None:
         return None
     for condition in found:
         problems = [key_problem(condition.key), *map(value_problem, condition.values)]
-        if wrong := next(filter(None, problems), None):  # Calico allows any text
+        if wrong := next(filter(None, problems), None):  # Calico allows arbitrary strings
             raise ValueError(wrong)
     return str(Selector(tuple(sorted(set(found)))))
 
 
 def _all_of(expression: _Expression) -> tuple[Requirement, ...] | None:
-    """The conditions that together mean the same as an expression; None: it never holds."""
+    """Converts an expression to requirements that must all hold. Returns None if it is never true."""
     if isinstance(expression, Requirement):
         if expression.operator in {Operator.IN, Operator.NOT_IN} and not expression.values:
             return None if expression.operator is Operator.IN else ()
@@ -83,7 +90,7 @@ def _all_of(expression: _Expression) -> tuple[Requirement, ...] | None:
 
 
 def _either(parts: Sequence[tuple[Requirement, ...]]) -> Requirement:
-    """One condition for several of which one must hold. That exists only for the values of one label."""
+    """Merges alternatives into one requirement, which is possible only for values of the same label."""
     single = [part[0] for part in parts if len(part) == 1 and part[0].operator is Operator.IN]
     if len(single) < len(parts) or len({found.key for found in single}) > 1:
         raise ValueError(f"{_NONE} || between different conditions")
@@ -98,7 +105,7 @@ def _negated(expression: _Expression) -> _Expression:
 
 
 class _Parser:
-    """A recursive descent parser."""
+    """A recursive descent parser for Calico selectors."""
 
     def __init__(self, text: str) -> None:
         self.text = text
@@ -113,7 +120,7 @@ class _Parser:
         return found
 
     def group(self, sign: str) -> _Expression:
-        """Expressions between `||`, or between `&&`, which binds more tightly."""
+        """Parses operands that are joined by `||`, or by `&&`, which binds more tightly."""
         parts = [self.part(sign)]
         while self.sign(sign):
             parts.append(self.part(sign))
@@ -149,7 +156,7 @@ class _Parser:
         return found
 
     def compared(self, label: str) -> _Expression:
-        """The rest of a comparison after the label."""
+        """Parses the operator and the values that follow the label in a comparison."""
         for sign, operator in (("==", Operator.IN), ("!=", Operator.NOT_IN)):
             if self.sign(sign):
                 return Requirement(label, operator, (self.string(),))
@@ -176,7 +183,7 @@ class _Parser:
         raise self.unexpected()
 
     def sign(self, sign: str) -> bool:
-        """Whether this sign comes next. Goes past it."""
+        """Consumes the next token if it is this operator or punctuation mark, and returns whether it was."""
         found = _TOKEN.match(self.text, self.at)
         if found is None or found["sign"] != sign:
             return False
@@ -188,7 +195,7 @@ class _Parser:
             raise self.unexpected()
 
     def take(self, kind: str) -> str | None:
-        """The next token, if it is of this kind. Goes past it."""
+        """Consumes and returns the next token if it is of this kind, and otherwise returns None."""
         found = _TOKEN.match(self.text, self.at)
         if found is None or found[kind] is None:
             return None

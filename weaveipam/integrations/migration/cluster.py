@@ -1,4 +1,8 @@
-"""The pools and addresses of an address manager that serves a whole cluster."""
+"""
+Data types and parsing helpers for importing from a cluster-wide IPAM, such as Calico or whereabouts.
+
+The IPAM that is being replaced is called the source. Its state is read from Kubernetes objects.
+"""
 
 from __future__ import annotations
 
@@ -20,66 +24,68 @@ Object = Mapping[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class SourcePool:
-    """A pool of the other address manager."""
+    """A pool of the source IPAM."""
 
     name: str
     family: Family
     range: Range
     settings: Mapping[str, Any]
-    """Settings for a new pool, with the keys of the configuration file, except `name` and `ranges`."""
+    """The settings for the new weaveipam pool, as in the configuration file, except `name` and `ranges`."""
     reserved: tuple[Range, ...] = ()
-    """Addresses that only a request for exactly that address may get. Sorted."""
+    """The addresses that may be allocated only when a request specifies them, sorted."""
     busy: tuple[Range, ...] = ()
     """
-    Addresses that the other address manager has given out, or may give out next. Sorted.
+    The addresses that the source has allocated, or may allocate next, sorted.
 
-    Neighbours are separate, so that an import finds those again that an earlier one has reserved.
+    Adjacent ranges are not merged, so that an import can recognize the ranges that an earlier import
+    reserved.
     """
     notes: tuple[str, ...] = ()
-    """Sentences about settings that no pool here can have."""
+    """Messages about settings of the source pool that have no equivalent in weaveipam."""
     network: str = ""
-    """As in `SourceEntry`."""
+    """The pool's address space if the source has several, or empty for the unnamed one."""
     assignable: tuple[Range, ...] | None = None
     """
-    The parts of `range` that NADs can assign, sorted. Other pools may have the rest, except `busy`.
+    The parts of `range` from which NetworkAttachmentDefinitions (NADs) can assign addresses, sorted.
 
-    Empty if no NAD assigns from the range, and None if the address manager does not use NADs.
+    The rest of the range, except `busy`, may belong to other pools. The value is empty if no NAD assigns from
+    the range, and None if the source does not use NADs.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class SourceCluster:
-    """The pools and used addresses of another address manager, for all nodes."""
+    """The pools and allocated addresses of the source IPAM, across all nodes."""
 
     pools: tuple[SourcePool, ...]
-    """Larger ones first."""
+    """The pools, with larger ones first."""
     entries: tuple[SourceEntry, ...]
     """The addresses in use, each with its node."""
     faults: tuple[Fault, ...] = ()
     facts: Mapping[str, str] = field(default_factory=dict)
-    """As in `Findings`."""
+    """Additional information for the user, as messages keyed by topic."""
     unrecorded: tuple[SourceEntry, ...] = ()
-    """Addresses that pods report in their status, but for which the address manager has no entry."""
+    """Addresses that pods report in their status, but that the source has no record of."""
     cni_networks: Mapping[str, str] = field(default_factory=dict)
-    """The named address space that each CNI network selects."""
+    """Maps the name of each CNI network to the named address space that it selects."""
 
     def at(self, node: str) -> tuple[SourceEntry, ...]:
-        """The addresses in use on a node."""
+        """Returns the addresses in use on a node."""
         return tuple(entry for entry in self.entries if entry.node == node)
 
     def elsewhere(self, node: str) -> Counter[str]:
-        """How many addresses are in use on each other node."""
+        """Returns the number of addresses in use on each node other than `node`."""
         return Counter(entry.node for entry in self.entries if entry.node != node)
 
 
 def name_of(found: Object) -> str:
-    """Kind and name of an object, for messages."""
+    """Returns an object's kind and name, for messages."""
     return f"{found.get('kind')} {table(found, 'metadata').get('name', 'without a name')}"
 
 
 @contextmanager
 def errors_of(item: Object) -> Iterator[None]:
-    """Put the kind and name of an object before the message of each `FormatError` in this context."""
+    """Prefixes the message of any `FormatError` in the `with` block with the object's kind and name."""
     try:
         yield
     except FormatError as error:
@@ -87,21 +93,22 @@ def errors_of(item: Object) -> Iterator[None]:
 
 
 class SpecKeys(NamedTuple):
-    """The keys in `spec` of one kind of object."""
+    """The known keys in the `spec` of one kind of object."""
 
     read: tuple[str, ...]
     harmless: tuple[str, ...] = ()
-    """Keys that are known, and say nothing about addresses."""
+    """The keys that the importer reads."""
+    """The keys that are valid, but do not affect addresses."""
 
 
 def sorted_by_kind(
     objects: Iterable[Object], versions: Sequence[str], kinds: Mapping[str, SpecKeys]
 ) -> tuple[dict[str, list[Object]], dict[str, str]]:
     """
-    Group the objects of one address manager by kind. Also returns a fact about their unknown keys.
+    Groups the source's objects by kind. Also returns `facts` that list any unknown keys in them.
 
     Raises:
-        FormatError: a kind, API version or key is misspelt. Without that object or key, an import would
+        FormatError: a kind, API version or key is misspelt. Ignoring that object or key would make the import
             create wrong pools, or leave addresses free that are in use.
     """
     found: dict[str, list[Object]] = {kind: [] for kind in kinds}
@@ -128,7 +135,7 @@ def _is_among(item: Object, versions: Sequence[str], kinds: Collection[str]) -> 
 
 
 def table(found: Object, key: str) -> Object:
-    """The table at a key; empty if there is none. Raises FormatError if there is something else."""
+    """Returns the mapping under a key, or {} if it is missing. Raises FormatError for other types."""
     value = found.get(key)
     if value is not None and not isinstance(value, Mapping):
         raise FormatError(f"{key} is {short(str(value))}, and must be an object")
@@ -136,7 +143,7 @@ def table(found: Object, key: str) -> Object:
 
 
 def items(found: Object, key: str) -> list[Any]:
-    """The list at a key; empty if there is none. Raises FormatError if there is something else."""
+    """Returns the list under a key, or [] if it is missing. Raises FormatError for other types."""
     value = found.get(key)
     if value is not None and not isinstance(value, list):
         raise FormatError(f"{key} is {short(str(value))}, and must be a list")
@@ -144,7 +151,7 @@ def items(found: Object, key: str) -> list[Any]:
 
 
 def subnet(text: object) -> tuple[Family, Range]:
-    """The addresses of a CIDR, whose host bits may be set, or of a single address. Raises FormatError."""
+    """Parses a CIDR, whose host bits may be set, or a single address. Raises FormatError."""
     try:
         family, address = read_address(str(text))
     except ValueError as error:
@@ -154,5 +161,5 @@ def subnet(text: object) -> tuple[Family, Range]:
 
 
 def texts(family: Family, ranges: Iterable[Range]) -> list[str]:
-    """Ranges as in a configuration file."""
+    """Formats ranges in the syntax of the configuration file."""
     return [format_range(family, found) for found in ranges]

@@ -1,4 +1,9 @@
-"""Addresses in use at another address manager, and the claims for them."""
+"""
+Represents the addresses that another IPAM has allocated, and groups them into claims for an import.
+
+Each parser in this package returns a `SourceEntry` for every address that is in use in its source, and a
+`Fault` for every record that it cannot use. `claims_of` then groups the entries by allocation key.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +15,7 @@ from ring.address import Family, format_address
 from weaveipam.core.protocol.values import ADDRESSES_MAX
 
 TEXT_CHARACTERS_MAX = 100
-"""Most characters of a quoted text in a message."""
+"""The most characters of source data that a message quotes."""
 
 Address: TypeAlias = tuple[Family, int]
 
@@ -21,50 +26,50 @@ class FormatError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Attachment:
-    """An interface of a container."""
+    """A container's network interface."""
 
     container_id: str
     ifname: str = ""
-    """Empty if it is not recorded."""
+    """The interface name, or empty if the source does not record it."""
     network: str = ""
-    """Name of the CNI network; empty if it is not recorded."""
+    """The name of the CNI network, or empty if the source does not record it."""
 
 
 @dataclass(frozen=True, slots=True)
 class SourceEntry:
-    """One address in use."""
+    """One address that is in use in the source."""
 
     where: str
-    """File, and line or record, for messages."""
+    """The file, and the line or record in it, for messages."""
     address: Address
     holder: Attachment | str
     """The container that has the address, or the key to allocate it to."""
     labels: tuple[tuple[str, str], ...] = ()
-    """The labels for the allocation, such as the namespace and name of the pod. Sorted."""
+    """The sorted labels for the allocation, such as the pod's namespace and name."""
     node: str = ""
-    """The node where the address is used; empty if the source is only about one node."""
+    """The node on which the address is used, or empty if the source covers only one node."""
     network: str = ""
-    """The address space, if the source has several; empty for its unnamed one."""
+    """The address space if the source has several, or empty for the unnamed one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """An entry that cannot be taken over."""
+    """An entry that cannot be imported, and the reason."""
 
     where: str
     detail: str
     address: Address | None = None
-    """The address of the entry; None if it cannot be read."""
+    """The entry's address, or None if it cannot be parsed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Findings:
-    """The addresses in use that one file or directory lists, and the entries that could not be read."""
+    """The addresses in use that one file or directory lists, and the entries that could not be parsed."""
 
     entries: tuple[SourceEntry, ...]
     faults: tuple[Fault, ...] = ()
     facts: Mapping[str, str] = field(default_factory=dict)
-    """Further information that helps to set up the new cluster: sentences by name."""
+    """Additional information that helps to set up the new cluster, as messages keyed by topic."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,13 +78,13 @@ class ImportClaim:
 
     key: str
     places: tuple[tuple[Address, str], ...]
-    """Addresses, and where each was first found; at least one, sorted, without repeats."""
+    """One or more distinct addresses in sorted order, each with the location where it was first found."""
     labels: tuple[tuple[str, str], ...] = ()
-    """As in the first entry."""
+    """The labels of the key's first entry."""
 
     @property
     def addresses(self) -> tuple[Address, ...]:
-        """The addresses alone, sorted by family and value."""
+        """The addresses without their locations, sorted by family and value."""
         return tuple(address for address, _ in self.places)
 
 
@@ -87,13 +92,13 @@ def claims_of(
     entries: Iterable[SourceEntry], key_of: Callable[[Attachment], str]
 ) -> tuple[tuple[ImportClaim, ...], tuple[Fault, ...]]:
     """
-    One claim for each key, in order of their first addresses, and the entries that cannot be claimed.
+    Groups entries into one claim per key, and returns the claims and the entries that cannot be claimed.
 
-    If two keys have the same address, it is claimed for the first.
+    The claims are sorted by their lowest address. If two keys have the same address, the first key gets it.
 
     Args:
-        entries: In any order.
-        key_of: The key of an attachment. Raises ValueError with a message if it cannot have one.
+        entries: The entries, in any order.
+        key_of: Returns the key for an attachment, or raises ValueError with the reason why it has none.
     """
     holders: dict[Address, str] = {}
     places_of: dict[str, dict[Address, str]] = {}
@@ -123,5 +128,5 @@ def claims_of(
 
 
 def short(text: str) -> str:
-    """A text from the source, quoted and shortened for a message."""
+    """Quotes and truncates a string from the source, for use in a message."""
     return ascii(text if len(text) <= TEXT_CHARACTERS_MAX else text[:TEXT_CHARACTERS_MAX] + "...")

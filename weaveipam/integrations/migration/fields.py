@@ -1,4 +1,4 @@
-"""Finds misspelt keys in the files of other programs, which would change a result unnoticed."""
+"""Detects misspelt keys in imported files, which would otherwise silently change the result."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from weaveipam.integrations.migration.entries import FormatError
 
 def unknown_keys(keys: Iterable[str], read: Collection[str], harmless: Collection[str] = ()) -> list[str]:
     """
-    The keys that are like no known one. A later release of the other program may have added them.
+    Returns the keys that resemble no known key. A later release of the source IPAM may have added them.
 
     Args:
-        keys: Of a table.
-        read: Keys that the caller reads.
-        harmless: Other keys that the table may have.
+        keys: The keys of a mapping.
+        read: The keys that the caller reads.
+        harmless: Other keys that the mapping may have.
 
     Raises:
-        FormatError: a key is almost one that the caller reads.
+        FormatError: a key looks like a misspelling of one that the caller reads.
     """
     unknown = [key for key in keys if key not in read and key not in harmless]
     if problem := misspelling(unknown, read, harmless):

@@ -1,9 +1,10 @@
 """
-Decodes one value of Go's `encoding/gob` without knowing its type.
+Decodes a value in Go's `encoding/gob` format, which Weave Net uses in its store, without a schema.
 
-A stream consists of messages, each with its size: definitions of types, which have negative numbers, and then
-the value with the number of its type.  An integer below 128 is one byte. Others are the negated number of
-bytes, followed by these, highest first.
+A gob stream is a sequence of length-prefixed messages. The type definitions come first, each with its negated
+type ID, followed by the value with its type ID. An unsigned integer below 128 is encoded as one byte. A
+larger one is encoded as its negated byte count, followed by its bytes in big-endian order.
+
 Source: the documentation of Go's package encoding/gob.
 """
 
@@ -16,14 +17,14 @@ from typing import Any, NamedTuple, TypeAlias
 from weaveipam.integrations.migration.entries import FormatError
 
 Value: TypeAlias = Any
-"""A bool, int, str, list, or dict. A structure is a dict of its fields."""
+"""A decoded value: a bool, int, str, list or dict. A Go struct becomes a dict of its fields."""
 
 DEPTH_MAX = 32
-"""Most levels of nested values."""
+"""The maximum nesting depth of values."""
 
 _BOOL, _INT, _UINT, _STRING = 1, 2, 3, 6
 _WIRE_TYPE = 16  # the type of type definitions
-_FIRST_DEFINED = 64  # lower numbers belong to Go's own types
+_FIRST_DEFINED = 64  # lower IDs are reserved for Go's built-in types
 _ONE_BYTE_STOP = 0x80
 _COUNT_BYTES_MAX = 8
 
@@ -43,7 +44,7 @@ class _Struct(NamedTuple):
 
 _Type: TypeAlias = _Slice | _Map | _Struct
 
-# The types of definitions, which are values themselves. A stream never defines these.
+# Type definitions are gob values themselves. These are their types, which a stream never defines.
 _KNOWN: Mapping[int, _Type] = {
     _WIRE_TYPE: _Struct((("array", 17), ("slice", 19), ("struct", 20), ("map", 23))),
     17: _Struct((("common", 18), ("element", _INT), ("length", _INT))),
@@ -58,9 +59,9 @@ _KNOWN: Mapping[int, _Type] = {
 
 def decode(content: bytes) -> Value:
     """
-    The first value of a stream.
+    Decodes the first value in a gob stream.
 
-    Like the encoder, the result leaves out fields of structures that are zero.
+    Struct fields that have their zero value are missing from the result, because the encoder omits them.
 
     Raises:
         FormatError: the stream is invalid or incomplete, or has a type that is not supported (bytes, arrays,
@@ -93,7 +94,7 @@ class _Stream:
                 raise self.wrong("a type's definition and its message differ in length")
 
     def _of(self, kind: int, depth: int = 0) -> Value:
-        """Reads a value of a type."""
+        """Reads a value whose type has the ID `kind`."""
         if depth > DEPTH_MAX:
             raise self.wrong(f"values are nested more than {DEPTH_MAX} deep")
         if kind in _BASIC:
@@ -120,7 +121,9 @@ class _Stream:
         return found
 
     def _count(self) -> int:
-        """Reads the number of elements. Each needs at least one byte."""
+        """
+        Reads an element count, which cannot exceed the remaining bytes, as each element takes one or more.
+        """
         count = self.unsigned()
         if count > len(self.content) - self.at:
             raise self.wrong(f"{count} elements do not fit into the data")
@@ -162,7 +165,7 @@ _BASIC: Mapping[int, Callable[[_Stream], Value]] = {
 
 
 def _type(definition: Mapping[str, Any], stream: _Stream) -> _Type:
-    """Converts a definition to a type."""
+    """Converts a decoded type definition to a `_Type`."""
     match definition:
         case {"struct": dict(fields)}:
             listed = fields.get("fields", [])

@@ -1,4 +1,4 @@
-"""Recognises the line of headings in a list of addresses, and which columns have addresses and keys."""
+"""Recognizes the header row of an address list, and determines which columns hold addresses and keys."""
 
 from __future__ import annotations
 
@@ -9,17 +9,21 @@ from typing import NamedTuple
 _IP = r"ip(?:v?[46])?"
 _ADDRESS = r"ad?dres\w*|addrs?"
 _OWN = re.compile(rf"(?:primary )?(?:{_IP}s?|(?:{_IP} ?)?(?:{_ADDRESS})|(?:{_ADDRESS}) {_IP})(?: ?[0-9])?")
-"""A heading that says nothing but `address`."""
+"""Matches a heading that simply means "address", such as `IP` or `IPv4 address`."""
 _SOME = re.compile(rf"(?!.*\b(?:mac|hw|e?mail)\b).*\b(?:{_IP}s?|\w*?(?:{_ADDRESS}))\b.*")
-"""A heading such as `Management IP`. It may also be that of another machine, such as `Gateway IP`."""
+"""
+Matches a heading that mentions an address, such as `Management IP`.
+
+Such a column could also hold another machine's address, as `Gateway IP` does.
+"""
 _DATA = re.compile(r"[0-9][.:,-]+[0-9]+[.:,-]|::|[a-z]-[0-9]", re.IGNORECASE)
-"""Part of an address, also of a misspelt one, or of the name of a machine."""
+"""Matches part of an address (even a malformed one) or of a host name, which marks a row as data."""
 _KEYS = ("key", "name", "hostname", "host name", "host", "dns name", "fqdn")
-"""Headings of the column with the keys, the best first."""
+"""The headings that identify the key column, in order of preference."""
 
 
 class Columns(NamedTuple):
-    """The meaning of the columns of a table. Positions count from 0."""
+    """A table's headings, and the zero-based indexes of its address columns and its key column."""
 
     names: tuple[str, ...]
     addresses: tuple[int, ...]
@@ -27,23 +31,24 @@ class Columns(NamedTuple):
 
     @property
     def used(self) -> tuple[int, ...]:
-        """The columns that are read."""
+        """The indexes of the address and key columns."""
         return self.addresses if self.key is None else (*self.addresses, self.key)
 
     @property
     def ignored(self) -> list[str]:
-        """The headings of all other columns."""
+        """The headings of the columns that hold neither addresses nor keys."""
         return [name for index, name in enumerate(self.names) if name and index not in self.used]
 
 
 def columns_of(cells: Sequence[str]) -> Columns | None:
     """
-    The columns that a line names. None: it is no line of headings.
+    Interprets the cells of a line as a header. Returns None if the line is not a header.
 
-    If several columns could have the addresses, and none is clearly named so, `addresses` is empty.
+    `addresses` is empty in the result if several columns might hold the addresses, and none clearly does.
     """
     if any(map(_DATA.search, cells)):
         return None
+    # Normalize the headings to lower-case words, splitting them at punctuation and in camelCase.
     names = [" ".join(re.findall(r"[^\W_]+", re.sub(r"(?<=[a-z])(?=[A-Z])", " ", c))).lower() for c in cells]
     own = [index for index, name in enumerate(names) if _OWN.fullmatch(name)]
     some = [index for index, name in enumerate(names) if _SOME.fullmatch(name)]

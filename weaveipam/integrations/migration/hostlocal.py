@@ -1,12 +1,13 @@
 """
-Reads the directory of a network of host-local, with one file for each address in use.
+Parses the state directory of one host-local network, which has a file for each allocated address.
 
-The name of a file is its address. It contains the container's id and, except in old releases, the name of the
-interface on a second line.  Colons of IPv6 addresses may be replaced by underscores.  host-local also has the
-files `lock` and `last_reserved_ip.N` there.
+Each file is named after its address, and underscores may replace the colons of an IPv6 address. The file
+contains the container ID and, except in old releases, the interface name on a second line. The directory also
+contains the bookkeeping files `lock` and `last_reserved_ip.N`.
 
-A file reserves its address, whatever its content is.  host-local does not sync the files, so after a power
-cut they can be empty or full of zeros.
+A file reserves its address regardless of its content. host-local does not fsync the files, so after a power
+failure they can be empty or full of zeros.
+
 Source: the plugin's store, `plugins/ipam/host-local/backend/disk`, of containernetworking/plugins.
 """
 
@@ -20,23 +21,23 @@ from weaveipam.integrations.migration.address_list import PREFIX
 from weaveipam.integrations.migration.entries import Attachment, Fault, Findings, SourceEntry, short
 
 FILE_BYTES_MAX = 4096
-"""More than the bytes of a container's id and an interface's name."""
+"""An upper bound for the size of a file with a container ID and an interface name."""
 
 _LINES = (1, 2)
 _NAME = re.compile(r"[!-~]+")
 
 
 def is_note(name: str) -> bool:
-    """Whether a file is host-local's lock or its last reserved address, and so reserves nothing."""
+    """Returns whether a file name is one of host-local's bookkeeping files, which reserve no address."""
     return name in {"lock", "last_reserved_ip"} or name.startswith("last_reserved_ip.")
 
 
 def read_directory(files: Iterable[tuple[str, str, bytes]]) -> Findings:
     """
-    The addresses in a directory. Without a container in the file, the key is `imported/ADDRESS`.
+    Returns the addresses in a directory. If a file has no container ID, its key is `imported/ADDRESS`.
 
     Args:
-        files: For each file its name, its place for messages, and its first `FILE_BYTES_MAX` + 1 bytes.
+        files: For each file, its name, its location for messages, and its first `FILE_BYTES_MAX` + 1 bytes.
     """
     entries: list[SourceEntry] = []
     faults: list[Fault] = []
@@ -55,7 +56,7 @@ def read_directory(files: Iterable[tuple[str, str, bytes]]) -> Findings:
 
 
 def _holder(content: bytes) -> Attachment | None:
-    """The container in a file, or None."""
+    """Parses a file's container ID and interface name. Returns None if the content is invalid."""
     if len(content) > FILE_BYTES_MAX:
         return None
     names = [line.strip() for line in content.decode("ascii", "replace").rstrip("\0 \t\r\n").split("\n")]

@@ -1,4 +1,9 @@
-"""Reads the label selectors in Kubernetes objects, and joins several of which any may match."""
+"""
+Parses the label selectors in Kubernetes objects, and merges alternative selectors into one.
+
+MetalLB's resources have lists of selectors, any of which may match, whereas each setting of a weaveipam pool
+takes a single selector.
+"""
 
 from __future__ import annotations
 
@@ -17,20 +22,22 @@ _OPERATORS = {
 
 
 class LabelIndex:
-    """Finds the objects that a selector matches. It tries only those with a label that the selector needs."""
+    """An index of objects by label, which finds a selector's matches without testing every object."""
 
     def __init__(self, labels: Mapping[str, Mapping[str, str]]) -> None:
-        """`labels` has those of each object, by its name."""
+        """Builds the index. `labels` maps each object's name to its labels."""
         self._labels = labels
         self._names: dict[tuple[str, str | None], list[str]] = {}
-        """By key and value. None stands for any value."""
+        """Maps a label's key and value to the names of the objects that have it. None matches any value."""
         for name, own in labels.items():
             for key, value in own.items():
                 self._names.setdefault((key, value), []).append(name)
                 self._names.setdefault((key, None), []).append(name)
 
     def matching(self, selector: Selector) -> list[str]:
-        """The names of these objects, in any order."""
+        """Returns the names of the objects that the selector matches, in no particular order."""
+        # Every match must have the labels that the selector requires, so test only the smallest set of
+        # candidates.
         choices: list[list[Collection[str]]] = [
             [self._names.get((key, value), ()) for value in values or (None,)]
             for key, operator, values in selector.requirements
@@ -42,7 +49,7 @@ class LabelIndex:
 
 
 def read_selectors(spec: Object, key: str) -> list[Selector]:
-    """The selectors in the list at a key. Raises FormatError."""
+    """Parses the list of label selectors under a key. Raises FormatError."""
     try:
         return [_selector(entry) for entry in items(spec, key)]
     except FormatError as error:
@@ -50,20 +57,21 @@ def read_selectors(spec: Object, key: str) -> list[Selector]:
 
 
 def one_of(key: str, values: Sequence[object]) -> Selector:
-    """The selector for a label with any of these values. Raises FormatError."""
+    """Returns a selector that matches if label `key` has any of the values. Raises FormatError."""
     return Selector((_requirement(key, Operator.IN, values),))
 
 
 def label_text(value: object) -> str:
-    """The value of a label, also if YAML has read it as a number or as true."""
+    """Returns a label value as a string, even if YAML has parsed it as a number, a boolean or null."""
     return "" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def joined(selectors: Sequence[Selector]) -> tuple[Selector, list[Selector]]:
     """
-    One selector for the first and as many others as possible, and those that are left out.
+    Merges the first selector with as many alternatives as possible. Returns the result and the rest.
 
-    It never matches more than any of them does. Without selectors it matches everything.
+    The merged selector matches only objects that at least one of the given selectors matches. If there are no
+    selectors, it matches everything.
     """
     found, *others = selectors or [Selector()]
     while True:
@@ -79,7 +87,7 @@ def joined(selectors: Sequence[Selector]) -> tuple[Selector, list[Selector]]:
 
 
 def _either(first: Selector, second: Selector) -> Selector | None:
-    """The selector that matches if one of two does. None: there is none."""
+    """Returns a selector that is equivalent to `first OR second`, or None if they cannot be merged."""
     ours, theirs = set(first.requirements), set(second.requirements)
     if ours <= theirs or theirs <= ours:
         return first if ours <= theirs else second

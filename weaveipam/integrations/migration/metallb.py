@@ -1,5 +1,7 @@
 """
-Turns the pools and advertisements of MetalLB into pools for Services.
+Converts MetalLB's address pools and advertisements to weaveipam pools for Services.
+
+Any object or setting that has no equivalent in weaveipam is reported to the user as a `Gap`.
 
 Source: `api/v1beta1`, `internal/config/config.go` and `internal/allocator` of metallb/metallb.
 """
@@ -46,7 +48,7 @@ _OF_ROUTES = {
     "communities": [],
     "peers": [],
 }
-"""Keys of a BGPAdvertisement with their defaults."""
+"""The BGP-specific keys of a BGPAdvertisement, with their default values."""
 _KINDS = {
     POOL: SpecKeys(("addresses", "autoAssign", "avoidBuggyIPs", "serviceAllocation")),
     LAYER_2: SpecKeys((*_OF_BOTH, "interfaces", "preferredNodeSelectors")),
@@ -57,28 +59,28 @@ KINDS = (*_KINDS, *_OF_BGP)
 _ALLOCATION = ("priority", "namespaces", "namespaceSelectors", "serviceSelectors")
 
 BUGGY_BLOCKS_MAX = 4096
-"""Most blocks of 256 addresses in a range with `avoidBuggyIPs`. Each needs an excluded range."""
+"""The most /24 blocks in a range with `avoidBuggyIPs`, because each block needs its own excluded range."""
 _BLOCK = 256
 _NAMESPACE_LABEL = "kubernetes.io/metadata.name"
 _TO_BGP = "weaveipam does not speak BGP. Set this in a BGP daemon on the nodes, such as BIRD"
 
 
 class Gap(NamedTuple):
-    """An object or setting of MetalLB that has no equivalent here."""
+    """A MetalLB object or setting that has no equivalent in weaveipam."""
 
     object: str
-    """Its kind and name."""
+    """The object's kind and name."""
     setting: str
-    """Empty: the whole object."""
+    """The affected setting, or empty if the whole object is affected."""
     detail: str
-    """The consequence, and what to do."""
+    """The consequence, and what the user should do."""
 
 
 class Conversion(NamedTuple):
-    """The pools that replace the objects of MetalLB, and the gaps that remain."""
+    """The pools that replace MetalLB's objects, and the gaps that remain."""
 
     pools: list[dict[str, Any]]
-    """Tables as in the configuration file, by name."""
+    """The pool definitions in the format of the configuration file, sorted by name."""
     gaps: list[Gap]
     facts: Mapping[str, str]
 
@@ -89,17 +91,18 @@ class _Advertisement(NamedTuple):
     pools: Sequence[str]
     pool_selectors: Sequence[Selector]
     nodes: Sequence[Selector]
-    """At least one. Any of them may match."""
+    """One or more node selectors, any of which may match."""
     interfaces: frozenset[str]
-    """Empty: all."""
+    """The interfaces on which to announce, or empty for all interfaces."""
 
 
 def read_metallb(objects: Sequence[Object]) -> Conversion:
     """
-    Reads the objects of MetalLB and the classes of Services, and ignores other objects.
+    Converts MetalLB's objects, checks the `loadBalancerClass` of Services, and ignores other objects.
 
     Raises:
-        FormatError: there is no pool, or an object is wrong. MetalLB refuses all of them then, too.
+        FormatError: there is no pool, or an object is invalid. MetalLB also rejects its entire configuration
+            if one object is invalid.
     """
     found, facts = sorted_by_kind(objects, VERSIONS, _KINDS)
     pools = _by_name(found[POOL])
@@ -125,7 +128,11 @@ def read_metallb(objects: Sequence[Object]) -> Conversion:
 def _by_pool(
     advertisements: Iterable[_Advertisement], pools: Mapping[str, Object]
 ) -> dict[str, list[_Advertisement]]:
-    """The advertisements of each pool, in their order. One without names and selectors is for all pools."""
+    """
+    Maps each pool's name to its advertisements, in their original order.
+
+    An advertisement that has neither pool names nor pool selectors applies to all pools.
+    """
     index = LabelIndex({name: _labels(item) for name, item in pools.items()})
     found: dict[str, list[_Advertisement]] = {name: [] for name in pools}
     for each in advertisements:
@@ -142,7 +149,7 @@ def _labels(item: Object) -> dict[str, str]:
 
 
 def _by_name(objects: Iterable[Object]) -> dict[str, Object]:
-    """Objects of one kind, sorted. Several files may have the same one."""
+    """Indexes objects of one kind by name, in sorted order. Several files may contain the same object."""
     found: dict[str, Object] = {}
     for item in objects:
         with errors_of(item):
@@ -166,7 +173,7 @@ def _other_objects(objects: Iterable[Object]) -> Iterator[Gap]:
 
 
 def _other_classes(services: Iterable[Object]) -> Iterator[Gap]:
-    """One gap for each class that weaveipam serves only with a setting."""
+    """Yields a gap for each `loadBalancerClass` that weaveipam does not serve by default."""
     users: dict[str, set[str]] = {}
     for item in services:
         with errors_of(item):
@@ -211,7 +218,7 @@ def _switch(spec: Object, key: str, *, default: bool) -> bool:
 
 
 def _addresses(item: Object) -> dict[str, Any]:
-    """The settings `ranges` and `exclude` of a pool. Only `avoidBuggyIPs` excludes addresses."""
+    """Returns a pool's `ranges` and `exclude` settings. Only `avoidBuggyIPs` excludes addresses."""
     spec = table(item, "spec")
     ranges = [_range(str(text)) for text in items(spec, "addresses")]
     if not ranges:
@@ -222,7 +229,7 @@ def _addresses(item: Object) -> dict[str, Any]:
 
 
 def _range(text: str) -> tuple[Family, Range]:
-    """The addresses of a range or a CIDR. A CIDR with host bits stands for its whole network."""
+    """Parses a range or a CIDR. A CIDR with host bits stands for its whole subnet."""
     try:
         return parse_range(text) if "-" in text else subnet(text.strip())
     except ValueError as error:
@@ -230,7 +237,7 @@ def _range(text: str) -> tuple[Family, Range]:
 
 
 def _buggy(whole: Range) -> list[Range]:
-    """The addresses that end in .255 or .0."""
+    """Returns the addresses in a range that end in .255 or .0."""
     if whole.size > BUGGY_BLOCKS_MAX * _BLOCK:
         text = format_range(Family.V4, whole)
         raise FormatError(f"{text} is too large for avoidBuggyIPs. Make it a /12 or smaller")
@@ -239,7 +246,7 @@ def _buggy(whole: Range) -> list[Range]:
 
 
 def _allocation(item: Object, gaps: list[Gap]) -> dict[str, Any]:
-    """The settings that decide which Services a pool serves."""
+    """Returns the pool settings that determine which Services the pool serves."""
     spec, name = table(item, "spec"), name_of(item)
     allocation = table(spec, "serviceAllocation")
     unknown = unknown_keys(allocation, _ALLOCATION)
@@ -260,7 +267,7 @@ def _allocation(item: Object, gaps: list[Gap]) -> dict[str, Any]:
 
 
 def _announcing(item: Object, own: Sequence[_Advertisement], gaps: list[Gap]) -> dict[str, Any]:
-    """The mode, nodes and interfaces of a pool with these advertisements."""
+    """Returns the pool settings for announcing (mode, nodes and interfaces), given its advertisements."""
     if not own:
         return {"services": "none"}
     name = name_of(item)
@@ -290,7 +297,7 @@ def _announcing(item: Object, own: Sequence[_Advertisement], gaps: list[Gap]) ->
 
 
 def _one(selectors: Sequence[Selector], name: str, setting: str, gaps: list[Gap]) -> str:
-    """The text of one selector in place of several."""
+    """Merges alternative selectors into one string, and adds a gap for any that cannot be merged."""
     found, left_out = joined(selectors)
     if left_out:
         others = " or ".join(f"'{selector}'" for selector in left_out)

@@ -1,4 +1,4 @@
-"""Finds the ranges that overlap some addresses, without a look at all others."""
+"""Indexes possibly overlapping address ranges, so that an overlap query need not scan all of them."""
 
 from __future__ import annotations
 
@@ -13,30 +13,29 @@ _T = TypeVar("_T")
 
 
 def as_range(address: Address) -> tuple[Family, Range]:
-    """The range that contains only this address."""
+    """Returns the range that contains only the given address."""
     return address[0], Range(address[1], address[1] + 1)
 
 
 class RangeIndex(Generic[_T]):
-    """Ranges with a value each. Unlike those of a `RangeMap` they may overlap, and are never joined."""
+    """A collection of ranges, each with a value. Unlike in a `RangeMap`, they may overlap and never merge."""
 
     def __init__(self) -> None:
         self._values: list[_T] = []
         self._ranges: dict[Family, dict[int, list[tuple[int, int, int]]]] = {family: {} for family in Family}
         """
-        Start, stop and index of the value; sorted, and grouped by the bits of their size.
+        Sorted lists of (start, stop, index in `_values`), by family and by the bit length of the size.
 
-        The size limits how far before some addresses an overlapping range can start.
+        Within each list, the size bounds how far before a queried range an overlapping range can start.
         """
 
     def add(self, family: Family, addresses: Range, value: _T) -> None:
-        """Adds a range."""
         group = self._ranges[family].setdefault(addresses.size.bit_length(), [])
         insort(group, (addresses.start, addresses.stop, len(self._values)))
         self._values.append(value)
 
     def overlapping(self, family: Family, addresses: Range) -> list[_T]:
-        """The values of the ranges that have any of these addresses, in the order of `add`."""
+        """Returns the values of all ranges that overlap `addresses`, in insertion order."""
         found: list[int] = []
         for bits, group in self._ranges[family].items():
             low = bisect_left(group, (addresses.start - (1 << bits),))
@@ -45,12 +44,12 @@ class RangeIndex(Generic[_T]):
         return [self._values[index] for index in sorted(found)]
 
     def at(self, address: Address) -> list[_T]:
-        """As `overlapping`, for one address."""
+        """Returns the values of all ranges that contain an address, in insertion order."""
         return self.overlapping(address[0], Range(address[1], address[1] + 1))
 
 
 class Ranges:
-    """Ranges of both families, which may overlap."""
+    """A searchable collection of IPv4 and IPv6 ranges, which may overlap."""
 
     def __init__(self, ranges: Iterable[tuple[Family, Range]]) -> None:
         self._index: RangeIndex[Range] = RangeIndex()
@@ -61,6 +60,6 @@ class Ranges:
         return bool(self._index.at(address))
 
     def inside(self, family: Family, whole: Range) -> tuple[Range, ...]:
-        """The parts that are inside `whole`, sorted. Touching parts stay separate."""
+        """Returns each range's intersection with `whole`, sorted. Adjacent results are not merged."""
         parts = (part.meet(whole) for part in self._index.overlapping(family, whole))
         return tuple(sorted(part for part in parts if part is not None))

@@ -1,8 +1,13 @@
 """
-Reads which addresses Weave Net has given out, from its store or from the output of its daemon.
+Extracts the addresses that Weave Net has allocated, from its store or from its daemon's output.
 
-It accepts four formats: the store `weave-netdata.db`; the JSON of `GET /ip`, which has complete container
-ids; the JSON of `weave report`, which has the range, but no addresses in use; and the lines of `weave ps`.
+Four formats are supported:
+
+- the BoltDB store `weave-netdata.db`;
+- the JSON response to `GET /ip`, which has full container IDs;
+- the JSON output of `weave report`, which has the address range, but no allocated addresses;
+- the text output of `weave ps`.
+
 Source: `db/boltdb.go`, `ipam/allocator.go`, `ipam/ring/ring.go`, `ipam/http.go`, `ipam/status.go` and the
 script `weave` of weaveworks/weave.
 """
@@ -30,7 +35,7 @@ from weaveipam.integrations.migration.entries import (
 T = TypeVar("T")
 
 STORE_VERSION = 1
-"""The first byte of `version` in the store. Another value means another format."""
+"""The supported format version, which is the first byte of the store's `version` value."""
 
 _NOUNS: Mapping[type, str] = {dict: "an object", list: "a list", str: "a text"}
 _OWNED, _RING, _PEER = b"ownedAddresses", b"ring", b"peername"
@@ -40,14 +45,14 @@ _STATUS_LINE = re.compile(r"\d+ IPs \(\s*[\d.]+% of total\)")
 
 def read_weave(content: bytes, name: str) -> Findings:
     """
-    The addresses that one daemon of Weave Net has given out, and its range.
+    Returns the addresses that one Weave Net daemon has allocated, and facts about its address range.
 
     Args:
-        content: In any of the four formats.
-        name: Of the file, for messages.
+        content: The file's content, in any of the supported formats.
+        name: The file's name, for messages.
 
     Raises:
-        FormatError: the content has another format, or is damaged.
+        FormatError: the content has an unsupported format, or is damaged.
     """
     try:
         if "\0" in decode_text(content[: bolt.PAGE_SIZES[0]], lenient=True):
@@ -79,7 +84,7 @@ def _address(cidr: object) -> int:
 
 
 def _ring_facts(ring: Mapping[Any, Any], peer: object) -> dict[str, str]:
-    """The range in the store; nothing for an empty ring."""
+    """Returns facts about the range and the peers in Weave Net's ring, or {} if the ring is empty."""
     start, stop = (_whole(ring.get(key, 0), Family.V4.size + 1) for key in ("Start", "End"))
     owners = [_whole(_fields(entry).get("Peer", 0), 1 << 64) for entry in _listed(ring.get("Entries"))]
     if start >= stop or not owners:
@@ -94,7 +99,7 @@ def _range_facts(addresses: Range) -> dict[str, str]:
 
 
 def _read_json(text: str, name: str) -> Findings:
-    """Reads the answer of `GET /ip`, or the output of `weave report`."""
+    """Parses the response to `GET /ip`, or the output of `weave report`."""
     document = _fields(json.loads(text))
     if isinstance(document.get("IPAM"), dict):
         return Findings((), (), _report_facts(document["IPAM"]))
@@ -120,10 +125,10 @@ def _report_facts(ipam: Mapping[Any, Any]) -> dict[str, str]:
 
 def _read_lines(text: str, name: str) -> Findings:
     """
-    Reads the output of `weave ps`: an id, a hardware address, and optionally addresses in each line.
+    Parses the output of `weave ps`, in which each line has an ID, a MAC address and any IP addresses.
 
-    The ids are shortened, so they cannot be keys of attachments, and deleting the containers does not release
-    these addresses.
+    The container IDs are abbreviated, so they cannot be used for attachment keys. As a result, deleting such
+    a container does not release its addresses.
     """
     if _STATUS_LINE.search(text):
         raise FormatError(
@@ -155,10 +160,11 @@ def _read_texts(found: Iterable[tuple[str, Attachment | str, str]]) -> Findings:
 
 def _holder(ident: str) -> Attachment | str:
     """
-    The holder of an address in Weave Net.
+    Converts the owner ID of a Weave Net address to a container attachment or an allocation key.
 
-    The bridge's own address has the id `weave:expose`. Addresses that were in use when Weave Net started have
-    themselves as the id. All others are ids of containers, whose interface is not recorded.
+    The bridge's own address has the ID `weave:expose`, and an address that was already in use when Weave Net
+    started has itself as the ID. Both get a key. Any other ID is a container ID, whose interface is not
+    recorded.
     """
     try:
         parse_address(ident)
@@ -180,7 +186,7 @@ def _text(value: object) -> str:
 
 
 def _checked(value: object, kind: type[T]) -> T:
-    """A value of this type; an empty one for None."""
+    """Returns the value after checking its type. None becomes the type's empty value."""
     if value is not None and not isinstance(value, kind):
         raise FormatError(f"found {short(repr(value))} where {_NOUNS[kind]} was expected")
     return kind() if value is None else value

@@ -1,12 +1,13 @@
 """
-Reads pools and addresses in use from the objects of whereabouts.
+Extracts pools and allocated addresses from the Kubernetes resources of whereabouts.
 
-An `IPPool` has the addresses of a range by their distance from its first one, each with the container and the
-pod. It says neither the node nor the name of the CNI network. So the pods are needed too, and the
-`NetworkAttachmentDefinition` objects (NADs) of Multus. The `network_name` of a range is recorded only in the
-name of its IPPool, which is `[NETWORK-][NODE-]RANGE`.
-Source: `pkg/api` and `pkg/storage/kubernetes` of k8snetworkplumbingwg/whereabouts, and the documentation of
-Multus about `network-status`.
+An `IPPool` lists the allocations of one range by their offset from its first address, each with a container
+ID and a pod. It records neither the node nor the CNI network's name, so the importer also needs the pods and
+Multus's `NetworkAttachmentDefinition` resources (NADs). A range's `network_name` is recorded only in the name
+of its IPPool, which has the form `[NETWORK-][NODE-]RANGE`.
+
+Source: `pkg/api` and `pkg/storage/kubernetes` of k8snetworkplumbingwg/whereabouts, and Multus's documentation
+of `network-status`.
 """
 
 from __future__ import annotations
@@ -54,13 +55,13 @@ PLACES: Mapping[str, tuple[str, ...]] = {
     _NAD: ("k8s.cni.cncf.io/v1",),
     "Pod": ("v1",),
 }
-"""The API versions of all kinds that are needed."""
+"""Maps each kind of resource that the importer needs to its API versions."""
 STATUS = "k8s.v1.cni.cncf.io/network-status"
-"""The annotation in which Multus writes the networks of a pod."""
+"""The annotation in which Multus records a pod's networks."""
 
 
 class _ParsedIpam(Protocol):
-    """The fields of `cni.nad.NadIpam`, which is in a higher layer."""
+    """The fields of `cni.nad.NadIpam`, which cannot be imported here because it is in a higher layer."""
 
     @property
     def type(self) -> str: ...
@@ -81,18 +82,18 @@ class _Subnet(NamedTuple):
     """The CIDR of one range in a NAD."""
 
     nad: str
-    """`NAMESPACE/NAME`."""
+    """The NAD, as `NAMESPACE/NAME`."""
     family: Family
     range: Range
     network_name: str
     is_sliced: bool
-    """Whether each node has an IPPool for its slice of the CIDR."""
+    """Whether each node has its own IPPool for a slice of the CIDR."""
     usable: tuple[Range, ...]
-    """The addresses that pods can get. Empty if the NAD is invalid."""
+    """The addresses that can be assigned to pods, or empty if the NAD is invalid."""
 
 
 class _Interface(NamedTuple):
-    """One entry in the network status of a pod."""
+    """One entry in a pod's `network-status` annotation."""
 
     nad: str
     name: str
@@ -105,7 +106,11 @@ class _Pod(NamedTuple):
     interfaces: tuple[_Interface, ...] = ()
 
     def may_use(self, address: Address) -> bool:
-        """False if the status proves otherwise, as for a StatefulSet pod that replaces a deleted one."""
+        """
+        Returns True unless the pod's status shows that it is not using the address.
+
+        For example, a StatefulSet pod has the name of the pod that it replaces, but possibly not its address.
+        """
         if self.phase in {"Succeeded", "Failed"}:
             return False
         if not self.interfaces:
@@ -115,24 +120,26 @@ class _Pod(NamedTuple):
 
 @dataclass(slots=True)
 class _Index:
-    """The pods and NADs of the input."""
+    """Lookup tables for the pods and NADs in the input."""
 
     pods: dict[str, _Pod] = field(default_factory=dict)
-    """By `NAMESPACE/NAME`, like the next one."""
+    """The pods, by `NAMESPACE/NAME`."""
     cni_networks: dict[str, str] = field(default_factory=dict)
+    """Maps each NAD's `NAMESPACE/NAME` to the name of its CNI network."""
     subnets: list[_Subnet] = field(default_factory=list)
     by_range: RangeIndex[_Subnet] = field(default_factory=RangeIndex)
 
 
 def read_whereabouts(objects: Sequence[Object], read_nad: NadReader) -> SourceCluster:
     """
-    The pools and used addresses in the objects of whereabouts, with the nodes of the given pods.
+    Returns the pools and allocated addresses of whereabouts, taking each address's node from its pod.
 
-    An address that none of these pods uses has no node. If the name of the CNI network is not known, it is
-    empty. `read_nad` is the CNI plugin's parser, and each NAD that the plugin could not serve is a fault.
+    An address has no node if none of the given pods uses it, and its CNI network's name is empty if that is
+    unknown. `read_nad` is the CNI plugin's NAD parser. Each NAD that the plugin could not serve is reported
+    as a fault.
 
     Raises:
-        FormatError: there is no range or no pod, or a name in an object is misspelt.
+        FormatError: there is no range or no pod, or a kind, API version or key is misspelt.
     """
     faults: list[Fault] = []
     found, facts = sorted_by_kind(objects, (_VERSION,), KINDS)
@@ -181,7 +188,11 @@ def _build_index(objects: Iterable[Object], read_nad: NadReader, faults: list[Fa
 
 
 def shortened(found: dict[str, Any]) -> dict[str, Any]:
-    """An object without the parts that are not needed. A pod can have many kilobytes."""
+    """
+    Strips a pod down to the fields that the importer needs, because a full pod takes many kilobytes.
+
+    Other objects are returned unchanged.
+    """
     spec, about = found.get("spec") or {}, found.get("metadata") or {}
     if "containers" not in spec:
         return found
@@ -193,7 +204,7 @@ def shortened(found: dict[str, Any]) -> dict[str, Any]:
 
 def _note_pod(name: str, found: Object, known: _Index) -> None:
     pod = _Pod(str(table(found, "spec").get("nodeName") or ""), str(table(found, "status").get("phase")))
-    known.pods[name] = pod  # the node counts even if the annotation is damaged
+    known.pods[name] = pod  # keep the node even if the annotation turns out to be malformed
     interfaces = []
     for status in _decoded(table(table(found, "metadata"), "annotations").get(STATUS), list):
         if isinstance(status, dict):
@@ -206,10 +217,10 @@ def _note_pod(name: str, found: Object, known: _Index) -> None:
 
 
 def _note_nad(name: str, found: Object, parsed: Iterable[_ParsedIpam], known: _Index) -> None:
-    """Indexes the ranges of a NAD. Then raises FormatError if our plugin could not serve it."""
+    """Indexes a NAD's ranges, and then raises FormatError if weaveipam's CNI plugin could not serve it."""
     config = _decoded(table(found, "spec").get("config"), dict)
     if not config:
-        return  # the configuration is a file on each node
+        return  # the CNI configuration is in a file on each node
     known.cni_networks[name] = str(config.get("name") or name.partition("/")[2])  # as Multus does
     blocks = [block for block in parsed if block.type == _TYPE]
     usable = Ranges(part for block in blocks for part in block.addresses)
@@ -233,26 +244,26 @@ def _note_nad(name: str, found: Object, parsed: Iterable[_ParsedIpam], known: _I
 
 
 def _ipam_blocks(config: Object) -> list[Object]:
-    """The `ipam` blocks of type whereabouts, with keys in lower case."""
+    """Returns the `ipam` blocks of type whereabouts in a CNI configuration, with lower-case keys."""
     plugins = [config, *items(_fold_case(config), "plugins")]
     blocks = [_fold_case(_fold_case(plugin).get("ipam")) for plugin in plugins]
     return [block for block in blocks if block.get("type") == _TYPE]
 
 
 def _cidrs(ipam: Object) -> list[tuple[Family, Range]]:
-    """The subnets of the ranges and static addresses in a block."""
+    """Returns the subnets of the ranges and static addresses in an `ipam` block."""
     parts = map(_fold_case, (ipam, *items(ipam, "ipranges"), *items(ipam, "addresses")))
     texts = [part.get("range") or part.get("address") for part in parts]
     return [subnet(str(text).rpartition("-")[2]) for text in texts if text]
 
 
 def _fold_case(value: object) -> Object:
-    """CNI plugins accept keys in any letter case. Empty if the value is not an object."""
+    """Returns a mapping with lower-case keys, or {} for any other value. CNI plugins ignore key case."""
     return {key.lower(): inner for key, inner in value.items()} if isinstance(value, Mapping) else {}
 
 
 def _decoded(text: object, kind: type[Any]) -> Any:
-    """The JSON in a text; empty if there is none."""
+    """Decodes a JSON string. Returns an empty `kind` if the value is missing or has another type."""
     try:
         value = json.loads(str(text or "null"))
     except (ValueError, RecursionError) as error:
@@ -266,16 +277,16 @@ def _read_pool(found: Object) -> SourcePool:
 
 
 def _read_slices(found: Iterable[Object], known: _Index) -> Iterator[SourcePool]:
-    """A NodeSlicePool is named after the `network_name`, or else after the CNI network."""
+    """Yields a pool for each NodeSlicePool. Its name is the `network_name`, or else the CNI network's."""
     networks = {each.network_name for each in known.subnets}
     for item in found:
-        with suppress(FormatError):  # the IPPools of its slices have the addresses
+        with suppress(FormatError):  # the IPPools of its slices still list the addresses
             pool = _read_pool(item)
             yield replace(pool, network=pool.name if pool.name in networks else "")
 
 
 def _pool_for_subnet(found: _Subnet) -> SourcePool:
-    """The pool that whereabouts would create for the first pod."""
+    """Returns the pool that whereabouts would create for the first pod in a NAD's subnet."""
     name = f"{found.network_name}-{_name_of_range(found.family, found.range)}".lstrip("-")
     return SourcePool(name, found.family, found.range, {}, network=found.network_name)
 
@@ -285,7 +296,11 @@ def _name_of_range(family: Family, cidr: Range) -> str:
 
 
 def _find_network(pool: SourcePool, known: _Index, slices: Iterable[SourcePool]) -> str:
-    """The `network_name` in the name of an IPPool. Network and node names can both contain dashes."""
+    """
+    Extracts the `network_name` from an IPPool's name.
+
+    Both network names and node names can contain dashes, so the name is compared with the known networks.
+    """
     suffix = "-" + _name_of_range(pool.family, pool.range)
     if not pool.name.endswith(suffix):
         return ""
@@ -305,7 +320,7 @@ def _find_network(pool: SourcePool, known: _Index, slices: Iterable[SourcePool])
 def _allocations(
     found: Object, pool: SourcePool, known: _Index, faults: list[Fault]
 ) -> Iterator[SourceEntry]:
-    """The addresses of a pool that are in use."""
+    """Yields the allocated addresses of an IPPool, and appends its invalid entries to `faults`."""
     where = name_of(found)
     for offset, allocation in table(table(found, "spec"), "allocations").items():
         try:
@@ -326,7 +341,7 @@ def _position(offset: str, addresses: Range) -> int:
 def _reservation(
     found: Object, networks: Iterable[str], known: _Index, faults: list[Fault]
 ) -> Iterator[SourceEntry]:
-    """The address of a reservation. Its name is the address, maybe after the name of a network."""
+    """Yields the entry for an OverlappingRangeIPReservation, whose name is `[NETWORK-]ADDRESS`."""
     name = str(table(found, "metadata").get("name"))
     readings = [(each, name.removeprefix(f"{each}-")) for each in networks if name.startswith(f"{each}-")]
     for network, text in (*readings, ("", name), ("", name.rpartition("-")[2])):
@@ -364,7 +379,11 @@ def _labels(podref: str) -> tuple[tuple[str, str], ...]:
 def _compare_with_pods(
     entries: Iterable[SourceEntry], known: _Index, faults: list[Fault]
 ) -> Iterator[SourceEntry]:
-    """Yields pod addresses without an entry. An entry in another network than the NAD's is a fault."""
+    """
+    Yields the addresses that pods report, but that whereabouts has no record of.
+
+    An address that is recorded under a different `network_name` than its NAD's is appended to `faults`.
+    """
     recorded: dict[object, set[str]] = {}
     for entry in entries:
         recorded.setdefault((entry.labels, entry.address), set()).add(entry.network)
@@ -393,7 +412,7 @@ def _addresses_of_pods(known: _Index) -> Iterator[tuple[str, Address, _Subnet]]:
 def _merge_pools(
     pools: Iterable[SourcePool], entries: Iterable[SourceEntry], known: _Index
 ) -> Iterator[SourcePool]:
-    """One pool for each range that is in no larger range of its network."""
+    """Yields one pool for each range that is not contained in a larger range of the same network."""
     used: RangeIndex[SourceEntry] = RangeIndex()
     for entry in sorted(entries, key=lambda entry: entry.address):
         used.add(*as_range(entry.address), entry)
@@ -408,8 +427,8 @@ def _merge_pools(
         subnets = [each for each in subnets if each.network_name == pool.network]
         assignable = union(part for each in subnets for part in each.usable)
         if subnets and not assignable and not busy:
-            continue  # its NADs are invalid, which is already a fault
-        # Only networks that specify the range may use it, and no pod network.
+            continue  # its NADs are invalid, which has already been reported
+        # A manual pool serves only the networks that specify its range, and never the pod network.
         settings: dict[str, Any] = {"gateway": "none", "manual": True}
         if subnets:
             namespace = min(each.nad.partition("/")[0] for each in subnets)

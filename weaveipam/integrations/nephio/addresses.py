@@ -1,4 +1,11 @@
-"""Allocates and releases the addresses of claims, and their references to the addresses of others."""
+"""
+Allocates, updates and releases the addresses of k8s-ipam claims, on behalf of the planner.
+
+A claim usually has an address of its own. If its selector matches no prefix, but does match another claim's
+static address, it gets a *reference* instead: a dummy allocation whose label records the selected address. A
+static address cannot be released while references to it exist. The parameter `held` is always the address or
+reference that a claim currently has.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +23,7 @@ from weaveipam.integrations.nephio.values import GATEWAY_LABEL, Claim
 
 
 async def fits(store: PlanStore, plan: InstancePlan, claim: Claim, held: Address) -> bool:
-    """Whether a claim keeps its address."""
+    """Returns whether a claim's current address still satisfies the claim, so that it can be kept."""
     if claim.is_prefix or held.labels.get(names.KIND) != claim.kind:
         return False
     if not held.is_reference:
@@ -28,7 +35,11 @@ async def fits(store: PlanStore, plan: InstancePlan, claim: Claim, held: Address
 
 
 async def is_dangling(store: PlanStore, plan: InstancePlan, held: Address) -> bool:
-    """Whether it refers to an address that its owner no longer has, and that others can get."""
+    """
+    Returns whether `held` refers to an address that is no longer a static address or a gateway.
+
+    Such an address could be allocated to any other claim.
+    """
     if not held.is_reference or any(held.ip == prefix.own_gateway for prefix in plan.around(held.ip)):
         return False
     target = await store.user(plan.instance, held.ip)
@@ -36,6 +47,7 @@ async def is_dangling(store: PlanStore, plan: InstancePlan, held: Address) -> bo
 
 
 def _stored(claim: Claim, labels: Mapping[str, str], refers_to: Ip | None = None) -> dict[str, str]:
+    """Returns the labels to store with a claim's allocation: `labels` plus the planner's own."""
     stored = {**labels, names.KIND: claim.kind.value}
     if claim.static is not None:
         stored[names.STATIC] = "true"
@@ -45,7 +57,7 @@ def _stored(claim: Claim, labels: Mapping[str, str], refers_to: Ip | None = None
 async def update(
     store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str], held: Address
 ) -> Address:
-    """Changes the labels of an address. The daemons cannot, so it is released and allocated again."""
+    """Changes an address's labels by releasing and reallocating it, because labels are immutable."""
     stored = _stored(claim, labels, held.ip if held.is_reference else None)
     if stored == held.labels:
         return held
@@ -58,7 +70,7 @@ async def update(
 
 
 async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str]) -> Address:
-    """Gives an address to a claim that has nothing."""
+    """Allocates an address, or a reference to one, for a claim that has no allocation."""
     stored = _stored(claim, labels)
     if claim.static is not None:
         return await _allocate_at(store, plan, claim, stored, claim.static.ip)
@@ -89,9 +101,9 @@ async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Map
 
 
 async def _check_reachable(store: PlanStore, plan: InstancePlan, sources: Sequence[PlanPrefix]) -> None:
-    """Refuses if a silent daemon may have free addresses of some prefixes."""
+    """Raises PlanError if an unreachable daemon may own free addresses in any of the prefixes."""
     for source in sources:
-        # Only the silent members matter, and the label keeps the list short.
+        # Only the list of unreachable members matters here. The label filter keeps the response small.
         (await store.addresses(plan.instance, source.block, label=f"{names.STATIC}=true")).complete()
 
 
@@ -103,6 +115,7 @@ async def _allocate_at(
     address: Ip,
     kinds: Sequence[PrefixKind] = (),
 ) -> Address:
+    """Allocates a specific address. `kinds`, if given, lists the kinds that its parent prefix may have."""
     parent = placement.parent_of_address(plan, claim.kind, address, kinds)
     try:
         return await store.allocate(plan.instance, names.key_of(claim.owner), stored, [parent], address)
@@ -117,11 +130,11 @@ async def _allocate_at(
 
 
 async def _refer(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str]) -> Address:
-    """Gives a claim that selects no prefix the static address that it selects."""
+    """Creates a reference to the static address that a claim selects. Used if no prefix matches."""
     statics = await store.claims(plan.instance, label=f"{names.STATIC}=true")
     selected = placement.selected_addresses(plan, claim, statics.found)
     if not selected or (claim.hint is not None and claim.hint.ip not in selected):
-        statics.complete()  # refused if the right one may be at a silent daemon
+        statics.complete()  # raises if an unreachable daemon may have the right address
     if not selected:
         raise placement.no_source(plan, claim)
     address = claim.hint.ip if claim.hint is not None and claim.hint.ip in selected else selected[0]
@@ -129,7 +142,11 @@ async def _refer(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Map
 
 
 async def note_gateway(store: PlanStore, plan: InstancePlan, held: Address, *, goes: bool = False) -> None:
-    """Notes in a network whether an address is its gateway, so that other claims need not search for it."""
+    """
+    Records in a network prefix's labels whether an address is the network's gateway.
+
+    This saves other claims from searching for the gateway. Set `goes` if the address is about to be released.
+    """
     around = plan.around(held.ip)
     if held.is_reference or not around or around[0].kind is not PrefixKind.NETWORK:
         return
@@ -140,14 +157,14 @@ async def note_gateway(store: PlanStore, plan: InstancePlan, held: Address, *, g
 
 
 async def delete(store: PlanStore, plan: InstancePlan, held: Address) -> None:
-    """Releases an address, unless other claims refer to it."""
+    """Releases an address. Raises PlanError if other claims refer to it."""
     await _check_unreferred(store, plan, held)
     await note_gateway(store, plan, held, goes=True)
     await store.release(plan.instance, [held])
 
 
 async def restore(store: PlanStore, plan: InstancePlan, held: Address) -> None:
-    """Undoes `delete`. The cooldown has kept the address free, unless its prefix is full."""
+    """Undoes `delete`. The cooldown keeps the address free in the meantime, unless its prefix is full."""
     if held.is_reference:
         await store.allocate(plan.instance, held.key, held.labels, ())
     else:

@@ -1,8 +1,10 @@
 """
-Reads NetworkInstance, IPPrefix and IPClaim documents, and checks them.
+Parses and validates k8s-ipam's NetworkInstance, IPPrefix and IPClaim documents.
 
-Source: nokia/k8s-ipam, apis/resource/ipam/v1alpha1 and pkg/backend/ipam/validator_functions.go. That
-program ignores unknown fields. Here they are refused, because a typing error would choose another address.
+k8s-ipam ignores unknown fields, but this parser rejects them, because a typo could silently select a
+different address.
+
+Source: nokia/k8s-ipam, apis/resource/ipam/v1alpha1 and pkg/backend/ipam/validator_functions.go.
 """
 
 from __future__ import annotations
@@ -35,11 +37,15 @@ from weaveipam.integrations.nephio.values import (
 )
 
 FIRST_GROUP = RETIRED_GROUPS[0]
-"""Its documents have their labels in `metadata`, and claims name their instance in the selector."""
+"""
+k8s-ipam's original API group.
+
+Its documents have their labels in `metadata`, and its claims specify their instance in the selector.
+"""
 INSTANCE_LABEL = "nephio.org/network-instance"
 OWNER_LABELS = ("nephio.org/owner-gvk", "nephio.org/owner-nsn-namespace", "nephio.org/owner-nsn-name")
 ACTION = "nephio.org/action"
-"""The annotation of an IPClaim that only looks up. Nephio does not read its value."""
+"""The annotation that turns an IPClaim into a lookup. Nephio ignores its value."""
 _METADATA = (
     *("name", "namespace", "labels", "annotations", "generateName", "uid", "resourceVersion", "generation"),
     *("creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "finalizers"),
@@ -57,7 +63,11 @@ _BITS = {4: 32, 6: 128}
 
 
 def kind_of(document: object) -> str | None:
-    """`NetworkInstance`, `IPPrefix` or `IPClaim`, also for retired names. None: it is another document."""
+    """
+    Returns `NetworkInstance`, `IPPrefix` or `IPClaim` as a document's kind, or None for other documents.
+
+    Retired API groups are accepted, and the retired kind `IPAllocation` is returned as `IPClaim`.
+    """
     if not isinstance(document, Mapping) or _group(document) not in {GROUP, *RETIRED_GROUPS}:
         return None
     kind = CLAIM if document.get("kind") == RETIRED_CLAIM else document.get("kind")
@@ -65,7 +75,7 @@ def kind_of(document: object) -> str | None:
 
 
 def read_instance(document: object) -> Instance:
-    """Reads a NetworkInstance. Raises PlanError, which names the wrong field."""
+    """Parses a NetworkInstance. Raises PlanError, whose message identifies the invalid field."""
     top = _top(document)
     name = InstanceName(*_name(top))
     aggregates: dict[Interface, Claim] = {}
@@ -91,9 +101,12 @@ def read_instance(document: object) -> Instance:
 
 def read_names(document: object) -> tuple[InstanceName, Owner]:
     """
-    The instance and the owner of an IPPrefix or IPClaim, even if the rest is wrong. Raises as `read_claim`.
+    Returns the instance and the owner of an IPPrefix or IPClaim, even if its other fields are invalid.
 
-    The labels `nephio.org/owner-*` name the object for which a program claims, as in k8s-ipam.
+    As in k8s-ipam, the `nephio.org/owner-*` labels identify the object on whose behalf a client claims.
+
+    Raises:
+        PlanError: a field that identifies the instance or the owner is missing or invalid.
     """
     top = DocumentFields(document)
     spec = top.part("spec")
@@ -116,14 +129,14 @@ def read_names(document: object) -> tuple[InstanceName, Owner]:
 
 def read_claim(document: object, owner: Owner | None = None) -> Claim:
     """
-    Reads an IPPrefix, an IPClaim or an IPAllocation. A document without a `kind` is an IPClaim.
+    Parses an IPPrefix, an IPClaim or an IPAllocation. A document without a `kind` is an IPClaim.
 
     Args:
-        document: Decoded JSON or YAML.
-        owner: Replaces the owner that the document names.
+        document: The decoded JSON or YAML.
+        owner: If given, overrides the owner that the document specifies.
 
     Raises:
-        PlanError: names the wrong field.
+        PlanError: the document is invalid. The message identifies the field.
     """
     top = _top(document)
     spec, is_first = _spec(top), _group(top.values) == FIRST_GROUP
@@ -154,13 +167,13 @@ def read_claim(document: object, owner: Owner | None = None) -> Claim:
 
 
 def is_query(document: object) -> bool:
-    """Whether an IPClaim in a package only looks up. Raises PlanError."""
+    """Returns whether a document in a package is an IPClaim that only does a lookup. Raises PlanError."""
     top = DocumentFields(document)
     return kind_of(document) == CLAIM and ACTION in top.part("metadata").part("annotations").values
 
 
 def read_query(document: object) -> Query:
-    """Reads an IPClaim that only looks up. It needs no length. Raises as `read_claim`."""
+    """Parses an IPClaim that only does a lookup, and so needs no prefix length. Raises PlanError."""
     spec = _spec(_top(document))
     instance, owner = read_names(document)
     is_block = spec.choice("kind", list(PrefixKind)) in {PrefixKind.POOL, PrefixKind.AGGREGATE}
@@ -184,6 +197,7 @@ def _spec(top: DocumentFields) -> DocumentFields:
 
 
 def _static(claim: Claim, prefix: Interface, length: int | None) -> Claim:
+    """Validates and completes a claim for a specific prefix or address."""
     _check_static(claim.kind, prefix, creates=claim.is_prefix)
     if claim.family not in {None, prefix.version}:
         raise invalid(f"The prefix {prefix} is not IPv{claim.family}. Remove spec.addressFamily.")
@@ -214,6 +228,7 @@ def _check_static(kind: PrefixKind, prefix: Interface, *, creates: bool) -> None
 
 
 def _dynamic(claim: Claim, length: int | None) -> Claim:
+    """Validates and completes a claim that lets the planner choose the prefix or address."""
     if claim.kind is PrefixKind.AGGREGATE:
         raise invalid("An aggregate cannot be claimed dynamically. Set spec.prefix, or use another kind.")
     if length is None:
@@ -227,7 +242,7 @@ def _dynamic(claim: Claim, length: int | None) -> Claim:
             "A claim with prefixLength creates a prefix. Set spec.createPrefix, or remove the length."
         )
     if Requirement("nephio.org/address-family", Operator.IN, ("ipv6",)) in claim.selector.requirements:
-        claim = replace(claim, family=claim.family or 6)  # Nephio names the family only in the selector
+        claim = replace(claim, family=claim.family or 6)  # Nephio specifies the family only in the selector
     family = claim.family or (4 if length <= _BITS[4] else 6)
     if length > _BITS[family]:
         raise invalid(f"An IPv4 prefix cannot have the length {length}. Set spec.prefixLength to 32 or less.")
@@ -254,10 +269,15 @@ def _first_labels(top: DocumentFields) -> dict[str, str]:
 
 
 def _hint(top: DocumentFields) -> Interface | None:
-    """The prefix in the status. A wrong one is ignored: the next status replaces it."""
+    """
+    Returns the prefix in a document's status, if any.
+
+    An invalid value is ignored, because the next status update replaces it. A misspelt field name is an
+    error.
+    """
     written = top.get("status")
     if isinstance(written, Mapping):
-        for key in written:  # other programs can add their own fields
+        for key in written:  # other tools may add their own fields, so reject only likely typos
             if key not in _HINTS and did_you_mean(str(key), _HINTS):
                 DocumentFields({key: None}, "status").only(*_HINTS)
     with suppress(PlanError, ValueError):

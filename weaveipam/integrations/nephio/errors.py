@@ -1,4 +1,4 @@
-"""Why the planner refuses."""
+"""The exception that the Nephio planner raises when it rejects a request, and its possible reasons."""
 
 from __future__ import annotations
 
@@ -8,30 +8,30 @@ from weaveipam.errors import WeaveipamError
 
 
 class Reason(StrEnum):
-    """The cause of a refusal, as one word that a caller can show or map to its own codes."""
+    """The reason for a rejection, as a single word that callers can display or map to their own codes."""
 
     INVALID = "Invalid"
-    """The document has an error, whatever the instance contains."""
+    """The document is invalid, regardless of what the network instance contains."""
     NO_INSTANCE = "NoInstance"
     """The network instance does not exist."""
     NO_PARENT = "NoParent"
     """No prefix contains the requested one, or none matches the selector."""
     NO_ANSWER = "NoAnswer"
-    """A query finds nothing."""
+    """A lookup found nothing."""
     NESTING = "Nesting"
-    """The kind does not fit the prefix around it, or what is inside it."""
+    """The claim's kind is not allowed inside its parent prefix, or around the existing contents."""
     TAKEN = "Taken"
     """Another owner has the prefix or address."""
     EXHAUSTED = "Exhausted"
-    """The matching prefixes have no room."""
+    """The matching prefixes are full."""
     REFERRED = "Referred"
-    """A static address cannot be given up, because other claims refer to it."""
+    """A static address cannot be released, because other claims refer to it."""
     UNAVAILABLE = "Unavailable"
-    """A daemon does not answer or is not ready. Repeat the call."""
+    """A daemon is unreachable or not ready. The caller should retry."""
 
 
 class PlanError(WeaveipamError):
-    """A refusal. The message consists of full sentences, and says what to do."""
+    """A rejected request. The message consists of full sentences, and tells the user what to do."""
 
     def __init__(self, reason: Reason, detail: str) -> None:
         super().__init__(detail)

@@ -1,4 +1,4 @@
-"""Reads the fields of a document, and refuses wrong ones with their path."""
+"""Typed access to the fields of a k8s-ipam document, with errors that give the invalid field's path."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.values import Interface
 
 OWN_LABELS = "weaveipam.io/"
-"""The beginning of the labels in which the planner stores what it needs."""
+"""The prefix of the labels in which the planner stores its own data."""
 SYSTEM_LABELS = frozenset(
     f"nephio.org/{name}"
     for name in (
@@ -29,12 +29,12 @@ SYSTEM_LABELS = frozenset(
         *("prefix-kind", "address-family", "subnet", "network-instance"),
     )
 )
-"""Labels that the planner sets. Clients of k8s-ipam send some of them, and they are dropped."""
+"""The labels that the planner sets. k8s-ipam clients send some of them, and those values are dropped."""
 LABELS_MAX = 32
-"""Most labels of a user. An allocation can have twice as many, and the others name its owner."""
+"""The most user labels on a claim. An allocation allows twice as many, and the rest identify the owner."""
 TEXT_CHARACTERS_MAX = 253
 FREE_TEXTS_CHARACTERS_MAX = 500
-"""Most characters of `free_texts`. They are stored in up to 13 labels."""
+"""The maximum length of the result of `free_texts`, which is stored in up to 13 labels."""
 _OPERATORS = {
     "In": Operator.IN,
     "NotIn": Operator.NOT_IN,
@@ -44,18 +44,22 @@ _OPERATORS = {
 
 
 def invalid(detail: str) -> PlanError:
-    """The refusal of a wrong document."""
+    """Returns the error for an invalid document."""
     return PlanError(Reason.INVALID, detail)
 
 
 def free_texts(labels: Mapping[str, str]) -> str:
-    """The labels whose values Kubernetes would refuse in `metadata`, as JSON. Empty if there are none."""
+    """Returns as JSON the labels whose values Kubernetes would reject, or "" if there are none."""
     texts = {name: value for name, value in labels.items() if value_problem(value)}
     return json.dumps(texts, sort_keys=True, separators=(",", ":")) if texts else ""
 
 
 class DocumentFields:
-    """A mapping in a document. Missing fields and `null` are empty. All methods raise PlanError."""
+    """
+    A mapping within a document, with an accessor for each type of field.
+
+    A missing field and `null` both count as empty. The accessors raise PlanError for invalid values.
+    """
 
     def __init__(self, values: object, path: str = "") -> None:
         if values is not None and not isinstance(values, Mapping):
@@ -65,11 +69,11 @@ class DocumentFields:
         self._path = f"{path}." if path else ""
 
     def wrong(self, key: str, problem: str) -> PlanError:
-        """The refusal of a field. `problem` continues a sentence that begins with the field's name."""
+        """Returns the error for an invalid field. `problem` completes the sentence "The field PATH ..."."""
         return invalid(f"The field {self._path}{key} {problem}.")
 
     def only(self, *known: str) -> DocumentFields:
-        """Refuses other keys than these, and returns the mapping."""
+        """Raises PlanError if the mapping has a key that is not in `known`, and otherwise returns `self`."""
         for key in self.values:
             if key not in known:
                 shown = str(key)[:60]
@@ -78,19 +82,19 @@ class DocumentFields:
         return self
 
     def get(self, key: str) -> Any:
-        """The value, unchecked."""
+        """Returns a field's value without validating it."""
         return self.values.get(key)
 
     def part(self, key: str) -> DocumentFields:
-        """A mapping."""
+        """Returns a field that contains a mapping."""
         return DocumentFields(self.get(key), self._path + key)
 
     def parts(self, key: str) -> list[DocumentFields]:
-        """A list of mappings."""
+        """Returns a field that contains a list of mappings."""
         return [DocumentFields(entry, f"{self._path}{key}[{at}]") for at, entry in enumerate(self._list(key))]
 
     def text(self, key: str) -> str:
-        """A text, without spaces around it."""
+        """Returns a string field, without surrounding whitespace."""
         value = self.get(key)
         if value is None:
             return ""
@@ -101,14 +105,14 @@ class DocumentFields:
         return value.strip()
 
     def choice(self, key: str, choices: Sequence[str]) -> str:
-        """One of some words in lower case, or nothing."""
+        """Returns a field that must be one of `choices`, converted to lower case, or "" if it is unset."""
         value = self.text(key).lower()
         if value and value not in choices:
             raise self.wrong(key, f"is {value!r}. Write one of {', '.join(choices)}")
         return value
 
     def number(self, key: str, highest: int) -> int | None:
-        """A whole number from 0."""
+        """Returns an integer field in the range 0 to `highest`, or None if it is unset."""
         value = self.get(key)
         if value is None:
             return None
@@ -117,13 +121,13 @@ class DocumentFields:
         return int(value)
 
     def switch(self, key: str) -> bool:
-        """True or false."""
+        """Returns a boolean field, which defaults to False."""
         if self.get(key) not in (None, True, False):
             raise self.wrong(key, f"is {self.get(key)!r:.60}. Write true or false")
         return bool(self.get(key))
 
     def prefix(self, key: str) -> Interface | None:
-        """An address with a prefix length."""
+        """Returns a field that contains an address with a prefix length, or None if it is unset."""
         text = self.text(key)
         if not text:
             return None
@@ -135,7 +139,7 @@ class DocumentFields:
         )
 
     def labels(self, key: str) -> dict[str, str]:
-        """The labels of a user."""
+        """Returns a field that contains user labels, without those in `SYSTEM_LABELS`."""
         labels = self.pairs(key, SYSTEM_LABELS)
         if own := next((name for name in labels if name.startswith(OWN_LABELS)), None):
             raise self.wrong(key, f"has the label {own}. Use a name that does not begin with {OWN_LABELS}")
@@ -150,7 +154,7 @@ class DocumentFields:
         return labels
 
     def selector(self, key: str) -> Selector:
-        """A label selector of Kubernetes."""
+        """Returns a field that contains a Kubernetes label selector."""
         selector = self.part(key).only("matchLabels", "matchExpressions")
         pairs = selector.pairs("matchLabels")
         found = {Requirement(name, Operator.IN, (value,)) for name, value in pairs.items()}
@@ -158,7 +162,7 @@ class DocumentFields:
         return Selector(tuple(sorted(found)))
 
     def requirement(self) -> Requirement:
-        """This mapping as an entry of `matchExpressions`."""
+        """Parses this mapping as an entry of `matchExpressions`."""
         self.only("key", "operator", "values")
         operator, values = _OPERATORS.get(self.text("operator")), self._list("values")
         if operator is None:
@@ -174,7 +178,11 @@ class DocumentFields:
         return Requirement(self.text("key"), operator, tuple(sorted(set(values))))
 
     def pairs(self, key: str, dropped: frozenset[str] = frozenset()) -> dict[str, str]:
-        """Labels, without those in `dropped`. A value can be any text: Nephio writes `link prefix`."""
+        """
+        Returns a field that contains labels, without the keys in `dropped`.
+
+        A value can be any printable string, because Nephio uses values such as `link prefix`.
+        """
         pairs = {name: value for name, value in self.part(key).values.items() if name not in dropped}
         checked = {
             name: "" if isinstance(value, str) and value.isprintable() else value

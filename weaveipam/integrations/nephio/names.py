@@ -1,4 +1,9 @@
-"""The names and labels under which the daemons store a plan. Stored data depends on them."""
+"""
+Defines the names, keys and labels under which the daemons store k8s-ipam resources.
+
+An instance is stored as a network, a prefix as a pool, and an address as an allocation with a cluster-wide
+key. Stored data depends on these formats, so they must not change.
+"""
 
 from __future__ import annotations
 
@@ -26,53 +31,65 @@ from weaveipam.integrations.nephio.values import (
 )
 
 MANAGED = (f"{OWN_LABELS}managed-by", "network-plan")
-"""The label of all pools of the planner."""
+"""The key and value of the label that marks every pool that the planner creates."""
 KIND = f"{OWN_LABELS}kind"
+"""The allocation label that stores the claim's `PrefixKind`."""
 STATIC = f"{OWN_LABELS}static"
+"""The allocation label that marks a static address."""
 EXPIRES = f"{OWN_LABELS}expires"
+"""The label that marks a claim with a time to live."""
 REFERS = f"{OWN_LABELS}refers-to"
+"""The allocation label that marks a reference to another claim's address, and stores that address."""
 HOST = f"{OWN_LABELS}host"
-"""A pool's label for the host part that its prefix was written with, as a number."""
+"""The pool label that stores the host part with which the prefix was written, as an integer."""
 GATEWAY = f"{OWN_LABELS}gateway"
-"""A pool's label for the host part of the gateway that an address claim has."""
+"""The pool label that stores the host part of the gateway, if an address claim is the gateway."""
 
 _NAMES = IPv6Network("100::/64")
-"""The range for keys of the whole cluster."""
+"""The range that the daemons use for cluster-wide keys."""
 RECORDS = IPv6Network("100:0:0:1::/64")
-"""The range for references and times to live. These are allocations whose address means nothing."""
+"""The range for records (references and expiry timers), which are allocations of dummy addresses."""
 OWN_RANGES = RECORDS.supernet()
-"""Both ranges. No prefix of a user may overlap them."""
+"""The prefix that covers `_NAMES` and `RECORDS`. No user prefix may overlap it."""
 
 _OWNER_LABELS = tuple(f"{OWN_LABELS}owner-{field}" for field in ("kind", "namespace", "name", "for"))
 _INSTANCE_LABELS = (f"{OWN_LABELS}instance-namespace", f"{OWN_LABELS}instance-name")
 _TEXTS = f"{OWN_LABELS}texts"
-"""The labels of a document whose values the daemons refuse, such as `link prefix`, as JSON."""
+"""The label that stores, as JSON, user labels whose values the daemons reject, such as `link prefix`."""
 _PLAIN_KEY = re.compile(r"plan/\w+/[^/]{1,63}/[^/]{1,253}")
 
 
 def digest(*values: object) -> str:
-    """16 hexadecimal digits that differ for other values."""
+    """Returns a hash of JSON-serializable values, as 16 hexadecimal digits."""
     return hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:16]
 
 
 def network_of(instance: InstanceName) -> str:
-    """`NAMESPACE.NAME` if that is a valid name. It is never `default`."""
+    """
+    Returns the name of an instance's network, which is never `default`.
+
+    The name is `NAMESPACE.NAME` if that is valid and unambiguous, and otherwise ends with a hash.
+    """
     name = f"{instance.namespace}.{instance.name}"
     return _named(name, instance) if value_problem(name) or "." in instance.namespace else name
 
 
 def pool_of(instance: InstanceName, owner: Owner) -> str:
-    """The pool for the prefix of an owner."""
+    """Returns the name of the pool that stores an owner's prefix."""
     return _named(owner.name, instance, owner)
 
 
 def records_pool_of(instance: InstanceName) -> str:
-    """The pool of an instance for `RECORDS`."""
+    """Returns the name of an instance's pool for the `RECORDS` range."""
     return _named("records", instance)
 
 
 def own_pools_of(instance: InstanceName) -> list[tuple[str, Block, Mapping[str, str]]]:
-    """Name, range and labels of the pools that every instance has. The last one marks it as complete."""
+    """
+    Returns the name, range and labels of each internal pool that an instance needs.
+
+    The last pool marks the instance as fully created, so the pools must be created in this order.
+    """
     return [
         (records_pool_of(instance), RECORDS, {}),
         (_named("names", instance), _NAMES, instance_labels(instance)),
@@ -80,55 +97,59 @@ def own_pools_of(instance: InstanceName) -> list[tuple[str, Block, Mapping[str, 
 
 
 def key_of(owner: Owner) -> str:
-    """The key for the address of an owner."""
+    """Returns the allocation key for an owner's address."""
     key = f"plan/{owner.kind}/{owner.namespace}/{owner.name}"
     return key if _PLAIN_KEY.fullmatch(key) and not owner.made_for else f"{key[:300]}/{digest(owner)}"
 
 
 def timer_key_of(owner: Owner) -> str:
-    """The key of the record that ends with the time of a claim."""
+    """Returns the key of a claim's expiry timer, a record that is released when its time to live ends."""
     return f"until/{key_of(owner)}"
 
 
 def owner_labels(owner: Owner) -> dict[str, str]:
-    """Labels from which `owner_in` reads the owner."""
+    """Encodes an owner as labels. `owner_in` decodes them."""
     return _packed(dict(zip(_OWNER_LABELS, owner, strict=True)))
 
 
 def owner_in(labels: Mapping[str, str]) -> Owner | None:
-    """The owner of a pool or an allocation. None: no planner has made it."""
+    """Decodes the owner from a pool's or allocation's labels, or returns None if no planner created it."""
     owner = Owner(*(_unpacked(labels, name) for name in _OWNER_LABELS))
     return owner if owner.kind else None
 
 
 def instance_labels(instance: InstanceName) -> dict[str, str]:
-    """Labels from which `instance_in` reads the instance."""
+    """Encodes an instance name as labels. `instance_in` decodes them."""
     return _packed(dict(zip(_INSTANCE_LABELS, instance, strict=True)))
 
 
 def instance_in(labels: Mapping[str, str]) -> InstanceName | None:
-    """The instance whose existence a pool stands for, if it is such a pool."""
+    """Returns the instance that a pool's labels mark as created, or None for any other pool."""
     instance = InstanceName(*(_unpacked(labels, name) for name in _INSTANCE_LABELS))
     return instance if instance.name else None
 
 
 def stored_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """Valid labels from which `users_labels` reads those of a document."""
+    """Encodes a document's labels in a form that the daemons accept. `users_labels` decodes them."""
     valid = {name: value for name, value in labels.items() if not value_problem(value)}
     return valid | _packed({_TEXTS: free_texts(labels)})
 
 
 def users_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """The stored labels that came from a document."""
+    """Recovers a document's original labels from the stored labels."""
     found = {name: value for name, value in labels.items() if not name.startswith(OWN_LABELS)}
     if texts := _unpacked(labels, _TEXTS):
-        with suppress(ValueError, TypeError):  # somebody has changed the labels by hand
+        with suppress(ValueError, TypeError):  # the labels were edited manually
             found.update(json.loads(texts))
     return found
 
 
 def system_labels(instance: InstanceName, owner: Owner, kind: PrefixKind, subnet: Block) -> dict[str, str]:
-    """The labels that k8s-ipam gives every entry. They are computed, and only selectors see them."""
+    """
+    Returns the labels that k8s-ipam adds to every prefix and address.
+
+    These labels are computed rather than stored, and only selectors see them.
+    """
     namespace, _, name = (owner.made_for or f"{owner.namespace}/{owner.name}").partition("/")
     is_ours = owner.kind in {CLAIM, PREFIX, INSTANCE}
     labels = {
@@ -147,17 +168,18 @@ def system_labels(instance: InstanceName, owner: Owner, kind: PrefixKind, subnet
 
 
 def subnet_name(subnet: Block) -> str:
-    """The value of the label `nephio.org/subnet`."""
+    """Returns the value of the `nephio.org/subnet` label for a subnet."""
     return str(subnet).replace("/", "-").replace(":", "-")
 
 
 def _named(text: str, *identity: object) -> str:
+    """Returns a valid name that consists of a readable form of `text` and a hash of `identity`."""
     readable = re.sub(r"[^a-z0-9]+", "-", text.lower())[:40].strip("-")
     return f"{readable}-{digest(*identity)}".lstrip("-")
 
 
 def _packed(texts: Mapping[str, str]) -> dict[str, str]:
-    """Valid labels for any texts. One that is no valid value is stored in base 32, in numbered parts."""
+    """Encodes arbitrary strings as labels. Invalid values are stored as base32, in numbered labels."""
     labels = {}
     for name, text in texts.items():
         if value_problem(text):
@@ -173,5 +195,5 @@ def _unpacked(labels: Mapping[str, str], name: str) -> str:
     coded = "".join(takewhile(bool, (labels.get(f"{name}.{number}", "") for number in count())))
     try:
         return labels.get(name) or base64.b32decode(coded + "=" * (-len(coded) % 8)).decode()
-    except ValueError:  # somebody has changed the labels by hand
+    except ValueError:  # the labels were edited manually
         return ""

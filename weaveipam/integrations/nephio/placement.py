@@ -1,4 +1,9 @@
-"""Decides where a claim may go, and whether what it has still fits. No I/O. Refusals are PlanErrors."""
+"""
+Decides where a k8s-ipam claim can be placed, and whether its current allocation still satisfies it.
+
+A dynamic claim allocates from its *sources*: the prefixes of a suitable kind that match its selector. This
+module performs no I/O, and reports rejections as PlanError.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +23,7 @@ _GATEWAY = {GATEWAY_LABEL: "true", names.KIND: PrefixKind.NETWORK.value}
 
 
 def check_prefix(plan: InstancePlan, claim: Claim, block: Block) -> None:
-    """Refuses a new prefix that does not fit the prefixes around it and inside it."""
+    """Raises PlanError if a new prefix is incompatible with the prefixes around it or inside it."""
     if block.overlaps(names.OWN_RANGES):
         detail = f"The prefix {block} overlaps {names.OWN_RANGES}, which every instance uses itself."
         raise PlanError(Reason.INVALID, f"{detail} Choose another one.")
@@ -37,7 +42,7 @@ def check_prefix(plan: InstancePlan, claim: Claim, block: Block) -> None:
 
 
 def check_addresses_inside(new: PlanPrefix, addresses: Iterable[Address]) -> None:
-    """Refuses a new prefix that cannot become the parent of the addresses that are in its place."""
+    """Raises PlanError if a new prefix cannot become the parent of the existing addresses in its range."""
     for address in addresses:
         is_host = address.labels.get(names.KIND) == new.kind == PrefixKind.NETWORK and not new.sets_aside(
             address.ip
@@ -49,7 +54,11 @@ def check_addresses_inside(new: PlanPrefix, addresses: Iterable[Address]) -> Non
 def parent_of_address(
     plan: InstancePlan, kind: PrefixKind, address: Ip, allowed: Sequence[PrefixKind] = ()
 ) -> PlanPrefix:
-    """The prefix that gives out one particular address. `allowed` replaces the kinds that it may have."""
+    """
+    Returns the prefix from which a specific address must be allocated, or raises PlanError.
+
+    `allowed`, if given, overrides the kinds that this parent prefix may have.
+    """
     what = f"The {kind} address {address}"
     parent = _parent(plan, ip_network(address), what, allowed or ADDRESS_PARENTS[kind])
     if parent.sets_aside(address):
@@ -84,9 +93,9 @@ def _in_the_way(kind: PrefixKind, block: Block, child: PlanPrefix | Address) -> 
 
 def sources(plan: InstancePlan, claim: Claim) -> list[PlanPrefix]:
     """
-    The prefixes that serve a dynamic claim, in the order in which they are tried.
+    Returns the prefixes from which a dynamic claim can allocate, in the order in which to try them.
 
-    They have one family and one kind. So a claim for a full network gets no address of the aggregate.
+    They all have the same family and kind, so a claim for a full network does not fall back to the aggregate.
     """
     fitting = [
         prefix
@@ -104,7 +113,7 @@ def sources(plan: InstancePlan, claim: Claim) -> list[PlanPrefix]:
 
 
 def source_kinds(claim: Claim) -> Sequence[PrefixKind]:
-    """The kinds of prefixes that serve a dynamic claim, the preferred one first."""
+    """Returns the kinds of prefix from which a dynamic claim can allocate, in order of preference."""
     if claim.is_prefix:
         return PARENTS[claim.kind][::-1]
     may_name_aggregate = any(
@@ -112,14 +121,20 @@ def source_kinds(claim: Claim) -> Sequence[PrefixKind]:
         or (requirement.key == NAME_LABEL and requirement.operator is Operator.IN)
         for requirement in claim.selector.requirements
     )
-    # An address of an aggregate has no gateway, and can be in the way of the network that the claim awaits.
+    # An address from an aggregate has no gateway, and could block the creation of the network that the claim
+    # is waiting for.
     if claim.kind is PrefixKind.NETWORK and not may_name_aggregate:
         return (PrefixKind.NETWORK,)
     return ADDRESS_SOURCES[claim.kind]
 
 
 def hint_kinds(plan: InstancePlan, claim: Claim) -> Sequence[PrefixKind]:
-    """The kinds that can give back an address. k8s-ipam also takes network addresses from aggregates."""
+    """
+    Returns the kinds of prefix from which a claim can get its previous address back.
+
+    k8s-ipam also allocates network addresses from aggregates, so a hint with an aggregate's prefix allows
+    that.
+    """
     named = plan.at(claim.hint.network) if claim.hint else None
     return (
         ADDRESS_SOURCES[claim.kind] if named and named.kind is PrefixKind.AGGREGATE else source_kinds(claim)
@@ -127,7 +142,7 @@ def hint_kinds(plan: InstancePlan, claim: Claim) -> Sequence[PrefixKind]:
 
 
 def no_source(plan: InstancePlan, claim: Claim) -> PlanError:
-    """The refusal of a dynamic claim that has no `sources`."""
+    """Returns the error for a dynamic claim that has no `sources`."""
     selected = f" matches the selector {claim.selector}" if claim.selector.requirements else " exists"
     if not plan.matching(claim.selector):
         detail = f"No prefix of the network instance {plan.instance}{selected}"
@@ -139,7 +154,7 @@ def no_source(plan: InstancePlan, claim: Claim) -> PlanError:
 
 
 def no_room(claim: Claim, full: Sequence[PlanPrefix]) -> PlanError:
-    """The refusal of a dynamic claim whose `sources` are full."""
+    """Returns the error for a dynamic claim whose `sources` are full."""
     wanted = "address" if claim.length is None else f"/{claim.length}"
     others = f", nor in {len(full) - 1} more matching prefixes" if full[1:] else ""
     detail = f"There is no free {wanted} in the {full[0]}{others}. Delete other claims, or add a prefix."
@@ -147,7 +162,7 @@ def no_room(claim: Claim, full: Sequence[PlanPrefix]) -> PlanError:
 
 
 def indexed(source: PlanPrefix, claim: Claim, index: int) -> Block:
-    """The address or block with a number in a prefix."""
+    """Returns the address or block at a zero-based index in a prefix, or raises PlanError."""
     bits = source.block.max_prefixlen
     length = bits if claim.length is None else claim.length
     count = 1 << (length - source.block.prefixlen)
@@ -165,9 +180,11 @@ def best_fit(
     among: Sequence[Range] | None = None,
 ) -> Block | None:
     """
-    The beginning of the smallest free CIDR that has room for a length. Of equal ones, the lowest.
+    Returns a free block of the given prefix length by best fit, or None if `space` has no room.
 
-    `among` has the parts of `space` that can be free. None: all of it.
+    The block is at the start of the smallest free CIDR that is large enough, and ties go to the lowest
+    address. `used` and `avoided` are not free. `among`, if given, restricts the search to those parts of
+    `space`.
     """
     size = 1 << (space.max_prefixlen - length)
     gaps = subtract((range_of(space),) if among is None else among, [*map(range_of, used), *avoided])
@@ -176,7 +193,7 @@ def best_fit(
 
 
 def suits(plan: InstancePlan, claim: Claim, block: Block) -> bool:
-    """Whether a claim may keep a block or an address, or get it back."""
+    """Returns whether a block or address satisfies a claim, so that the claim may keep or regain it."""
     if claim.static is not None:
         return block == (claim.static.network if claim.is_prefix else ip_network(claim.static.ip))
     length = block.max_prefixlen if claim.length is None else claim.length
@@ -196,9 +213,9 @@ def suits(plan: InstancePlan, claim: Claim, block: Block) -> bool:
 
 def selected_addresses(plan: InstancePlan, claim: Claim, statics: Iterable[Address]) -> list[Ip]:
     """
-    The addresses of others that a claim selects by their labels, in order.
+    Returns the addresses of other owners that a claim's selector matches, in ascending order.
 
-    These are static addresses, and the addresses that networks keep for themselves.
+    Only static addresses and the gateways of network prefixes can be selected.
     """
     others = (
         address for address in statics if names.STATIC in address.labels and address.owner != claim.owner
@@ -211,7 +228,11 @@ def selected_addresses(plan: InstancePlan, claim: Claim, statics: Iterable[Addre
 
 
 def _selected(plan: InstancePlan, claim: Claim | Query, addresses: Iterable[Address]) -> list[Address]:
-    """An address also has the labels of its parent, but the selector must name one of its own."""
+    """
+    Returns the addresses that a selector matches, including network gateways, in ascending order.
+
+    An address inherits its parent's labels, but the selector must use at least one of the address's own.
+    """
     named = {requirement.key for requirement in claim.selector.requirements}
     gateways = [
         Address("", "", ip_network(prefix.own_gateway), _GATEWAY | names.owner_labels(prefix.owner))
@@ -230,14 +251,14 @@ def _selected(plan: InstancePlan, claim: Claim | Query, addresses: Iterable[Addr
 
 
 def is_selected(plan: InstancePlan, selector: Selector, held: PlanPrefix | Address) -> bool:
-    """Whether a selector matches a prefix or an address, or a prefix around it."""
+    """Returns whether a selector matches a prefix or address, or any prefix that contains it."""
     own = plan.labels_of(held) if isinstance(held, PlanPrefix) else plan.labels_of_address(held)
     around = plan.around(held.block if isinstance(held, PlanPrefix) else held.ip)
     return any(selector.matches(labels) for labels in (own, *map(plan.labels_of, around)))
 
 
 def answer(plan: InstancePlan, query: Query, addresses: Iterable[Address]) -> Holding | None:
-    """The lowest prefix or address that a query selects. An empty selector selects nothing."""
+    """Returns the lowest prefix or address that a query selects. An empty selector matches nothing."""
     found: Sequence[PlanPrefix | Address]
     if query.is_prefix:
         matching = plan.matching(query.selector) if query.selector.requirements else []
@@ -248,7 +269,7 @@ def answer(plan: InstancePlan, query: Query, addresses: Iterable[Address]) -> Ho
 
 
 def no_answer(query: Query) -> PlanError:
-    """The refusal of a query that finds nothing."""
+    """Returns the error for a query that finds nothing."""
     detail = f"{query.owner} has nothing in the network instance {query.instance}"
     if query.selector.requirements:
         detail += (

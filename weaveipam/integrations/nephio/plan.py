@@ -1,4 +1,9 @@
-"""The prefixes and addresses of an instance, as the daemons have them. No I/O."""
+"""
+Models the prefixes and addresses of a network instance, as the daemons store them.
+
+An `InstancePlan`, or plan, is an indexed snapshot of one instance's prefixes. It does not contain addresses,
+which are fetched from the daemons on demand. This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -19,14 +24,14 @@ from weaveipam.integrations.nephio.values import GATEWAY_LABEL, Block, Holding, 
 Ip: TypeAlias = IPv4Address | IPv6Address
 
 SELECTORS_MAX = 1024
-"""Selectors whose prefixes a plan keeps."""
+"""The most selectors for which a plan caches the matching prefixes."""
 CARRIED_MAX = 16
-"""Selectors, and blocks with their gaps, that a changed plan takes over."""
+"""The most entries of each cache (selector matches and gaps) that `InstancePlan.changed` carries over."""
 
 
 @dataclass(frozen=True)
 class PlanPrefix:
-    """A pool with a kind."""
+    """A prefix in a network instance, which is stored as a pool with a kind."""
 
     pool: str
     kind: PrefixKind
@@ -36,13 +41,18 @@ class PlanPrefix:
 
     @cached_property
     def owner(self) -> Owner:
-        """A pool that was made by hand gets an owner for messages."""
+        """The prefix's owner. A manually created pool gets a placeholder owner, for use in messages."""
         return names.owner_in(self.labels) or Owner("Pool", "", self.pool)
 
     @property
     def own_address(self) -> Ip | None:
-        """The address that a network keeps for itself: the host part of its prefix, or else its gateway."""
-        if self.kind is not PrefixKind.NETWORK or self.block.num_addresses <= 2:  # noqa: PLR2004 - a link of two hosts
+        """
+        The address that a network prefix reserves for itself, if any.
+
+        This is the host part with which the prefix was written. A prefix that has none, but has the gateway
+        label, reserves its first usable address.
+        """
+        if self.kind is not PrefixKind.NETWORK or self.block.num_addresses <= 2:  # noqa: PLR2004 - a point-to-point link
             return None
         host = int(self.labels.get(names.HOST, 0))
         if 0 < host < self.block.num_addresses - 1:
@@ -51,18 +61,18 @@ class PlanPrefix:
 
     @property
     def own_gateway(self) -> Ip | None:
-        """Its own address, if that is the gateway."""
+        """`own_address` if the prefix has the gateway label, and otherwise None."""
         return self.own_address if self.labels.get(GATEWAY_LABEL) == "true" else None
 
     @property
     def gateway(self) -> Ip | None:
-        """Its own gateway, or else the one that a claim has."""
+        """The network's gateway: `own_gateway`, or else the address of a claim with the gateway label."""
         claimed = self.labels.get(names.GATEWAY)
         return self.own_gateway or (None if claimed is None else self.block[int(claimed)])
 
     def sets_aside(self, address: Ip) -> bool:
-        """Whether an address in it is that of the network, the broadcast address, or its own."""
-        if self.kind is not PrefixKind.NETWORK or self.block.num_addresses <= 2:  # noqa: PLR2004 - a link of two hosts
+        """Returns whether a network prefix reserves an address as its network, broadcast or own address."""
+        if self.kind is not PrefixKind.NETWORK or self.block.num_addresses <= 2:  # noqa: PLR2004 - a point-to-point link
             return False
         is_broadcast = isinstance(address, IPv4Address) and address == self.block[-1]
         return is_broadcast or address in {self.block[0], self.own_address}
@@ -73,7 +83,7 @@ class PlanPrefix:
 
 @dataclass(frozen=True)
 class Address:
-    """An allocation: an address, a reference to one, or what another client has in the instance."""
+    """An allocation in an instance: a claim's address, a reference to one, or another client's allocation."""
 
     key: str
     node: str
@@ -83,17 +93,17 @@ class Address:
 
     @property
     def owner(self) -> Owner | None:
-        """Its owner. None: no planner has made it."""
+        """The owner of the claim, or None if no planner created the allocation."""
         return names.owner_in(self.labels)
 
     @property
     def is_reference(self) -> bool:
-        """Whether it only refers to the address of another owner."""
+        """Whether the allocation is a dummy that only refers to another owner's address."""
         return names.REFERS in self.labels
 
     @property
     def ip(self) -> Ip:
-        """The address that its owner uses."""
+        """The address that the owner uses. For a reference, this is the address that it refers to."""
         return ip_address(self.labels[names.REFERS]) if self.is_reference else self.block[0]
 
     def __str__(self) -> str:
@@ -101,12 +111,12 @@ class Address:
 
 
 def covers(outer: Block, inner: Block) -> bool:
-    """Whether all addresses of one block are in another one."""
+    """Returns whether `outer` contains all of `inner`."""
     return inner.prefixlen >= outer.prefixlen and inner.network_address in outer
 
 
 def order(block: Block) -> tuple[int, int, int]:
-    """Sorts blocks by family and address, outer ones first."""
+    """Returns a sort key that orders blocks by family and address, with outer blocks first."""
     return block.version, int(block.network_address), block.prefixlen
 
 
@@ -115,12 +125,12 @@ def _place(prefix: PlanPrefix) -> tuple[int, int, int]:
 
 
 def range_of(block: Block) -> Range:
-    """The addresses of a block."""
+    """Converts a block to a range of integers."""
     return Range(int(block.network_address), int(block.network_address) + block.num_addresses)
 
 
 class InstancePlan:
-    """The prefixes of one instance at one time."""
+    """A snapshot of one network instance's prefixes, indexed by pool name and by address."""
 
     def __init__(self, instance: InstanceName, prefixes: Iterable[PlanPrefix]) -> None:
         self.instance = instance
@@ -130,10 +140,14 @@ class InstancePlan:
         self._lengths = sorted({prefix.block.prefixlen for prefix in self.prefixes}, reverse=True)
         self._matching: dict[Selector, list[PlanPrefix]] = {}
         self._gaps: dict[Block, tuple[Range, ...]] = {}
-        """The results of `gaps` so far."""
+        """The cached results of `gaps`."""
 
     def changed(self, gone: Sequence[PlanPrefix], new: Sequence[PlanPrefix]) -> InstancePlan:
-        """The plan without some of its prefixes, and with others. Its indexes are copied, not calculated."""
+        """
+        Returns a copy of the plan with the prefixes in `gone` removed and those in `new` added.
+
+        The indexes are copied and updated, rather than rebuilt.
+        """
         plan = InstancePlan(self.instance, ())
         plan.prefixes = self.prefixes.copy()
         plan._by_pool, plan._by_place = self._by_pool.copy(), self._by_place.copy()
@@ -166,54 +180,62 @@ class InstancePlan:
 
     @cached_property
     def digest(self) -> str:
-        """A digest of all prefixes."""
+        """A hash that changes whenever any prefix changes."""
         return names.digest([(str(prefix), prefix.labels) for prefix in self.prefixes])
 
     def of(self, owner: Owner) -> PlanPrefix | None:
-        """The prefix of an owner."""
+        """Returns an owner's prefix, or None."""
         return self._by_pool.get(names.pool_of(self.instance, owner))
 
     def at(self, block: Block) -> PlanPrefix | None:
-        """The prefix with exactly these addresses."""
+        """Returns the prefix that is exactly this block, or None."""
         return self._by_place.get(order(block))
 
     def around(self, place: Block | Ip) -> list[PlanPrefix]:
-        """The larger prefixes that contain a block or an address, the parent first."""
+        """Returns the larger prefixes that contain a block or an address, starting with the direct parent."""
         block = ip_network(place)
         blocks = (block.supernet(new_prefix=length) for length in self._lengths if length < block.prefixlen)
         return [prefix for outer in blocks if (prefix := self.at(outer))]
 
     def inside(self, block: Block) -> list[PlanPrefix]:
-        """The smaller prefixes in a block, outer ones first."""
+        """Returns the smaller prefixes inside a block, with outer ones first."""
         last = (block.version, range_of(block).stop - 1, block.max_prefixlen)
         low, high = (bisect_right(self.prefixes, place, key=_place) for place in (order(block), last))
         return self.prefixes[low:high]
 
     def gaps(self, block: Block) -> tuple[Range, ...]:
-        """The addresses of a block that are in no smaller prefix; sorted, disjoint."""
+        """Returns the parts of a block that no smaller prefix covers, as sorted, disjoint ranges."""
         if block not in self._gaps:
             inner = (range_of(prefix.block) for prefix in self.inside(block))
             self._gaps[block] = subtract([range_of(block)], inner)
         return self._gaps[block]
 
     def is_filled(self, prefix: PlanPrefix) -> bool:
-        """Whether all addresses of a prefix are in other prefixes."""
+        """Returns whether a prefix is completely covered by its child prefixes."""
         return not self.gaps(prefix.block)
 
     def without(self, gone: PlanPrefix) -> InstancePlan:
-        """The plan after the deletion of a prefix and all that it contains."""
+        """Returns the plan that would remain after deleting a prefix and everything inside it."""
         return InstancePlan(
             self.instance, (other for other in self.prefixes if not covers(gone.block, other.block))
         )
 
     def labels_of(self, prefix: PlanPrefix) -> dict[str, str]:
-        """The labels that selectors see. That of the gateway belongs to one address, not to the prefix."""
+        """
+        Returns the labels of a prefix that selectors see.
+
+        The gateway label is omitted, because it describes a single address rather than the prefix.
+        """
         labels = names.users_labels(prefix.labels)
         labels.pop(GATEWAY_LABEL, None)
         return labels | names.system_labels(self.instance, prefix.owner, prefix.kind, prefix.block)
 
     def labels_of_address(self, address: Address) -> dict[str, str]:
-        """The labels that selectors see, with those of its parent. Empty if no planner has made it."""
+        """
+        Returns the labels of an address that selectors see, including those of its parent prefix.
+
+        The result is empty if no planner created the allocation.
+        """
         around, owner, kind = self.around(address.ip), address.owner, address.labels.get(names.KIND, "")
         if not around or owner is None or kind not in list(PrefixKind):
             return {}
@@ -221,7 +243,7 @@ class InstancePlan:
         return self.labels_of(around[0]) | names.users_labels(address.labels) | system
 
     def matching(self, selector: Selector) -> list[PlanPrefix]:
-        """The prefixes with some labels, in the order of their addresses."""
+        """Returns the prefixes that a selector matches, in address order."""
         if selector not in self._matching:
             if len(self._matching) >= SELECTORS_MAX:
                 self._matching.clear()
@@ -230,7 +252,7 @@ class InstancePlan:
         return self._matching[selector]
 
     def holding(self, owner: Owner, held: PlanPrefix | Address) -> Holding:
-        """The answer for the owner of a prefix or an address."""
+        """Returns the result to report to the owner of a prefix or an address."""
         around = self.around(held.block if isinstance(held, PlanPrefix) else held.ip)
         if isinstance(held, PlanPrefix):
             text = f"{held.block[int(held.labels.get(names.HOST, 0))]}/{held.block.prefixlen}"

@@ -1,4 +1,11 @@
-"""The interface of the planner, for gRPC, the controller and `weaveipam fill`."""
+"""
+The planner, which serves k8s-ipam claims for the gRPC server, the controller and `weaveipam fill`.
+
+Each claim is identified by its `Owner`, which has at most one prefix or address in a network instance. The
+planner keeps no state of its own, and takes no cluster-wide lock. Instead, each operation reads the
+instance's current prefixes (its plan), and starts over if the daemon rejects a change because another planner
+got there first.
+"""
 
 from __future__ import annotations
 
@@ -31,19 +38,20 @@ from weaveipam.integrations.nephio.values import (
 T = TypeVar("T")
 
 TRIES = 12
+"""The most attempts at an operation that keeps losing races with other planners."""
 PAUSE_S = 0.05
-"""After another planner was faster, the pause is up to so long, times the number of tries so far."""
+"""The backoff unit in seconds. A retry waits for a random time of up to this, times the attempts so far."""
 _RACES = frozenset(
     {Refusal.CONFLICT, Refusal.IN_USE, Refusal.NO_SUCH_POOL, Refusal.NOT_FOUND, Refusal.INVALID}
 )
-"""The daemon's refusals of a step whose plan is out of date."""
+"""The daemon errors that can mean that an operation was based on an outdated plan."""
 
 
 class Planner:
     """
-    Carries out claims through one daemon. Calls may overlap, also with planners on other nodes.
+    Executes claims through one daemon. Calls may run concurrently, even with planners on other nodes.
 
-    Each method can be repeated, also after it was cancelled, and raises PlanError.
+    Every method is safe to repeat, even after it was cancelled, and raises PlanError on failure.
     """
 
     def __init__(self, daemon: InternalClient) -> None:
@@ -53,85 +61,96 @@ class Planner:
 
     async def create_instance(self, instance: Instance, *, prune: bool = False) -> list[Holding]:
         """
-        Creates an instance and its aggregates, and returns these in their order.
+        Creates an instance and its aggregates, and returns the aggregates' results in the same order.
 
         Args:
-            instance: From `documents.read_instance`.
-            prune: Whether to delete the aggregates that it no longer lists, with everything in them.
+            instance: The result of `documents.read_instance`.
+            prune: Whether to delete aggregates that the instance no longer lists, with everything in them.
         """
         await self._in_turn(instance.name, partial(self._open, instance, prune=prune))
         return [await self.claim(aggregate) for aggregate in instance.aggregates]
 
     async def instances(self) -> list[InstanceName]:
-        """All instances."""
+        """Returns the names of all instances."""
         return list(await _repeated(self._store.plans))
 
     async def has_peers(self) -> bool:
-        """Whether the daemon forms a cluster with others."""
+        """Returns whether the daemon's cluster has any other members."""
         await _repeated(self._store.plans)
         return sum(not member["removed"] for member in await _repeated(self._daemon.members)) > 1
 
     async def delete_instance(self, name: InstanceName) -> None:
-        """Deletes an instance and everything in it. It is no error if there is none."""
+        """Deletes an instance and everything in it. Does nothing if the instance does not exist."""
         await self._in_turn(name, partial(self._store.close, name))
 
     async def claim(self, claim: Claim, *, ttl_s: int | None = None, is_known: bool = False) -> Holding:
         """
-        Returns what the owner has if that fits the claim. Otherwise gives it up, and claims anew.
+        Returns the owner's prefix or address if it satisfies the claim, and otherwise allocates a new one.
 
-        After a refusal, the owner has what it had before.
+        A new allocation replaces the old one. If the claim is rejected, the owner keeps what it had.
 
         Args:
-            claim: From `documents.read_claim`.
-            ttl_s: Seconds after which `expire` deletes the claim, unless it is repeated. None: never. A claim
-                that was once made without a time stays for ever.
-            is_known: Whether the owner has had an answer. If a silent daemon may have its address, it is
-                refused at once. Otherwise the call waits some seconds for that daemon.
+            claim: The result of `documents.read_claim`.
+            ttl_s: Seconds after which `expire` deletes the claim unless it is repeated, or None for never. A
+                claim that was ever made without a time to live never expires.
+            is_known: Whether the claim has succeeded before. If so, and an unreachable daemon may have its
+                address, the call fails immediately. Otherwise it waits a few seconds for that daemon.
         """
-        # Prefixes of one instance compete for the same free block. The daemon chooses addresses itself.
+        # Prefix claims in one instance compete for the same free block, so they are serialized. Address
+        # claims only need a lock per owner, because the daemon chooses the address.
         turn = claim.instance if claim.is_prefix else (claim.instance, claim.owner)
         return await self._in_turn(turn, partial(self._claim, claim, ttl_s, is_known=is_known))
 
     async def check(self, claim: Claim) -> None:
-        """Raises the refusal that `claim` would get now. Changes nothing."""
+        """Raises the error that `claim` would currently raise, without changing anything."""
         await _repeated(partial(self._check, claim))
 
     async def kept(self, claim: Claim) -> Holding | None:
-        """The owner's holding, if `claim` would keep it. None: it would claim anew. Changes nothing."""
+        """Returns the owner's allocation if `claim` would keep it, and otherwise None. Changes nothing."""
         return await _repeated(partial(self._lookup, claim.instance, claim.owner, claim))
 
     async def lookup(self, instance: InstanceName, owner: Owner) -> Holding | None:
-        """The prefix or address of an owner, or None. A missing instance is refused."""
+        """Returns an owner's prefix or address, or None. Raises PlanError if the instance does not exist."""
         return await _repeated(partial(self._lookup, instance, owner))
 
     async def query(self, query: Query) -> Holding:
-        """The holding of the owner, or else the one that the selector names. Changes nothing."""
+        """
+        Returns the prefix or address that a query selects, preferring the querying owner's.
+
+        If the selector matches nothing, the result is the owner's own allocation. This method changes
+        nothing.
+        """
         return await _repeated(partial(self._query, query))
 
     async def delete_claim(self, instance: InstanceName, owner: Owner) -> None:
         """
-        Gives up what an owner has, and everything inside it. It is no error if it has nothing.
+        Releases an owner's prefix or address, and everything inside it. Does nothing if it has none.
 
-        A static address is refused as `REFERRED` while other claims refer to it.
+        Releasing a static address fails with `REFERRED` while other claims refer to it.
         """
         await self._in_turn((instance, owner), partial(self._delete, instance, owner))
 
     async def revision(self, instance: InstanceName | None = None) -> str:
-        """A text that changes with the prefixes of one instance, or any, and when a daemon is removed."""
+        """
+        Returns a string that changes when an instance's prefixes change, or when a daemon is removed.
+
+        If `instance` is None, the result covers all instances.
+        """
         if instance is None:
             return await _repeated(self._store.revision)
         return (await self.revisions([instance]))[instance]
 
     async def revisions(self, instances: Iterable[InstanceName]) -> dict[InstanceName, str]:
-        """The `revision` of each of some instances, with one request for all."""
+        """Returns the `revision` of each given instance, using a single request."""
         plans, epoch = await _repeated(self._store.plans), self._store.epoch
         return {name: epoch + (plans[name].digest if name in plans else "") for name in instances}
 
     async def stale(self, holdings: Iterable[Holding]) -> list[Holding]:
         """
-        The earlier answers that are lost, or whose parent has changed. Their owners claim again.
+        Returns the earlier results that are lost or whose parent has changed, and must be claimed again.
 
-        It lists all claims of their instances. So call it when `revision` has changed, and after `expire`.
+        This lists all claims in the affected instances, so call it only when `revision` has changed, and
+        after `expire`.
         """
         earlier = list(holdings)
         present: set[Holding] = set()
@@ -141,16 +160,17 @@ class Planner:
 
     async def expire(self) -> list[tuple[InstanceName, Owner]]:
         """
-        Deletes the claims whose time is over, and returns them. With `ttl_s`, call it now and then.
+        Deletes the claims whose time to live has ended, and returns them.
 
-        A refusal in one instance is raised after the others are done.
+        Callers that use `ttl_s` must call this periodically. An error in one instance is raised only after
+        the other instances have been processed.
         """
         deleted, refusals = [], []
         for instance in await self.instances():
             try:
                 for owner in await _repeated(partial(self._overdue, instance)):
                     if await self._in_turn((instance, owner), partial(self._expire, instance, owner)):
-                        deleted.append((instance, owner))  # noqa: PERF401 - each step waits
+                        deleted.append((instance, owner))  # noqa: PERF401 - every iteration awaits
             except PlanError as error:
                 refusals.append(error)
         if refusals:
@@ -158,6 +178,7 @@ class Planner:
         return deleted
 
     async def _in_turn(self, turn: Hashable, step: Callable[[], Awaitable[T]]) -> T:
+        """Runs an operation, with retries, while holding the local lock for the given key."""
         lock = self._locks.setdefault(turn, asyncio.Lock())
         async with lock:
             return await _repeated(step)
@@ -207,7 +228,8 @@ class Planner:
     async def _claim(self, claim: Claim, ttl_s: int | None, *, is_known: bool) -> Holding:
         store = self._store
         plan = await store.plan(claim.instance)
-        # If a silent daemon has the key, this daemon refuses to allocate it.
+        # An uncertain lookup is safe: if an unreachable daemon has the key, the local daemon refuses to
+        # allocate it again.
         held = await self._held(plan, claim.owner, is_sure=is_known)
         labels = names.stored_labels(claim.labels) | names.owner_labels(claim.owner)
         if ttl_s is not None and (held is None or names.EXPIRES in held.labels):
@@ -234,12 +256,12 @@ class Planner:
     async def _replace(
         self, plan: InstancePlan, claim: Claim, labels: Mapping[str, str], held: PlanPrefix | Address
     ) -> Holding:
-        """Replaces the only prefix or address of an owner. It tries the new one before the old one goes."""
+        """Replaces an owner's prefix or address, previewing the new claim before releasing the old one."""
         await self._preview(plan, claim, held)
         await self._give_up(plan, held)
         try:
             return await self._store_claim(await self._store.plan(claim.instance), claim, labels, None)
-        except (PlanError, DaemonError):  # another client was faster, or a daemon is away
+        except (PlanError, DaemonError):  # another client won a race, or a daemon is unreachable
             with suppress(PlanError, DaemonError):
                 if isinstance(held, PlanPrefix):
                     await prefixes.restore(self._store, plan, held)
@@ -250,7 +272,7 @@ class Planner:
     async def _store_claim(
         self, plan: InstancePlan, claim: Claim, labels: Mapping[str, str], held: PlanPrefix | Address | None
     ) -> Holding:
-        """Updates what the owner has and keeps, or creates what it asks for."""
+        """Updates the prefix or address that the owner keeps, or creates one if `held` is None."""
         store = self._store
         if isinstance(held, PlanPrefix):
             prefix = prefixes.wanted(claim, held.block, labels, held)
@@ -277,6 +299,7 @@ class Planner:
             await addresses.delete(self._store, plan, held)
 
     async def _holdings(self, instance: InstanceName) -> list[Holding]:
+        """Returns the current results of all claims in an instance, except dangling references."""
         plan = (await self._store.plans()).get(instance)
         if plan is None:
             return []
@@ -288,6 +311,7 @@ class Planner:
         return [plan.holding(held.owner, held) for held in entries if held.owner]
 
     async def _overdue(self, instance: InstanceName) -> list[Owner]:
+        """Returns the owners of the claims that have a time to live, but no running timer."""
         plan = (await self._store.plans()).get(instance)
         if plan is None:
             return []
@@ -301,11 +325,11 @@ class Planner:
         ]
 
     async def _timers(self, instance: InstanceName) -> set[str]:
-        """The keys of all timers that run, and of references."""
+        """Returns the keys of an instance's records, which are its running timers and its references."""
         return {record.key for record in (await self._store.records(instance)).complete()}
 
     async def _expire(self, instance: InstanceName, owner: Owner) -> bool:
-        """Deletes a claim, unless it was repeated meanwhile or others refer to it."""
+        """Deletes an expired claim, unless it was renewed or others refer to it. Returns whether it did."""
         plan = (await self._store.plans()).get(instance)
         held = await self._held(plan, owner) if plan else None
         if plan is None or held is None or names.EXPIRES not in held.labels:
@@ -322,7 +346,7 @@ class Planner:
 
 
 async def _repeated(step: Callable[[], Awaitable[T]]) -> T:
-    """Repeats a step while other planners get in its way. Refusals of the daemon become PlanErrors."""
+    """Runs an operation, and retries it if it loses a race. Converts daemon errors to PlanError."""
     tries = 0
     while True:
         tries += 1

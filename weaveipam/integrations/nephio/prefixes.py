@@ -1,4 +1,8 @@
-"""Creates, changes and deletes the prefixes of claims."""
+"""
+Creates, updates and deletes the prefixes of k8s-ipam claims, on behalf of the planner.
+
+Each prefix is stored as a pool. The parameter `held` is always the prefix that a claim currently has.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +17,18 @@ from weaveipam.integrations.nephio.values import Block, Claim
 
 
 def fits(plan: InstancePlan, claim: Claim, held: PlanPrefix) -> bool:
-    """Whether a claim keeps its prefix."""
+    """Returns whether a claim's current prefix still satisfies the claim, so that it can be kept."""
     return claim.is_prefix and held.kind is claim.kind and placement.suits(plan, claim, held.block)
 
 
 def wanted(
     claim: Claim, block: Block, labels: Mapping[str, str], held: PlanPrefix | None = None
 ) -> PlanPrefix:
-    """The prefix that a claim should have. `held` is the one with the same block that it has."""
+    """
+    Returns the desired state of a claim's prefix at `block`.
+
+    Pass `held` if the claim already has that block, so that its recorded gateway is preserved.
+    """
     stored = dict(labels)
     if claim.static is not None and (host := int(claim.static.ip) - int(block[0])):
         stored[names.HOST] = str(host)
@@ -30,7 +38,7 @@ def wanted(
 
 
 async def update(store: PlanStore, plan: InstancePlan, held: PlanPrefix, new: PlanPrefix) -> None:
-    """Changes the labels and the own address of a prefix. Everything inside it stays."""
+    """Changes a prefix's labels and its own reserved address, without affecting its contents."""
     own = new.own_address
     if own is not None and own != held.own_address and (user := await store.user(plan.instance, own)):
         detail = f"The {user} is in use. Delete that claim, or write the prefix with another host part."
@@ -40,7 +48,7 @@ async def update(store: PlanStore, plan: InstancePlan, held: PlanPrefix, new: Pl
 
 
 async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str]) -> PlanPrefix:
-    """Creates the prefix of a claim that has nothing."""
+    """Creates the prefix for a claim that has no allocation."""
     if claim.static is not None:
         return await _create_at(store, plan, claim, wanted(claim, claim.static.network, labels))
     if claim.hint is not None and placement.suits(plan, claim, claim.hint.network):
@@ -53,6 +61,7 @@ async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Map
 
 
 async def _choose(store: PlanStore, plan: InstancePlan, claim: Claim) -> Block:
+    """Chooses a free block for a dynamic claim, avoiding addresses that unreachable daemons own."""
     assert claim.length is not None, "a dynamic prefix has a length"
     sources = placement.sources(plan, claim)
     if not sources:
@@ -69,7 +78,7 @@ async def _choose(store: PlanStore, plan: InstancePlan, claim: Claim) -> Block:
         if avoided and placement.best_fit(source.block, used, claim.length, among=gaps):
             doubtful.append(listed)
     for listed in doubtful:
-        listed.complete()  # refused, as there may be room at a silent daemon
+        listed.complete()  # raises, because an unreachable daemon may have room
     raise placement.no_room(claim, sources)
 
 
@@ -79,7 +88,8 @@ async def _create_at(store: PlanStore, plan: InstancePlan, claim: Claim, new: Pl
     found = (await store.addresses(plan.instance, new.block)).complete() if outer else []
     moved = [address for address in found if plan.around(address.ip)[:1] == outer]
     placement.check_addresses_inside(new, moved)
-    # The daemons create a pool only where no address is in use. Released ones are in cooldown meanwhile.
+    # The daemons can create a pool only where no address is allocated. So release the existing addresses, and
+    # allocate them again afterwards. The cooldown protects them in between.
     parents = outer
     try:
         await store.release(plan.instance, moved)
@@ -92,13 +102,13 @@ async def _create_at(store: PlanStore, plan: InstancePlan, claim: Claim, new: Pl
 
 
 async def restore(store: PlanStore, plan: InstancePlan, held: PlanPrefix) -> None:
-    """Creates a deleted prefix again, without what it contained."""
+    """Recreates a deleted prefix, without its former contents."""
     labels = {name: value for name, value in held.labels.items() if name != names.GATEWAY}
     await store.put(plan.instance, replace(held, labels=labels))
 
 
 async def delete(store: PlanStore, plan: InstancePlan, held: PlanPrefix) -> None:
-    """Deletes a prefix with all prefixes and addresses in it, and the references to these."""
+    """Deletes a prefix, all prefixes and addresses inside it, and any references to those addresses."""
     nested = [*reversed(plan.inside(held.block)), held]
     inside = (await store.addresses(plan.instance, held.block)).complete()
     records = await store.records(plan.instance)

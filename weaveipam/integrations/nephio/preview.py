@@ -1,4 +1,4 @@
-"""Tries a changed claim before its owner gives anything up."""
+"""Simulates a changed claim, so that the planner can reject it before releasing the old allocation."""
 
 from __future__ import annotations
 
@@ -16,19 +16,21 @@ from weaveipam.integrations.nephio.values import Block, InstanceName
 
 class Preview(PlanStore):
     """
-    The store for a trial of `addresses.create` or `prefixes.create`, without what the owner would give up.
+    A read-only `PlanStore` for a dry run of `addresses.create` or `prefixes.create`.
 
-    It changes nothing, and refuses what the daemons would refuse. It takes the addresses of a silent daemon
-    as free, so that this daemon stops no change.
+    It behaves as if the owner's current prefix or address (`gone`) had been released, and rejects what the
+    daemons would reject. It treats an unreachable daemon's addresses as free, so that such a daemon never
+    blocks a change.
     """
 
     def __init__(self, daemon: InternalClient, plan: InstancePlan, gone: PlanPrefix | Address | None) -> None:
         super().__init__(daemon)
         self.remaining = plan.without(gone) if isinstance(gone, PlanPrefix) else plan
+        """The plan as it would be after the release."""
         self._gone = gone
 
     async def addresses(self, instance: InstanceName, block: Block, **filters: str) -> Listed:
-        """As in `PlanStore`."""
+        """Lists the allocations in a block, omitting those that would have been released."""
         listed = await super().addresses(instance, block, **filters)
         return listed._replace(found=[address for address in listed.found if not self._is_gone(address)])
 
@@ -40,7 +42,7 @@ class Preview(PlanStore):
         parents: Sequence[PlanPrefix],
         address: Ip | None = None,
     ) -> Address:
-        """Only checks that the address is free, or that a parent has room. The result has no real address."""
+        """Checks that the address is free or that a parent has room, and returns a placeholder result."""
         if address is not None:
             user = await self.user(instance, address, is_sure=False)
             if user is not None and user.key != key:

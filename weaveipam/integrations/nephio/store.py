@@ -1,4 +1,10 @@
-"""Reads and changes pools and allocations at the daemon, in the terms of `plan`."""
+"""
+The planner's storage layer, which maps instances, prefixes and addresses to daemon requests.
+
+An instance is stored as a network, a prefix as a pool, and an address as a durable allocation. Pools are
+cached, and refreshed incrementally. Allocations are spread over the daemons and are listed on demand, so a
+list can be incomplete while a daemon is unreachable.
+"""
 
 from __future__ import annotations
 
@@ -24,63 +30,75 @@ from weaveipam.integrations.nephio.plan import Address, InstancePlan, Ip, PlanPr
 from weaveipam.integrations.nephio.values import Block, InstanceName, Owner
 
 AT_ONCE = 16
-"""Allocations that are released at the same time."""
+"""The most allocations that are released concurrently."""
 _EVERYTHING = (ip_network("0.0.0.0/0"), ip_network("::/0"))
 
 
 class Listed(NamedTuple):
-    """The allocations of the members that have answered."""
+    """A possibly incomplete list of allocations, from the members that responded."""
 
     found: list[Address]
     unanswered: Sequence[SilentMember]
-    """The members that may have more."""
+    """The members that did not respond, and may have more allocations."""
 
     def complete(self) -> list[Address]:
-        """Returns `found`. Raises PlanError if there may be more."""
+        """Returns `found`, or raises PlanError if the list may be incomplete."""
         _check_complete(self.unanswered)
         return self.found
 
 
 class _KnownPool(NamedTuple):
-    """The meaning of a pool for plans."""
+    """A cached pool, with the role that it has for the planner."""
 
     kind: str | None
     is_managed: bool
-    """Whether a planner has made it."""
+    """Whether a planner created the pool."""
     prefix: PlanPrefix | None
     instance: InstanceName | None
-    """The instance that it marks as complete."""
+    """The instance that this pool marks as fully created, if any."""
 
 
 class PlanStore:
-    """The plans at one daemon. Methods raise its RefusedError, and PlanError if members do not answer."""
+    """
+    Reads and changes network instances through one daemon.
+
+    Methods raise the daemon's RefusedError, or PlanError if members that they need do not respond.
+    """
 
     def __init__(self, daemon: InternalClient) -> None:
         self.epoch = ""
-        """Changes if the daemons lose their stores, or one is removed. It is as old as the last `plans`."""
+        """A hash that changes if a daemon is removed or the daemons lose their data. `plans` refreshes it."""
         self._daemon = daemon
         self._reading = asyncio.Lock()
         self._position = ALL_POOLS
-        """Of the last reading, as in `PoolChanges.last`."""
+        """The position in the daemon's feed of pool changes, from the last `PoolChanges.last`."""
         self._pools: dict[str, dict[str, _KnownPool]] = {}
-        """By network and name."""
+        """The cached pools, by network and then by pool name."""
         self._networks: dict[str, str] = {}
-        """Of each pool."""
+        """Maps each pool's name to its network."""
         self._instances: dict[str, InstanceName] = {}
-        """By network."""
+        """Maps each network to the instance that it stores."""
         self._plans: dict[InstanceName, InstancePlan] = {}
 
     async def revision(self) -> str:
-        """Changes with each decision of the members. A new cluster has other electors."""
+        """
+        Returns a hash that changes with every consensus decision.
+
+        It includes the electors, so that it also changes if the cluster is replaced by a new one.
+        """
         roll_call = await self._daemon.decisions()
         return names.digest(roll_call["decisions"], roll_call["electors"])
 
     async def plans(self) -> Mapping[InstanceName, InstancePlan]:
-        """All instances. It reads only the pools that have changed. Later calls change the result."""
+        """
+        Returns the plan of every instance, after fetching the pools that have changed.
+
+        The result is the store's own cache, which later calls modify.
+        """
         async with self._reading:
             changes = await self._daemon.pool_changes(self._position)
             if changes["complete"] or changes["pools"] or changes["deleted"] or not changes["cluster_id"]:
-                if changes["state"] != "ready":  # it may not know the pools yet
+                if changes["state"] != "ready":  # the daemon may not know the pools yet
                     raise RefusedError(Refusal.NOT_READY, f"{changes['state']}: {changes['why_not_ready']}")
                 if changes["complete"]:
                     self.epoch = await self._read_epoch()
@@ -93,7 +111,7 @@ class PlanStore:
         return names.digest(electors, [(it["name"], it["incarnation"], it["removed"]) for it in members])
 
     def _apply(self, changes: PoolChanges) -> None:
-        """Stores changed pools, and changes the plans of their networks."""
+        """Caches the changed pools, and updates the plans of their networks."""
         gone = [*self._networks] if changes["complete"] else changes["deleted"]
         changed: dict[str, tuple[list[_KnownPool], list[_KnownPool]]] = {}
         for name in (*gone, *(pool["name"] for pool in changes["pools"])):
@@ -107,6 +125,7 @@ class PlanStore:
             self._change_plan(network, old, new)
 
     def _change_plan(self, network: str, old: Sequence[_KnownPool], new: Sequence[_KnownPool]) -> None:
+        """Updates a network's plan incrementally, or rebuilds it if the instance itself may have changed."""
         before = self._instances.get(network)
         is_only = before is not None and names.network_of(before) == network and before in self._plans
         if before is not None and is_only and not any(pool.instance for pool in (*old, *new)):
@@ -123,14 +142,14 @@ class PlanStore:
             del self._pools[network]
 
     async def plan(self, instance: InstanceName) -> InstancePlan:
-        """The prefixes of an instance, which must exist."""
+        """Returns an instance's plan. Raises PlanError if the instance does not exist."""
         if plan := (await self.plans()).get(instance):
             return plan
         detail = f"The network instance {instance} does not exist. Create it, or name another one."
         raise PlanError(Reason.NO_INSTANCE, detail)
 
     async def open(self, instance: InstanceName) -> None:
-        """Creates the network of an instance and its own pools. The last one marks it as complete."""
+        """Creates an instance's network and internal pools. The last pool marks it as fully created."""
         network = names.network_of(instance)
         if foreign := self._foreign_pool(network):
             raise PlanError(
@@ -143,7 +162,7 @@ class PlanStore:
             await self._daemon.create_pool(**_table(instance, pool, block, labels))
 
     async def close(self, instance: InstanceName) -> None:
-        """Deletes the network of an instance with all pools and allocations."""
+        """Deletes an instance's network, with all of its pools and allocations."""
         network = names.network_of(instance)
         if instance not in await self.plans() and self._foreign_pool(network):
             return
@@ -160,12 +179,12 @@ class PlanStore:
         await self._daemon.delete_network(network)
 
     def _foreign_pool(self, network: str) -> str | None:
-        """The name of a pool in a network that no planner has made."""
+        """Returns the name of a pool in the network that no planner created, or None."""
         pools = self._pools.get(network, {})
         return min((name for name, pool in pools.items() if not pool.is_managed), default=None)
 
     async def put(self, instance: InstanceName, prefix: PlanPrefix, *, exists: bool = False) -> None:
-        """Creates the pool of a prefix, or replaces it."""
+        """Creates the pool for a prefix, or replaces it if `exists` is set."""
         table = _table(instance, prefix.pool, prefix.block, prefix.labels)
         table |= {"kind": prefix.kind.value, "order": "sequential"}
         if prefix.own_gateway:
@@ -178,44 +197,53 @@ class PlanStore:
             await self._daemon.create_pool(**table)
 
     async def label(self, prefix: PlanPrefix, name: str, value: str | None) -> None:
-        """Sets or removes one label of a prefix."""
+        """Sets one label of a prefix, or removes it if `value` is None."""
         await self._daemon.update_pool(prefix.pool, labels={name: value})
 
     async def delete_pool(self, name: str) -> None:
-        """Deletes a pool that is empty."""
+        """Deletes a pool, which must be empty."""
         await self._daemon.delete_pool(name)
 
     async def addresses(self, instance: InstanceName, block: Block, **filters: str) -> Listed:
         """
-        The allocations with an address in a block. Only the members that have a part of it are asked.
+        Lists the allocations in a block. Only the members that own part of the block are queried.
 
-        The filters are `pool` and `label` of the HTTP API.
+        `filters` can contain the HTTP API's `pool` and `label` parameters.
         """
         listed = await self._daemon.listing(network=names.network_of(instance), within=block, **filters)
         return Listed(_addresses(listed.allocations), listed.unanswered)
 
     async def claims(self, instance: InstanceName, **filters: str) -> Listed:
-        """The addresses and references of claims. Each has a name, so a member without names has none."""
+        """
+        Lists the addresses and references of all claims in an instance.
+
+        Every claim has a cluster-wide key, so only the members that may have such keys are queried.
+        """
         listed = await list_named(self._daemon, network=names.network_of(instance), **filters)
         return Listed(_addresses(listed.allocations), listed.unanswered)
 
     async def records(self, instance: InstanceName) -> Listed:
-        """All references and timers."""
+        """Lists an instance's records, which are its references and expiry timers."""
         return await self.addresses(instance, names.RECORDS)
 
     async def held(self, instance: InstanceName, owner: Owner, *, is_sure: bool = True) -> Address | None:
-        """The allocation of an owner. Without `is_sure`, None may mean that its daemon is away."""
+        """
+        Returns an owner's allocation, or None.
+
+        If an unreachable daemon may have the allocation, this raises PlanError, or returns None if `is_sure`
+        is false.
+        """
         key = names.key_of(owner)
         listed = await ask_owner(self._daemon, cluster_name(key), network=names.network_of(instance))
         found = _addresses(allocation for allocation in listed.allocations if allocation.key == key)
         return _first(Listed(found, listed.unanswered), is_sure=is_sure)
 
     async def user(self, instance: InstanceName, address: Ip, *, is_sure: bool = True) -> Address | None:
-        """The allocation that has an address. `is_sure` is as in `held`."""
+        """Returns the allocation of an address, or None. `is_sure` has the same meaning as in `held`."""
         return _first(await self.addresses(instance, ip_network(address)), is_sure=is_sure)
 
     async def out_of_reach(self, instance: InstanceName, listed: Listed, version: int) -> list[Range]:
-        """The addresses of an IP version that belong to the members that are missing in a list."""
+        """Returns the ranges of one IP version whose owners did not respond to the query for `listed`."""
         if not listed.unanswered:
             return []
         silent = {(member.name, member.incarnation) for member in listed.unanswered}
@@ -233,11 +261,15 @@ class PlanStore:
         parents: Sequence[PlanPrefix],
         address: Ip | None = None,
     ) -> Address:
-        """Allocates an address of the first parent that has one. Without parents, it stores a reference."""
+        """
+        Allocates `address`, or any address from the first parent prefix that has a free one.
+
+        If `parents` is empty, this stores a reference, by allocating a dummy address from the records pool.
+        """
         pools, kind = [names.records_pool_of(instance)], None
         if parents:
             pools = [parent.pool for parent in parents]
-            # For the daemon, an aggregate only has addresses of hosts without a subnet.
+            # The daemon allocates from an aggregate only loopback addresses, which have no subnet.
             kind = PrefixKind.LOOPBACK if parents[0].kind is PrefixKind.AGGREGATE else parents[0].kind
         network = names.network_of(instance)
         common: dict[str, Any] = {"pool": pools, "kind": kind, "network": network, "labels": labels}
@@ -248,14 +280,18 @@ class PlanStore:
         return _addresses([given])[0]
 
     async def start_timer(self, instance: InstanceName, owner: Owner, ttl_s: int) -> None:
-        """Stores a record that the daemon releases after some seconds. Several daemons can have one."""
+        """
+        Starts a claim's expiry timer, a record that the daemon releases after `ttl_s` seconds.
+
+        The timer's key is local to this daemon, so several daemons can have a timer for the same claim.
+        """
         key, pool = names.timer_key_of(owner), names.records_pool_of(instance)
         await self._daemon.allocate(
             key, network=names.network_of(instance), pool=pool, durable=True, ttl=ttl_s
         )
 
     async def release(self, instance: InstanceName, addresses: Sequence[Address]) -> None:
-        """Releases allocations that this store has found."""
+        """Releases allocations that this store has listed, each on the daemon that has it."""
         network = names.network_of(instance)
         for start in range(0, len(addresses), AT_ONCE):
             releases = (self._release(address, network) for address in addresses[start : start + AT_ONCE])

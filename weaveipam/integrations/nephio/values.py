@@ -1,4 +1,4 @@
-"""The requests to the planner, and its answers."""
+"""The request and result types of the Nephio planner, and the names in k8s-ipam's API."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ Block: TypeAlias = IPv4Network | IPv6Network
 
 
 class InstanceName(NamedTuple):
-    """Names a network instance."""
+    """The namespace and name of a network instance."""
 
     namespace: str
     name: str
@@ -37,28 +37,32 @@ class InstanceName(NamedTuple):
 
 
 class Owner(NamedTuple):
-    """Names a claim within its instance. Make it with `of`, so that all callers name a claim alike."""
+    """
+    The identity of a claim within its network instance.
+
+    Create it with `of`, which normalizes the fields so that all callers identify a claim in the same way.
+    """
 
     kind: str
-    """`IPClaim`, `IPPrefix`, `NetworkInstance`, or `KIND.VERSION.GROUP` of another object that claims."""
+    """`IPClaim`, `IPPrefix`, `NetworkInstance`, or the `KIND.VERSION.GROUP` of another claiming object."""
     namespace: str
     name: str
     made_for: str = ""
-    """`NAMESPACE/NAME` of the object for which a program claims, unless the claim has the same name."""
+    """The `NAMESPACE/NAME` of the object on whose behalf a client claims, if it differs from the claim's."""
 
     @classmethod
     def of(
         cls, kind: str, namespace: str, name: str, owner_namespace: str = "", owner_name: str = ""
     ) -> Self:
         """
-        The owner for the fields of Nokia's gRPC header, or for the labels that say the same.
+        Builds an owner from the fields of k8s-ipam's gRPC header, or from the equivalent labels.
 
         Args:
-            kind: `ownerGvk`, as `KIND` or `KIND.VERSION.GROUP`. Empty: `IPClaim`.
-            namespace: Of `nsn`. Empty: `default`.
-            name: Of `nsn`.
-            owner_namespace: Of `ownerNsn`. Empty: as the claim.
-            owner_name: Of `ownerNsn`. Empty: as the claim.
+            kind: `ownerGvk`, as `KIND` or `KIND.VERSION.GROUP`. Defaults to `IPClaim` if empty.
+            namespace: The namespace in `nsn`. Defaults to `default` if empty.
+            name: The name in `nsn`.
+            owner_namespace: The namespace in `ownerNsn`. Defaults to the claim's namespace.
+            owner_name: The name in `ownerNsn`. Defaults to the claim's name.
         """
         short, _, rest = kind.partition(".")
         if rest.partition(".")[2] in {"", GROUP, *RETIRED_GROUPS}:
@@ -74,64 +78,64 @@ class Owner(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Claim:
-    """An IPClaim, an IPPrefix, or one prefix of a NetworkInstance, after the checks of its input."""
+    """A validated request from an IPClaim, an IPPrefix, or one prefix of a NetworkInstance."""
 
     instance: InstanceName
     owner: Owner
     kind: PrefixKind
     is_prefix: bool
-    """Whether it asks for a prefix. Otherwise it asks for one address."""
+    """Whether the claim requests a prefix, rather than a single address."""
     static: Interface | None = None
-    """Exactly this prefix or address. None: the planner chooses."""
+    """The specific prefix or address that is requested, or None to let the planner choose."""
     length: int | None = None
-    """The length of a prefix that the planner chooses."""
+    """The requested prefix length, if the planner chooses the prefix."""
     family: int | None = None
-    """4 or 6. None: IPv4 if a matching prefix has it."""
+    """The IP version, 4 or 6. If it is None, IPv4 is used if a matching prefix has it."""
     index: int | None = None
-    """The number of the address or block in its parent, from 0."""
+    """The requested zero-based position of the address or block within its parent prefix."""
     labels: Mapping[str, str] = field(default_factory=dict)
     selector: Selector = field(default_factory=Selector)
     hint: Interface | None = None
-    """The address or prefix that the claim had before. It gets this again if it fits and is free."""
+    """The claim's previous address or prefix, which it gets back if that still matches and is free."""
     may_be_outermost: bool = False
-    """Whether it is an aggregate that needs no prefix around it."""
+    """Whether the claim is for a top-level aggregate, which needs no parent prefix."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Query:
-    """An IPClaim that only asks what its owner or another one has."""
+    """An IPClaim that only looks up an existing allocation, either its owner's or another claim's."""
 
     instance: InstanceName
     owner: Owner
     is_prefix: bool
-    """Whether the selector names a prefix. Otherwise it names an address."""
+    """Whether the selector selects a prefix, rather than an address."""
     family: int | None
     selector: Selector
 
 
 @dataclass(frozen=True, slots=True)
 class Instance:
-    """A NetworkInstance: an address space of its own."""
+    """A NetworkInstance, which is an isolated address space."""
 
     name: InstanceName
     aggregates: tuple[Claim, ...] = ()
-    """Its `spec.prefixes`, in their order."""
+    """The claims for the instance's `spec.prefixes`, in the same order."""
 
 
 @dataclass(frozen=True, slots=True)
 class Holding:
-    """The prefix or address of a claim."""
+    """The result of a claim: the prefix or address that its owner holds."""
 
     instance: InstanceName
     owner: Owner
     prefix: str
-    """For `status.prefix`. An address of kind network has the length of its network: `10.0.1.2/24`."""
+    """The value for `status.prefix`. A network address has its network's length, as in `10.0.1.2/24`."""
     gateway: str | None = None
-    """For `status.gateway`."""
+    """The value for `status.gateway`, if there is a gateway."""
     surroundings: str = ""
-    """A digest of the prefixes around it, which only serves to notice their changes."""
+    """A hash of the enclosing prefixes, which is used only to detect changes to them."""
 
     @property
     def status(self) -> dict[str, str]:
-        """The fields `prefix` and, if there is one, `gateway`."""
+        """The claim's status fields: `prefix`, and `gateway` if there is one."""
         return {"prefix": self.prefix} | ({"gateway": self.gateway} if self.gateway else {})

@@ -1,4 +1,4 @@
-"""Carries out resources through the planner, in an order that works, or releases them."""
+"""Allocates or releases the resources that `weaveipam fill` has read, in dependency order."""
 
 from __future__ import annotations
 
@@ -18,14 +18,23 @@ from weaveipam.integrations.nephio.values import INSTANCE, Claim, Holding, Insta
 T = TypeVar("T", Claim, Instance)
 
 UNKNOWN = "not allocated yet"
-"""The prefix of a claim for which a dry run has no answer. A real run replaces it."""
+"""The placeholder prefix for a claim whose result a dry run cannot predict. A real run replaces it."""
 
 
 class Filler:
-    """Sets the outcome of each resource. All methods raise PlanError only if a daemon is unavailable."""
+    """
+    Submits resources to the planner, and records each one's outcome in its `Resource`.
+
+    A rejected resource does not stop the others. Methods raise PlanError only if a daemon is unavailable.
+    """
 
     def __init__(self, checkout: Checkout, planner: Planner | DryRun, *, adopt: bool) -> None:
-        """With `adopt`, a claim gets what its name has already, even if its status does not show that."""
+        """
+        Parses the resources in `checkout`.
+
+        With `adopt`, a claim takes over an existing allocation of the same name, even if the claim's status
+        does not show that allocation.
+        """
         self._planner = planner
         self._notes = checkout.notes
         self._adopt = adopt
@@ -45,14 +54,15 @@ class Filler:
         self._claims = dict(sorted(_without_duplicates(claims).items(), key=lambda pair: _order(pair[1])))
 
     async def allocate(self) -> None:
-        """Creates instances and prefixes, and gives each claim its address."""
+        """Creates the instances and prefixes, allocates each claim's address, and then runs the lookups."""
         waiting = await self._own(list(self._claims))
         for resource, instance in self._instances.items():
             with _refusals(resource):
                 await self._planner.create_instance(instance)
                 resource.outcome = "allocated"
         while waiting:
-            # A static claim can be inside a dynamic prefix, which comes later.
+            # A static claim can lie inside a dynamic prefix that is created later, so retry for as long as
+            # there is progress.
             again = [resource for resource in waiting if await self._claim(resource)]
             waiting = again if len(again) < len(waiting) else []
         for resource, query in self._queries.items():
@@ -61,7 +71,8 @@ class Filler:
 
     async def release(self, *, everything: bool) -> None:
         """Releases the claims. With `everything`, it also deletes prefixes and instances."""
-        for resource in self._queries:  # the address belongs to another claim
+        # A lookup's address belongs to another claim, so only clear the status.
+        for resource in self._queries:
             resource.outcome, resource.fields = "released", {}
         chosen = [resource for resource in self._claims if everything or resource.is_claim]
         for resource in reversed(await self._own(chosen)):
@@ -69,7 +80,7 @@ class Filler:
             with _refusals(resource):
                 await self._planner.delete_claim(claim.instance, claim.owner)
                 resource.outcome, resource.fields = "released", {}
-        # Deleting an instance would also delete a claim that was refused just now.
+        # Deleting an instance would also delete any claim whose release was just rejected.
         refused = {self._claims[resource].instance for resource in chosen if resource.problem}
         for resource, instance in self._instances.items():
             if everything and instance.name not in refused:
@@ -78,7 +89,12 @@ class Filler:
                     resource.outcome = "released"
 
     async def _own(self, resources: Sequence[Resource]) -> list[Resource]:
-        """Looks up what each has, and refuses claims whose name is in use for another address."""
+        """
+        Looks up each resource's current allocation, and returns the resources that may proceed.
+
+        A claim fails if its name already has an address that its status does not show, because that address
+        may belong to another package.
+        """
         for resource in resources:
             claim = self._claims[resource]
             try:
@@ -93,14 +109,14 @@ class Filler:
             if claim.hint is not None and claim.hint.ip == ip_interface(had.prefix).ip:
                 continue
             found = f"A claim of this name has {had.prefix} already, and this status does not show it."
-            if resource.file.path is None:  # what writes into a pipe rarely knows a status
+            if resource.file.path is None:  # a tool that writes to the pipe rarely knows the status
                 self._notes.append(f"{resource.where}: {claim.owner}: {found} It counts as the same claim.")
             else:
                 resource.fail(f"{found} If that is this claim, add --adopt. Otherwise, {_RENAME}.")
         return [resource for resource in resources if resource.problem is None]
 
     async def _claim(self, resource: Resource) -> bool:
-        """Returns whether it was refused for a reason that other resources can remove."""
+        """Submits one claim, and returns whether it failed for a reason that other resources may resolve."""
         claim, had = self._claims[resource], self._before[resource]
         try:
             holding = await self._planner.claim(claim)
@@ -124,6 +140,7 @@ _RENAME = "give it another name or namespace"
 
 @contextmanager
 def _refusals(resource: Resource) -> Iterator[None]:
+    """Records an error from the `with` block in the resource, unless a daemon is unavailable."""
     try:
         yield
     except UnknownError:
@@ -135,7 +152,7 @@ def _refusals(resource: Resource) -> Iterator[None]:
 
 
 def _order(claim: Claim) -> tuple[bool, bool, int, bool]:
-    """Static before dynamic, outer before inner, and claims that had an address before new ones."""
+    """Returns a claim's sort key: static before dynamic, outer before inner, and existing before new."""
     length = claim.static.network.prefixlen if claim.static else claim.length
     return claim.static is None, not claim.is_prefix, (length or 0) * claim.is_prefix, claim.hint is None
 
@@ -145,7 +162,11 @@ def _identity(value: Claim | Instance) -> Hashable:
 
 
 def _without_duplicates(read: Mapping[Resource, T]) -> dict[Resource, T]:
-    """Refuses resources with the same name. Equal prefixes and instances may be repeated."""
+    """
+    Fails resources that share a name, and returns the rest.
+
+    Identical prefixes and instances may be repeated, in which case only the first is returned.
+    """
     named: dict[Hashable, list[Resource]] = defaultdict(list)
     for resource, value in read.items():
         named[_identity(value)].append(resource)

@@ -1,4 +1,4 @@
-"""The conditions in the Kptfile of a package, which its readiness gates wait for."""
+"""Builds the per-claim conditions in a kpt package's Kptfile, on which its readiness gates wait."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ Condition = dict[str, str]
 
 
 def condition_type(namespace: str, name: str) -> str:
-    """The type of the condition for a claim. The injector of k8s-ipam uses the same."""
+    """Returns the condition type for a claim, in the same format as k8s-ipam's injector."""
     return f"ipam.{name}.{namespace}.Injected"
 
 
 def condition(problem: str | None) -> Condition:
-    """The fields of the condition for a claim that has an address, or a problem."""
+    """Returns the condition for a claim that failed with `problem`, or that succeeded if that is None."""
     if problem is None:
         return {"status": "True", "reason": "ResourceInjected", "message": "The claim has its address."}
     return {"status": "False", "reason": "ErrorDuringInjection", "message": problem}
@@ -24,7 +24,11 @@ RELEASED: Condition = {"status": "False", "reason": "Released", "message": "The 
 
 
 def with_conditions(status: Any, conditions: Mapping[str, Condition]) -> dict[str, Any]:
-    """The status of a Kptfile with these conditions, by their type. Other conditions keep their place."""
+    """
+    Returns a Kptfile's status with `conditions`, which are keyed by type, updated or appended.
+
+    Existing conditions keep their positions.
+    """
     old: dict[str, Any] = status if isinstance(status, dict) else {}
     listed = old.get("conditions")
     missing = dict(conditions)

@@ -1,4 +1,9 @@
-"""A dry run: finds out what the planner would answer, and changes nothing that others have or use."""
+"""
+Implements `weaveipam fill --dry-run`, which predicts the planner's results.
+
+A dry run makes real claims under temporary names, called trials, and deletes them afterwards. It changes
+nothing that other clients have allocated or depend on.
+"""
 
 from __future__ import annotations
 
@@ -13,34 +18,36 @@ from weaveipam.integrations.nephio.values import Claim, Holding, Instance, Insta
 
 
 class UnknownError(Exception):
-    """Only a real run can find the answer."""
+    """A dry run cannot predict the result."""
 
 
 class DryRun:
     """
-    Takes the place of the planner.
+    A stand-in for `Planner` that makes only temporary changes.
 
-    A new instance is tried under another name. In an instance that exists, only dynamic addresses are tried,
-    for another owner. A prefix is never tried there: others could claim from it meanwhile.
+    A new instance is created under a temporary name. In an existing instance, only dynamic addresses are
+    tried, under a temporary owner. A prefix is never tried there, because other clients could claim from it
+    meanwhile.
     """
 
     def __init__(self, planner: Planner, undo: AsyncExitStack) -> None:
-        """`undo` removes all trials when it is closed."""
+        """Wraps a planner. Closing `undo` deletes all trials."""
         self._planner = planner
         self._undo = undo
         self._mark = f"dry-run-{secrets.token_hex(4)}"
         self._trials: dict[InstanceName, InstanceName] = {}
+        """Maps the real name of each new instance to its temporary name."""
         self._uncertain: set[InstanceName] = set()
-        """Instances in which something could not be tried. New claims can depend on it."""
+        """The instances in which a claim could not be tried. Later claims there may depend on it."""
         self._tried: set[InstanceName] = set()
-        """Instances in which an address was tried under another name. A query can mean that address."""
+        """The instances with an address under a temporary owner, which a lookup might be meant to find."""
 
     async def lookup(self, instance: InstanceName, owner: Owner) -> Holding | None:
-        """As `Planner.lookup`."""
+        """Returns an owner's real prefix or address, as `Planner.lookup` does."""
         return await self._planner.lookup(instance, owner)
 
     async def create_instance(self, instance: Instance) -> None:
-        """As `Planner.create_instance`. Raises UnknownError too."""
+        """Simulates `Planner.create_instance`. Raises UnknownError if the result is unpredictable."""
         if await self._exists(instance.name):
             for aggregate in instance.aggregates:
                 await self.claim(aggregate)
@@ -53,7 +60,7 @@ class DryRun:
             await self._planner.create_instance(Instance(name, aggregates))
 
     async def claim(self, claim: Claim) -> Holding:
-        """As `Planner.claim`. Raises UnknownError too."""
+        """Simulates `Planner.claim`. Raises UnknownError if the result is unpredictable."""
         if claim.instance in self._trials:
             with self._named(claim.instance):
                 return await self._planner.claim(replace(claim, instance=self._trials[claim.instance]))
@@ -69,7 +76,7 @@ class DryRun:
         return await self._planner.claim(replace(claim, owner=owner, labels={}))
 
     async def query(self, query: Query) -> Holding:
-        """As `Planner.query`. Raises UnknownError too."""
+        """Simulates `Planner.query`. Raises UnknownError if the result is unpredictable."""
         if query.instance in self._trials:
             with self._named(query.instance):
                 return await self._planner.query(replace(query, instance=self._trials[query.instance]))
@@ -94,7 +101,7 @@ class DryRun:
 
     @contextmanager
     def _named(self, real: InstanceName) -> Iterator[None]:
-        """Refusals name the instance as the files do."""
+        """Replaces an instance's temporary name with its real name in errors from the `with` block."""
         try:
             yield
         except PlanError as error:

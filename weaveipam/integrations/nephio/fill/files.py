@@ -1,4 +1,4 @@
-"""Finds resource files, decodes them, and replaces them."""
+"""Finds, decodes and atomically rewrites the resource files that `weaveipam fill` processes."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ _MARKS = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM
 
 @dataclass(eq=False, slots=True)
 class File:
-    """A file as it was read, and the text that it should have."""
+    """A file's original bytes, and its text, which the command may modify."""
 
     name: str
-    """The name that messages show."""
+    """The name to show in messages."""
     path: Path | None
-    """The path without symbolic links. None for standard input."""
+    """The path with symbolic links resolved, or None for standard input."""
     content: bytes
     text: str = ""
-    """The text without the byte order mark. Empty until `decode` is called."""
+    """The decoded content, without a byte order mark. It is empty until `decode` is called."""
 
     def decode(self) -> None:
         """
-        Sets `text`.
+        Decodes `content` into `text`.
 
         Raises:
             UnicodeDecodeError: the file is neither UTF-8, nor UTF-16 with a byte order mark.
@@ -43,27 +43,28 @@ class File:
 
     @property
     def is_binary(self) -> bool:
-        """Whether it has bytes that no text has."""
+        """Whether the file contains NUL bytes although it is not UTF-16."""
         return b"\0" in self.content and self._encoding()[1] == "utf-8"
 
     def mentions(self, *words: str) -> bool:
-        """Whether the file contains one of these words. It can be a binary file."""
+        """Returns whether the file contains any of the words. This also works for binary files."""
         return any(word.encode(self._encoding()[1]) in self.content for word in words)
 
     def encoded(self) -> bytes:
-        """The new content of the file, in its own encoding."""
+        """Returns the file's new content, in its original encoding."""
         mark, encoding = self._encoding()
         return mark + self.text.encode(encoding) if self.text else self.content
 
     def _encoding(self) -> tuple[bytes, str]:
+        """Returns the file's byte order mark, which may be empty, and the name of its encoding."""
         return next((pair for pair in _MARKS.items() if self.content.startswith(pair[0])), (b"", "utf-8"))
 
     def save(self) -> None:
         """
-        Replaces the file atomically, if its text has changed. It keeps its mode and, if possible, its owner.
+        Replaces the file atomically if its text has changed, preserving its mode and if possible its owner.
 
         Raises:
-            OSError: the file cannot be written, or another program has changed it.
+            OSError: the file cannot be written, or another process has changed it since it was read.
         """
         content = self.encoded()
         if self.path is None or content == self.content:
@@ -76,7 +77,7 @@ class File:
             os.chown(self.path, before.st_uid, before.st_gid)
 
     def diff(self) -> bytes:
-        """The change as a unified diff, for `git apply` or `patch -p1` in the current directory."""
+        """Returns the change as a unified diff, for `git apply` or `patch -p1` in the current directory."""
         name = os.fsencode(self.name if self.path is None else os.path.relpath(self.path))
         old, new = (re.findall(rb"[^\n]*\n|[^\n]+", content) for content in (self.content, self.encoded()))
         lines = difflib.diff_bytes(
@@ -88,7 +89,7 @@ class File:
 
 
 def _quoted(name: bytes) -> bytes:
-    """The name of a file as Git writes it in a diff."""
+    """Quotes a file name as Git does in a diff header."""
     escaped = re.sub(rb'[\x00-\x1f"\\]', lambda found: b"\\%03o" % found[0][0], name)
     if escaped != name:
         return b'"' + escaped + b'"'
@@ -97,9 +98,10 @@ def _quoted(name: bytes) -> bytes:
 
 def files_below(directory: Path, failed: Callable[[OSError], None]) -> Iterator[Path]:
     """
-    The files that can contain resources, sorted.
+    Yields the files under a directory that may contain resources, in sorted order.
 
-    It enters neither hidden directories, such as `.git`, nor links to directories.
+    Hidden directories such as `.git`, and symbolic links to directories, are skipped. `failed` is called for
+    each directory that cannot be read.
     """
     for parent, directories, names in os.walk(directory, onerror=failed):
         directories[:] = sorted(name for name in directories if not name.startswith("."))

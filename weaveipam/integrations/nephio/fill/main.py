@@ -1,4 +1,4 @@
-"""One run of `weaveipam fill`."""
+"""Runs `weaveipam fill`: connects to the daemon, processes the resources, and writes the results back."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from weaveipam.system.signals import on_stop
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FillSettings:
-    """The options of the command."""
+    """The command-line options of `weaveipam fill`."""
 
     dry_run: bool
     adopt: bool
@@ -30,9 +30,9 @@ class FillSettings:
 
 async def run(checkout: Checkout, socket: str, settings: FillSettings) -> None:
     """
-    Carries out the resources, and writes the files. Outcomes and problems are in the checkout afterwards.
+    Processes the resources and updates their files. Outcomes and problems are recorded in `checkout`.
 
-    If a signal or an unavailable daemon ends the work, the files get what was allocated until then.
+    If a signal or an unavailable daemon interrupts the run, the addresses allocated so far are still written.
     """
     work = asyncio.current_task()
     assert work is not None

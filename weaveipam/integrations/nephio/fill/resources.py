@@ -1,4 +1,9 @@
-"""The instances, prefixes and claims in a set of files."""
+"""
+Collects the NetworkInstance, IPPrefix and IPClaim resources from the input of `weaveipam fill`.
+
+A `Checkout` holds the input files and their resources. The later steps of the command record their outcomes
+and problems in it.
+"""
 
 from __future__ import annotations
 
@@ -24,56 +29,57 @@ Outcome = Literal["allocated", "kept", "changed", "found", "released", "unknown"
 
 @dataclass(eq=False, slots=True)
 class Resource:
-    """A NetworkInstance, an IPPrefix or an IPClaim in a file, and what has happened to it."""
+    """A NetworkInstance, IPPrefix or IPClaim in a file, and the outcome of processing it."""
 
     file: File
     node: TextNode
     kind: str
     document: dict[str, Any]
-    """With a namespace, unless its `metadata` is no mapping."""
+    """The decoded resource. It always has a namespace, unless its `metadata` is not a mapping."""
     outcome: Outcome = "skipped"
     problem: str | None = None
     fields: dict[str, str] | None = None
-    """`prefix` and `gateway`. None: the status stays as it is."""
+    """The new `prefix` and `gateway` for the status, or None to leave the status unchanged."""
 
     @property
     def where(self) -> str:
-        """File and line."""
+        """The resource's location, as `FILE:LINE`."""
         return f"{self.file.name}:{self.node.line}"
 
     @property
     def is_claim(self) -> bool:
-        """Only claims get a status."""
+        """Whether the resource is an IPClaim, the only kind whose status is written."""
         return self.kind == CLAIM
 
     def about(self, key: str) -> str:
-        """A field of `metadata`, or nothing."""
+        """Returns a field of the resource's `metadata`, or "" if it is missing."""
         about = self.document.get("metadata")
         return str(about.get(key) or "") if isinstance(about, dict) else ""
 
     def fail(self, problem: str) -> None:
-        """Records why it is not carried out."""
+        """Marks the resource as failed, and records the reason."""
         self.outcome, self.problem, self.fields = "failed", problem, None
 
 
 class Checkout:
-    """Reads files and directories. A file with a problem does not stop the others."""
+    """The input files of one run, and the resources in them. A bad file does not affect the others."""
 
     def __init__(self, namespace: str = DEFAULT_NAMESPACE) -> None:
-        """`namespace` is for resources that name none."""
+        """Creates an empty checkout. `namespace` is the default for resources that specify none."""
         self.namespace = namespace
         self._seen: set[Path | None] = set()
         self.documents: dict[File, list[TextNode]] = {}
-        """The documents of the files with resources, and of Kptfiles."""
+        """The parsed documents of each Kptfile, and of each file that may contain resources."""
         self.resources: list[Resource] = []
         self.piped: File | None = None
+        """Standard input, if it has been read."""
         self.problems: list[str] = []
-        """Files that cannot be read or written, and why."""
+        """Error messages about files that cannot be read or written."""
         self.notes: list[str] = []
-        """Sentences for the user that report no failure."""
+        """Informational messages for the user, which do not indicate a failure."""
 
     def read(self, names: Iterable[str], read_pipe: Callable[[], bytes]) -> None:
-        """Reads files, everything below directories, and for `-` the pipe. Each file counts once."""
+        """Reads files, directory trees, and standard input for the name `-`. Each file is read only once."""
         for name in names:
             if name == PIPE:
                 if self.piped is None:
@@ -102,6 +108,7 @@ class Checkout:
             self._unreadable(error)
 
     def _add(self, file: File, *, named: bool) -> None:
+        """Parses a file and collects its resources. `named` means that the user specified the file itself."""
         is_kptfile = file.path is not None and file.path.name == KPTFILE
         if not (named or is_kptfile) and (file.is_binary or not file.mentions(GROUP, *RETIRED_GROUPS)):
             return
@@ -119,11 +126,11 @@ class Checkout:
                 self._check_other(file, node)
             elif _is_template(file.text, node):
                 self._template(f"{file.name}:{node.line}", named=named)
-            elif node.form == "mapping":  # an alias is the resource that it names
+            elif node.form == "mapping":  # an alias only repeats a resource that is defined elsewhere
                 self.resources.append(Resource(file, node, kind, self._in_namespace(node.value)))
 
     def _check_other(self, file: File, node: TextNode) -> None:
-        """A typing error in the kind or in the key `apiVersion` must not hide a claim."""
+        """Reports a typo in the kind or in the key `apiVersion`, which would otherwise hide a claim."""
         naming = [key for key in node.entries if str(node.value.get(key)).strip().lower().startswith(GROUP)]
         if naming and "apiVersion" not in node.value and (meant := did_you_mean(naming[0], ["apiVersion"])):
             self.problems.append(f"{file.name}:{node.line}: The field {naming[0]} is unknown.{meant}")
@@ -154,7 +161,7 @@ def _decoded(file: File) -> str:
 
 
 def listed(node: TextNode) -> Iterator[TextNode]:
-    """A document, or the items of a list: a `List`, a `ResourceList` of kpt, or a plain one."""
+    """Yields a document, or its items if it is a `List`, a kpt `ResourceList` or a plain YAML list."""
     items = node.get("items")
     if items is not None and str(node.value.get("kind")).endswith("List"):
         node = items
@@ -166,7 +173,11 @@ def listed(node: TextNode) -> Iterator[TextNode]:
 
 
 def _is_template(text: str, resource: TextNode) -> bool:
-    """Annotations can contain templates for other programs."""
+    """
+    Returns whether a resource is an unrendered template.
+
+    Annotations are not checked, because they can contain templates that are meant for other tools.
+    """
     about = resource.get("metadata") or resource
     parts = (about.get("name"), about.get("namespace"), about.get("labels"), resource.get("spec"))
     return any(part is not None and _TEMPLATE.search(text[part.start : part.end]) for part in parts)

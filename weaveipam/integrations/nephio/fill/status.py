@@ -1,4 +1,4 @@
-"""Writes the outcomes into the files: the status of each claim, and its condition in the Kptfile."""
+"""Writes the results of `weaveipam fill` to the files: each claim's status, and its Kptfile condition."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _OWN_FIELDS = ("prefix", "allocatedPrefix", "gateway")
 
 
 def write(checkout: Checkout, *, save: bool) -> None:
-    """Changes the texts of the files, and with `save` the files. Problems are added to the checkout."""
+    """Updates the files' text, and saves it if `save` is set. Errors are added to `checkout.problems`."""
     claims: dict[File, list[Resource]] = defaultdict(list)
     for resource in checkout.resources:
         if resource.is_claim:
@@ -47,9 +47,10 @@ def write(checkout: Checkout, *, save: bool) -> None:
 
 
 def _status(claim: Resource) -> dict[str, Any]:
+    """Returns a claim's new status, preserving the fields that other tools have added."""
     fields = dict(claim.fields or {})
     if fields and claim.document["kind"] == RETIRED_CLAIM:
-        # The first injector wrote this field, and the definition of the kind has the other.
+        # k8s-ipam's original injector wrote `allocatedPrefix`, whereas the CRD has `prefix`. Write both.
         fields = {"allocatedPrefix": fields["prefix"]} | fields
     old = claim.document.get("status")
     if not isinstance(old, dict):
@@ -68,7 +69,7 @@ def _conditions(claims: list[Resource]) -> dict[str, Condition]:
 
 
 def _change(checkout: Checkout, file: File, statuses: Mapping[TextNode, Any], *, save: bool) -> bool:
-    """Returns whether the file has these statuses now."""
+    """Sets the statuses of resources in one file, and returns whether that succeeded."""
     needed = {node: status for node, status in statuses.items() if status or node.value.get("status")}
     try:
         file.text = with_statuses(file.text, checkout.documents[file], needed)

@@ -1,9 +1,11 @@
 """
-Takes over the prefixes and addresses that k8s-ipam has stored in its ConfigMaps.
+Imports the prefixes and addresses in k8s-ipam's ConfigMaps, for `weaveipam fill --from-k8s-ipam`.
 
-Nephio's network controller claims through gRPC and keeps no answer. So only these ConfigMaps know its
-addresses. Source: nokia/k8s-ipam, pkg/backend/ipam/storage_cm.go and applicator.go. The ConfigMap
-`ipam-INSTANCE` has a YAML text under the key `data`, which maps each CIDR to its labels.
+Nephio's network controller claims addresses through gRPC and does not store the responses, so these
+ConfigMaps are the only record of its addresses. The `data` key of the ConfigMap `ipam-INSTANCE` contains a
+YAML document that maps each CIDR to its labels. k8s-ipam calls these entries routes.
+
+Source: nokia/k8s-ipam, pkg/backend/ipam/storage_cm.go and applicator.go.
 """
 
 from __future__ import annotations
@@ -28,13 +30,13 @@ from weaveipam.integrations.nephio.values import CLAIM, GROUP, NAME_LABEL, VERSI
 NAME_START = "ipam-"
 _NAMESPACE_LABEL = "nephio.org/nsn-namespace"
 _STORED = "route"
-"""The field of the status with the CIDR in the ConfigMap."""
+"""The status field in which a generated claim carries its CIDR from the ConfigMap."""
 
 Routes = Mapping[Block, Mapping[str, Any]]
 
 
 def read_config_maps(checkout: Checkout) -> None:
-    """Replaces the resources with a claim for each owner in the ConfigMaps, outer ones first."""
+    """Replaces the checkout's resources with an IPClaim for each owner in its ConfigMaps, outermost first."""
     checkout.resources = []
     for file, documents in checkout.documents.items():
         for node in (node for document in documents for node in listed(document)):
@@ -57,7 +59,9 @@ def read_config_maps(checkout: Checkout) -> None:
 
 async def take_over(checkout: Checkout, planner: Planner) -> None:
     """
-    Gives each claim exactly what k8s-ipam gave it, and sets its outcome. It changes no claim that exists.
+    Gives each claim exactly the allocation that it had in k8s-ipam, and records the outcome.
+
+    Claims that already exist are never changed.
 
     Raises:
         PlanError: a daemon is unavailable.
@@ -113,9 +117,14 @@ def _claims(config_map: DocumentFields, namespace: str) -> Iterator[dict[str, An
 
 
 def _specs(routes: Routes, blocks: list[Block]) -> Iterator[tuple[Block, dict[str, Any]]]:
-    """The claims for the routes of one owner. A second one is refused later, and so it is reported."""
+    """
+    Yields the CIDR and the claim spec for one owner's routes.
+
+    An owner can have only one claim. Any additional ones are still yielded, so that they are rejected and
+    reported later.
+    """
     first, *others = blocks
-    # A network also has routes for its first and last address, and for the host part of its prefix.
+    # A network also has routes for its first and last addresses, and for the host part of its prefix.
     inner = [block for block in others if block.num_addresses == 1 and block[0] in first]
     host = next((block for block in inner if block[0] not in {first[0], first[-1]}), first)
     if first.num_addresses > 1:
@@ -127,7 +136,12 @@ def _specs(routes: Routes, blocks: list[Block]) -> Iterator[tuple[Block, dict[st
 
 
 def _address(routes: Routes, address: Block) -> dict[str, Any]:
-    """A network address can be in an aggregate, where only an index can name it."""
+    """
+    Returns the claim spec for a single address.
+
+    An address of kind network may lie directly in an aggregate, where only a selector and an index can
+    request it, so that form is used for all such addresses that have a parent.
+    """
     around = (address.supernet(new_prefix=length) for length in reversed(range(address.prefixlen)))
     parent = next((block for block in around if block in routes), None)
     if parent is None or routes[address].get(KIND_LABEL) != PrefixKind.NETWORK:

@@ -1,8 +1,9 @@
 """
-Changes values in YAML and JSON, and leaves every other character as it is.
+Edits the `status` of resources in YAML or JSON text, and preserves every other character.
 
-New lines get the indentation and the line ends of the lines around them. Each result is read again, and
-compared with what it should mean.
+Re-serializing a document would lose its comments and formatting, so this module splices changes into the
+original text. New lines use the indentation and line endings of their surroundings. As a safeguard, the
+result is parsed again and compared with the intended values.
 """
 
 from __future__ import annotations
@@ -16,11 +17,13 @@ from weaveipam.integrations.nephio.fill.tree import BREAK, MERGE, TextError, Tex
 
 _PLAIN = re.compile(r"[A-Za-z0-9][\w ./:-]*(?<![ :])", re.ASCII)
 _SPECIAL = re.compile(r"(?i:y|n|yes|no|on|off|true|false|null|0[xob].*|[\d_:e-]*\.?[\d_e-]*)|.*: .*")
-"""Texts that some reader of YAML takes for something else."""
+"""Matches strings that some YAML parsers would read as another type unless they are quoted."""
 _COMMENT = re.compile(r"(?:\r\n|\r|\n)( *)#[^\r\n]*")
 
 
 class _Edit(NamedTuple):
+    """A replacement for the characters from `start` up to `end`."""
+
     start: int
     end: int
     text: str
@@ -28,15 +31,15 @@ class _Edit(NamedTuple):
 
 def with_statuses(text: str, documents: Sequence[TextNode], statuses: Mapping[TextNode, Any]) -> str:
     """
-    The text in which some mappings have another `status`.
+    Returns the text with the `status` of the given mappings replaced.
 
     Args:
         text: YAML or JSON.
-        documents: The result of `parse` for it.
-        statuses: The new status of each mapping. An empty one is removed.
+        documents: The result of `parse(text)`.
+        statuses: The new status for each mapping. An empty status removes the key.
 
     Raises:
-        TextError: other values would change too, because they are aliases of what changes.
+        TextError: other values would change too, because they are aliases of a changed value.
     """
     edits: list[_Edit] = []
     for node, status in statuses.items():
@@ -60,6 +63,8 @@ def _with_status(mapping: dict[str, Any], status: Any) -> dict[str, Any]:
 
 
 def _verify(result: str, documents: Sequence[TextNode], statuses: Mapping[TextNode, Any]) -> None:
+    """Raises TextError unless the edited text parses to the original values with the new statuses."""
+
     def expected(node: TextNode) -> Any:
         if node in statuses:
             return _with_status(node.value, statuses[node])
@@ -83,7 +88,7 @@ def _verify(result: str, documents: Sequence[TextNode], statuses: Mapping[TextNo
 
 
 class _Splicer:
-    """Finds the edits for one resource, in its style."""
+    """Computes the text edits for one resource, imitating its indentation, line endings and quoting."""
 
     def __init__(self, text: str, resource: TextNode) -> None:
         self._text = text
@@ -99,7 +104,7 @@ class _Splicer:
                 break
 
     def entries(self, node: TextNode, wanted: dict[str, Any], names: Sequence[str]) -> Iterator[_Edit]:
-        """Edits that add, change or remove these keys of a mapping."""
+        """Yields the edits that add, change or remove the keys `names`, to make a mapping match `wanted`."""
         gone = [name for name in names if name in node.entries and name not in wanted]
         for name in gone:
             yield self._removal(node, name, gone)
@@ -110,7 +115,7 @@ class _Splicer:
             yield self._addition(node, added)
 
     def _change(self, key: TextNode, node: TextNode, wanted: Any, *, flow: bool) -> Iterator[_Edit]:
-        """Edits that give a value another meaning. For an item of a list, `key` is the item itself."""
+        """Yields the edits that change a node's value to `wanted`. For a list item, `key` is the item."""
         if node.form != "alias" and node.value == wanted and MERGE not in node.entries:
             return
         if isinstance(wanted, dict) and wanted.keys() & node.entries.keys():
@@ -124,12 +129,14 @@ class _Splicer:
             yield from self._replacement(key, node, wanted, flow=flow)
 
     def _replacement(self, key: TextNode, node: TextNode, wanted: Any, *, flow: bool) -> Iterator[_Edit]:
+        """Yields the edits that replace a node as a whole, keeping its anchor."""
         anchor = f"&{node.anchor} " if node.anchor else ""
         if flow or key is node or not wanted or not isinstance(wanted, dict | list):
             written = self._flow(wanted, self._indentation(key) if self._begins_line(key) else None)
             if isinstance(wanted, str) and not flow:
                 written = _scalar(wanted, node.style)
-            # An empty value lacks the space behind the colon, and a list can be indented like its key.
+            # A list can be indented no further than its key, and an empty value has no space after the colon.
+            # The replacement needs extra whitespace in both cases.
             gap = (
                 self._step
                 if node.column == key.column and node is not key
@@ -137,14 +144,14 @@ class _Splicer:
             )
             yield _Edit(node.start, node.end, gap + anchor + written)
             return
-        # A comment behind the key stays on the line of the key.
+        # A comment after the key stays on the key's line.
         start = self._text.index(":", key.end) + 1 if node.line == key.line else self._line_end(key.end)
         yield _Edit(start, node.end, f" {anchor}".rstrip() if node.line == key.line else "")
         end = self._line_end(node.end)
         yield _Edit(end, end, self._lines(wanted, " " * key.column + self._step))
 
     def _addition(self, node: TextNode, added: dict[str, Any] | list[Any]) -> _Edit:
-        """The edit that puts more entries or items behind those of a collection."""
+        """Returns the edit that appends entries to a mapping, or items to a list."""
         pairs = list(node.entries.values()) or [(item, item) for item in node.items]
         key, last = pairs[-1]
         if node.style:
@@ -157,14 +164,15 @@ class _Splicer:
             column -= self._line_start(column)
         end = self._line_end(node.end)
         while (comment := _COMMENT.match(self._text, end)) and len(comment[1]) > column:
-            end = comment.end()  # it belongs to the value before
+            end = comment.end()  # the comment belongs to the preceding value
         if end == len(self._text) and _ends_in_block(last) and node.entries:
-            # A line break behind this text would become a part of it.
+            # A line break after this block scalar would change its value, so insert before its entry instead.
             lines = self._lines(added, " " * column).lstrip()
             return _Edit(key.start, key.start, lines + self._break + " " * column)
         return _Edit(end, end, self._lines(added, " " * column))
 
     def _removal(self, node: TextNode, name: str, gone: Sequence[str]) -> _Edit:
+        """Returns the edit that removes the key `name`. `gone` lists all keys that the mapping loses."""
         key, value = node.entries[name]
         if not node.style and self._begins_line(key) and key.line > 1:
             start = self._line_start(key.start)
@@ -177,7 +185,7 @@ class _Splicer:
         return _Edit(key.start, node.entries[names[place + 1]][0].start, "")
 
     def _lines(self, value: dict[str, Any] | list[Any], indentation: str) -> str:
-        """A collection in block style. Each line has its line break before it."""
+        """Formats a collection in block style. Each line is preceded by its line break."""
         start = self._break + indentation
         if isinstance(value, list):
             return "".join(f"{start}-{self._below(item, indentation + '  ', item=True)}" for item in value)
@@ -187,13 +195,19 @@ class _Splicer:
         )
 
     def _below(self, value: Any, indentation: str, *, item: bool = False) -> str:
+        """Formats the value that follows a key's colon, or a list item's dash, in block style."""
         if value and isinstance(value, dict | list):
             lines = self._lines(value, indentation)
             return f" {lines.lstrip()}" if item else lines
         return " " + (_scalar(value) if isinstance(value, str) else json.dumps(value))
 
     def _flow(self, value: Any, indentation: str | None) -> str:
-        """A value with brackets: on one line, or on several if its first line has this indentation."""
+        """
+        Formats a value in flow style.
+
+        The result is a single line if `indentation` is None. Otherwise each element gets its own line, and
+        `indentation` is that of the line on which the value starts.
+        """
         if not value or not isinstance(value, dict | list):
             return json.dumps(value)
         opening, closing = "{}" if isinstance(value, dict) else "[]"
@@ -225,12 +239,13 @@ class _Splicer:
 
 
 def _ends_in_block(node: TextNode) -> bool:
+    """Returns whether a node's text ends with a block scalar (`|` or `>`)."""
     children = node.items or [value for _, value in node.entries.values()]
     return _ends_in_block(children[-1]) if children and not node.style else node.style in {"|", ">"}
 
 
 def _scalar(text: str, quote: str = "") -> str:
-    """A text in YAML: with this quote if that is possible, and without one if that is safe."""
+    """Formats a YAML string with the preferred `quote` if possible, or without quotes if that is safe."""
     if quote == "'" and text.isprintable():
         return "'" + text.replace("'", "''") + "'"
     if quote != '"' and _PLAIN.fullmatch(text) and not _SPECIAL.fullmatch(text):

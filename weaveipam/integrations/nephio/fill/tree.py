@@ -1,4 +1,8 @@
-"""Reads YAML and JSON as trees whose nodes know their place in the text."""
+"""
+Parses YAML and JSON into trees whose nodes record their positions in the source text.
+
+`text_edit` uses the positions to change values without reformatting the rest of a file.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +20,12 @@ __all__ = ["BREAK", "MERGE", "TextError", "TextNode", "merged", "parse"]
 BREAK = re.compile("\r\n|[\r\n\x85\u2028\u2029]")
 """The line breaks that the parser accepts."""
 _SURROGATE = re.compile(r"\\u[dD][89a-fA-F][0-9a-fA-F]{2}")
-"""JSON writes some characters as pairs of these, which YAML refuses."""
+"""Matches an escaped UTF-16 surrogate. JSON encodes some characters as pairs of them, which YAML rejects."""
 
 
 @dataclass(eq=False, slots=True)
 class TextNode:
-    """A value, which is written at `text[start:end]` together with its anchor and tag."""
+    """A parsed value, which occupies `text[start:end]` together with its anchor and tag."""
 
     form: Literal["scalar", "alias", "mapping", "sequence"]
     start: int
@@ -29,26 +33,27 @@ class TextNode:
     line: int
     column: int
     value: Any = None
-    """As JSON would have it, with aliases and merge keys resolved."""
+    """The value as JSON-compatible Python data, with aliases and merge keys resolved."""
     style: str = ""
-    """Of a scalar: its quote, `|` or `>`. Of a collection: `flow` if it has brackets."""
+    """For a scalar, its quote character, `|` or `>`. For a bracketed collection, `flow`. Otherwise empty."""
     anchor: str | None = None
     entries: dict[str, tuple[TextNode, TextNode]] = field(default_factory=dict)
-    """The keys and values that are written in a mapping."""
+    """For a mapping, the key node and value node of each entry in the text. Merge keys are not expanded."""
     items: list[TextNode] = field(default_factory=list)
 
     def get(self, key: str) -> TextNode | None:
-        """The value that is written under a key of this mapping."""
+        """Returns the value node for a key of this mapping, or None if the key is not in `entries`."""
         return self.entries[key][1] if key in self.entries else None
 
 
 def parse(text: str) -> list[TextNode]:
     """
-    The documents of a text without a byte order mark.
+    Parses text, which must not have a byte order mark, and returns the root node of each document.
 
     Raises:
-        TextError: this is neither YAML nor JSON, or it exceeds a limit of `events`.
+        TextError: the text is neither YAML nor JSON, or exceeds one of the limits that `events` enforces.
     """
+    # The replacement has the same length as the surrogate, so all positions stay valid.
     stream = events(_SURROGATE.sub(r"\\uFFFD", text))
     builder = _Builder(text, stream)
     return [builder.node(next(stream)) for event in stream if isinstance(event, yaml.DocumentStartEvent)]
@@ -62,7 +67,7 @@ class _Builder:
         self._lines = [0, *(found.end() for found in BREAK.finditer(text)), len(text)]
 
     def node(self, event: Any) -> TextNode:
-        """The node that begins with this event."""
+        """Builds the node that starts with this parser event, and consumes the events of its children."""
         mark = event.start_mark
         node = TextNode(
             "scalar", self._offset(mark), self._offset(event.end_mark), mark.line + 1, mark.column
@@ -80,13 +85,13 @@ class _Builder:
         return node
 
     def _offset(self, mark: Any) -> int:
-        # The two parsers of PyYAML agree about lines and columns, but not about `index`.
+        # PyYAML's two parsers agree on lines and columns, but not on `index`.
         return int(self._lines[mark.line] + mark.column)
 
     def _scalar(self, node: TextNode, event: yaml.ScalarEvent) -> None:
         node.style, node.value = event.style or "", event.value
         if node.style in {"|", ">"}:
-            # The parser counts the line breaks behind the text too.
+            # The parser's end position includes the line breaks after a block scalar.
             written = self._text[node.start : node.end]
             keeps_breaks = re.match(r"[^|>]*[|>][0-9]?\+", written)
             kept = re.sub(r"\r?\n *\Z", "", written) if keeps_breaks else written.rstrip()

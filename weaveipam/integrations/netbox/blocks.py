@@ -1,4 +1,9 @@
-"""Turns blocks from NetBox into ranges of a pool, and says when a pool needs one. There is no I/O here."""
+"""
+Determines when a pool needs another block from NetBox, and converts blocks to pool ranges.
+
+A `Source` is the configuration that lets a pool grow from a NetBox prefix, and a block is a child prefix that
+the pool has taken from it. This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -14,17 +19,17 @@ from weaveipam.integrations.netbox.client import Record
 
 
 def range_of(network: Network) -> Range:
-    """The addresses of a prefix."""
+    """Converts a prefix to a range of integers."""
     return Range(int(network.network_address), int(network.broadcast_address) + 1)
 
 
 def ranges_in(texts: Iterable[str], family: Family) -> tuple[Range, ...]:
-    """The ranges of one family among these texts; sorted and disjoint."""
+    """Parses ranges, and returns the union of those in one family, as sorted, disjoint ranges."""
     return union(addresses for found, addresses in map(parse_range, texts) if found is family)
 
 
 def addresses_of(record: Record) -> str:
-    """The addresses of a prefix, an IP address or an IP range, as a text for `ranges_in`."""
+    """Returns the addresses of a NetBox prefix, IP address or IP range, as a string for `ranges_in`."""
     if "prefix" in record:
         return str(record["prefix"])
     fields = ("address",) if "address" in record else ("start_address", "end_address")
@@ -32,7 +37,7 @@ def addresses_of(record: Record) -> str:
 
 
 def obstacle(source: Source, pool: Document) -> str:
-    """Why another block would not help this pool, or cannot be added. Empty: it can take one."""
+    """Returns the reason why a pool cannot use another block, or "" if it can."""
     settings = pool["definition"]
     for key in ("kind", "limit", "pod_cidr"):
         if settings.get(key):
@@ -45,15 +50,15 @@ def obstacle(source: Source, pool: Document) -> str:
 
 def is_low(source: Source, pool: Document, counts: Iterable[Document]) -> bool:
     """
-    Whether a pool needs another block.
+    Returns whether a pool is low on free addresses, and so needs another block.
 
-    Addresses of members that did not answer count as free. Otherwise a fault would use up the prefix.
+    Addresses of unreachable members count as free, because an outage would otherwise exhaust the prefix.
     """
     family = Family(source.prefix.version)
     if pool["disabled"]:
         return False
     node_block = _size_in("per_node", source, pool)
-    if node_block is not None:  # a new node needs a whole block, however empty those of the others are
+    if node_block is not None:  # a new node needs a whole block, however empty the other nodes' blocks are
         given = ranges_in((text for texts in (pool["blocks"] or {}).values() for text in texts), family)
         spare = subtract(ranges_in(pool["ranges"], family), given)
         return sum(piece.size for piece in spare) < max(source.low, node_block)
@@ -65,13 +70,16 @@ def entries_for(
     source: Source, piece: Range, foreign: Sequence[Range], pool: Document | None
 ) -> list[Record]:
     """
-    The entry in `ranges` of a pool for a block, or for a part of one. Empty if no address can be used.
+    Returns the entry to add to a pool's `ranges` for a block, or for part of a block.
+
+    The result is a list with one entry, or an empty list if none of the addresses is usable.
 
     Args:
-        source: Where the block is from.
-        piece: Its addresses.
-        foreign: Addresses that NetBox has for other purposes; sorted and disjoint.
-        pool: Gives its name servers, routes and VLAN where they apply. None: it does not exist yet.
+        source: The source that the block comes from.
+        piece: The addresses to add.
+        foreign: The addresses that NetBox has recorded for other uses, sorted and disjoint.
+        pool: The pool, whose DNS servers, routes and VLAN are inherited where they apply. None if the pool
+            does not exist yet.
     """
     family = Family(source.prefix.version)
     length = _subnet_length(source)
@@ -92,7 +100,7 @@ def entries_for(
 
 
 def gateway_of(source: Source, piece: Range) -> str:
-    """The gateway for a block or a part of one, or `none`."""
+    """Returns the gateway address for a block or part of a block, or the string `none`."""
     family, length = Family(source.prefix.version), _subnet_length(source)
     if source.gateway:
         return source.gateway
@@ -108,7 +116,11 @@ def _subnet_length(source: Source) -> int:
 
 
 def _inherited(source: Source, pool: Document | None) -> Mapping[str, Any]:
-    """Settings of the pool's first range of this family. Those of its link only apply on the same link."""
+    """
+    Returns the settings that a new range inherits from the pool's first range of the same family.
+
+    The VLAN, and routes that have a gateway, are inherited only if both ranges are in the same subnet.
+    """
     family = Family(source.prefix.version)
     if pool:
         for entry in range_tables(pool["definition"]["ranges"]):
@@ -122,7 +134,7 @@ def _inherited(source: Source, pool: Document | None) -> Mapping[str, Any]:
 
 
 def _size_in(key: str, source: Source, pool: Document) -> int | None:
-    """The addresses in a block of the setting `per_node` or `block_size`. None: it is not set."""
+    """Returns the block size, in addresses, of the setting `per_node` or `block_size`, or None if unset."""
     bits = source.prefix.max_prefixlen
     lengths = [int(text[1:]) for text in pool["definition"].get(key, ())]
     if not lengths:

@@ -1,4 +1,8 @@
-"""A client for the REST API of NetBox. It only ever talks to the configured URL."""
+"""
+A client for NetBox's REST API.
+
+It connects only to the configured URL, and does not follow redirects, so the token is never sent elsewhere.
+"""
 
 from __future__ import annotations
 
@@ -27,25 +31,25 @@ TENANTS = "tenancy/tenants/"
 
 TIMEOUT_S = 30.0
 PAGE = 1000
-"""Records that a request asks for. NetBox sends fewer if its MAX_PAGE_SIZE is lower."""
+"""The number of records requested per page. NetBox returns fewer if its MAX_PAGE_SIZE is lower."""
 BATCH = 50
-"""Records in one request. So many IPv6 prefixes fit into the 4094 bytes that NetBox allows for a URL."""
+"""The most records in one bulk request. This many IPv6 prefixes fit NetBox's URL limit of 4094 bytes."""
 PAUSES_S = (0.1, 0.5, 2.0)
-"""Waits before a request is repeated."""
+"""Seconds to wait before each successive retry of a request."""
 DETAIL_CHARACTERS = 300
 _FIELDS = "id,address,prefix,start_address,end_address,name,slug,vrf,tenant,status,description,comments"
 _FIELDS += ",assigned_object_id,last_updated,custom_fields,is_pool,mark_utilized,mark_populated"
-"""All that we read. NetBox answers faster without the rest."""
+"""All fields that this package reads. NetBox responds faster if the others are omitted."""
 _NOT_FIELDS = frozenset({"detail", "errors", "__all__", "non_field_errors"})
 """The keys in an error response that are not the name of a record's field."""
 
 
 class DeniedError(ManagerError):
-    """NetBox does not accept the token, or the URL is wrong. No request will work."""
+    """NetBox does not accept the token, or the URL is wrong, so no request can succeed."""
 
 
 class RejectedError(ManagerError):
-    """NetBox has refused one request, and changed nothing."""
+    """NetBox rejected one request, and changed nothing."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
@@ -53,20 +57,20 @@ class RejectedError(ManagerError):
 
 
 class Response(NamedTuple):
-    """An answer of NetBox."""
+    """An HTTP response from NetBox."""
 
     status: int
     headers: Mapping[str, str]
     body: Any
-    """Decoded JSON. None: it is empty, or no JSON."""
+    """The decoded JSON body, or None if the body is empty or is not JSON."""
 
 
 def api_url(text: str) -> URL:
     """
-    The root of the API, for a URL with or without `/api` and a last slash.
+    Returns the API's root URL, given NetBox's URL with or without `/api` and a trailing slash.
 
     Raises:
-        ManagerError: this is not the URL of a web server.
+        ManagerError: the text is not an HTTP or HTTPS URL, or it contains credentials or a query.
     """
     try:
         url = URL(text.strip())
@@ -80,7 +84,7 @@ def api_url(text: str) -> URL:
 
 
 def token_reader(file: Path | None, environ: Mapping[str, str]) -> Callable[[], str]:
-    """Returns a function that reads the token: from the file at each call, otherwise from a variable."""
+    """Returns a function that rereads the token from `file`, or from the environment if that is None."""
 
     def read() -> str:
         if file is None:
@@ -94,7 +98,11 @@ def token_reader(file: Path | None, environ: Mapping[str, str]) -> Callable[[], 
 
 
 def authorization(token: str) -> str:
-    """The header for a token of version 1 or 2. Users may have copied the scheme with it."""
+    """
+    Returns the `Authorization` header for a version 1 or version 2 token.
+
+    A leading `Bearer` or `Token` is ignored, because users may have copied it together with the token.
+    """
     bare = re.sub(r"(?i)^(bearer|token)\s+", "", token.strip())
     if not bare:
         raise DeniedError("there is no token for NetBox. Put it into a file or into $NETBOX_TOKEN")
@@ -105,18 +113,19 @@ def authorization(token: str) -> str:
 
 class NetBox:
     """
-    Sends requests to one NetBox.
+    A client for one NetBox server.
 
-    All methods raise `AbsentError` if NetBox fails or does not answer, `DeniedError` and `RejectedError`.
+    All requests can raise `DeniedError`, `RejectedError`, or `AbsentError` if NetBox fails or does not
+    respond.
 
     Args:
-        url: As for `api_url`.
-        token: Called for each request, so that the token can be replaced.
-        ca_file: Certificates to trust instead of those of the system.
-        timeout_s: For each attempt of a request.
+        url: NetBox's URL, with or without `/api`.
+        token: Returns the API token. It is called for each request, so that the token can be rotated.
+        ca_file: The CA certificates to trust instead of the system's.
+        timeout_s: The timeout for each attempt at a request, in seconds.
 
     Raises:
-        ManagerError: the URL or the file is wrong.
+        ManagerError: the URL or the CA file is invalid.
     """
 
     def __init__(
@@ -140,17 +149,19 @@ class NetBox:
 
     async def records(self, path: str, filters: Filters, keep: Callable[[Record], bool]) -> list[Record]:
         """
-        All matching records, by rising id.
+        Returns all matching records, in ascending order of ID.
 
         Args:
-            path: Such as `ADDRESSES`.
-            filters: They only make the answer shorter, because NetBox ignores filters that it does not know.
-            keep: Decides whether a record matches.
+            path: The API endpoint, such as `ADDRESSES`.
+            filters: Query parameters. They only reduce the response size, and cannot be relied on, because
+                NetBox ignores filters that it does not know.
+            keep: Returns whether a record matches.
         """
         found: list[Record] = []
         last = 0
         while True:
-            # Offsets skip records if others are deleted meanwhile, and `next` is wrong behind many proxies.
+            # Paginate by ID, because offsets skip records after a concurrent deletion, and the `next` URL is
+            # wrong behind many proxies.
             paging: Filters = {"ordering": "id", "id__gt": last, "limit": PAGE, "fields": _FIELDS}
             page = (await self.ask("GET", path, {**filters, **paging})).body
             if not isinstance(page, dict) or not isinstance(page.get("results"), list):
@@ -164,7 +175,12 @@ class NetBox:
                 return found
 
     async def id_of(self, path: str, field: str, value: str) -> int:
-        """The id of the only tenant or VRF with this value. Raises `RejectedError` for none or several."""
+        """
+        Returns the ID of the tenant or VRF whose `field` has this value.
+
+        Raises:
+            RejectedError: there is no such record, or there are several.
+        """
         found = await self.records(path, {field: value}, lambda record: record[field] == value)
         if len(found) != 1:
             kind = "VRF" if path == VRFS else "tenant"
@@ -174,7 +190,7 @@ class NetBox:
         return int(found[0]["id"])
 
     async def change_if_same(self, path: str, record: Record, changes: Record) -> bool:
-        """Changes a record, unless it was changed or deleted since it was read. Returns whether it did."""
+        """Updates a record unless it was changed or deleted since it was read. Returns whether it did."""
         place = f"{path}{record['id']}/"
         try:
             current = await self.ask("GET", place)
@@ -183,7 +199,8 @@ class NetBox:
             if etag := current.headers.get("ETag"):
                 await self.ask("PATCH", place, body=changes, headers={"If-Match": etag})
             else:
-                # NetBox applies filters to single records too, and does so under its lock for addresses.
+                # Older releases send no ETag. However, NetBox applies filters to single records too, and for
+                # addresses it does so while holding its lock.
                 same = {"status": record["status"]["value"], "last_updated": record["last_updated"] or ()}
                 await self.ask("PATCH", place, same, changes)
         except RejectedError as error:
@@ -200,7 +217,7 @@ class NetBox:
         body: object = None,
         headers: Mapping[str, str] | None = None,
     ) -> Response:
-        """Sends a request. It is repeated after status 429, and a GET also after an error of the server."""
+        """Sends a request. It is retried after status 429, and a GET is also retried after a server error."""
         for pause_s in (*PAUSES_S, None):
             response = await self._send(method, path, query, body, headers or {})
             failed = method == "GET" and response.status >= HTTPStatus.INTERNAL_SERVER_ERROR
@@ -217,7 +234,7 @@ class NetBox:
     async def _send(
         self, method: str, path: str, query: Filters | None, body: object, headers: Mapping[str, str]
     ) -> Response:
-        # NetBox translates its error messages, and we recognise some of them by their English text.
+        # NetBox translates its error messages, and some of them are recognized by their English text.
         accepted = {"Accept": "application/json", "Accept-Language": "en"}
         headers = {"Authorization": authorization(self._token()), **accepted, **headers}
         if self._session is None:
@@ -237,7 +254,7 @@ class NetBox:
         except TimeoutError:
             raise AbsentError(f"NetBox at {self.url} did not answer within {self._timeout_s:g} s") from None
         except aiohttp.ClientError as error:
-            # Not its repr, which has the headers of the request.
+            # Avoid the error's repr, which contains the request headers and therefore the token.
             why = getattr(error, "strerror", None) or type(error).__name__
             raise AbsentError(f"NetBox at {self.url} does not answer: {why}") from None
 
@@ -273,9 +290,10 @@ class NetBox:
 
 def lacking_fields(record: Record, custom_fields: Mapping[str, Any]) -> Record:
     """
-    The changes that give a record those of these custom fields that are empty in it.
+    Returns the update that fills in those of the given custom fields that are empty in a record.
 
-    NetBox refuses each change of a record that lacks a required field, even if the field is newer.
+    NetBox rejects every update of a record that lacks a required field, even if the field was defined after
+    the record was created.
     """
     present = record.get("custom_fields") or {}
     lacking = {name: value for name, value in custom_fields.items() if present.get(name) in (None, "", [])}
@@ -283,7 +301,7 @@ def lacking_fields(record: Record, custom_fields: Mapping[str, Any]) -> Record:
 
 
 def new_fields(fields: Mapping[str, Any], tags: Sequence[str]) -> Record:
-    """The fields of each new record, with tags by their slugs."""
+    """Returns the common fields for a new record: `fields`, the status `active`, and the tags by slug."""
     return {**fields, "status": "active", **({"tags": [{"slug": tag} for tag in tags]} if tags else {})}
 
 
@@ -295,14 +313,14 @@ def _decoded(content: bytes) -> Any:
 
 
 def _detail(body: Any) -> str:
-    """NetBox's own reasons after a colon. A reason that applies to several records appears once."""
+    """Returns NetBox's distinct error messages with a leading colon, or "" if there are none."""
     reasons = "; ".join(dict.fromkeys(_find_reasons(body)))
     return f": {reasons[:DETAIL_CHARACTERS]}" if reasons else ""
 
 
 def _find_reasons(body: Any, field: str = "") -> Iterator[str]:
     """
-    Yield every message in an error response, prefixed with the field that it concerns.
+    Yields every message in an error response, prefixed with the field that it concerns.
 
     The shape depends on the request and the release: a `detail`, messages by field, a list of those for a
     bulk write, or since NetBox 4.7 a summary in `detail` and the messages for each record in `errors`.

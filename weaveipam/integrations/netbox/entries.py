@@ -1,4 +1,9 @@
-"""The records that NetBox should have for the allocations of a cluster, and differences from them."""
+"""
+Derives from the cluster's allocations the records that the mirror should keep in NetBox.
+
+Each allocated address becomes an IP address record, and each allocated block a prefix record. The record's
+description identifies the address's *user*: a pod, a Service, a sticky name or an allocation key.
+"""
 
 from __future__ import annotations
 
@@ -16,56 +21,60 @@ from weaveipam.integrations.netbox.client import ADDRESSES, PREFIXES, Record
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
 
 FIELDS = {ADDRESSES: "address", PREFIXES: "prefix"}
-"""The field with the addresses, and the filter for it, for each kind of record."""
+"""For each kind of record, the field that holds its address. The field's filter has the same name."""
 _NO_HOSTS = ip_network("100::/63")
-"""The pools of names and of shares. Their addresses only number the entries."""
+"""The range of the internal pools for names and shares, whose dummy addresses belong to no host."""
 _USER = re.compile(r"\S+ (?:(?P<key>.+) on \S+(?: as (?P<name>.+)|.*)|(?P<whole>Services? .+|.+…))")
-"""Reads a description with a text of `_user_of`."""
+"""Parses a description that consists of a mark and the result of `_user_of`."""
 
 
 class RecordPlace(NamedTuple):
-    """The kind, VRF and address of a record. No two records should have the same."""
+    """The identity of a NetBox record: its kind (API path), VRF and address. It should be unique."""
 
     path: str
     vrf: str
     address: str
-    """An address without a length, or a prefix."""
+    """An address without a prefix length, or a prefix."""
 
     @classmethod
     def of(cls, path: str, vrf: str, cidr: str) -> Self:
-        """The place of an address or prefix with its length, in any spelling."""
+        """Returns the normalized place for an address or prefix in CIDR notation."""
         parsed = ip_interface(cidr)
         return cls(path, vrf, str(parsed.ip if path == ADDRESSES else parsed))
 
     @classmethod
     def of_record(cls, path: str, record: Record) -> Self:
-        """The place of a record."""
+        """Returns the place of a NetBox record."""
         return cls.of(path, vrf_of(record), record[FIELDS[path]])
 
 
 class RecordContent(NamedTuple):
-    """The fields of a record that the mirror keeps equal. Users may change all others."""
+    """The record fields that the mirror keeps in sync. NetBox users may change all other fields."""
 
     cidr: str
     description: str
 
     @classmethod
     def of_record(cls, path: str, record: Record) -> Self:
-        """These fields of a record."""
+        """Extracts the synchronized fields from a NetBox record."""
         return cls(str(ip_interface(record[FIELDS[path]])), record["description"])
 
     def is_for_user_of(self, wanted: RecordContent) -> bool:
-        """False if the description names another user. A key, pod or name is the same on every node."""
+        """
+        Returns True unless this record's description identifies a different user than `wanted` does.
+
+        A key, pod or sticky name counts as the same user on any node.
+        """
         users = _users_in(self.description)
         is_extended = f"{self.description} ".startswith(f"{wanted.description} ")
         return is_extended or not users or bool(users & _users_in(wanted.description))
 
 
 class Discrepancy(NamedTuple):
-    """One thing in which NetBox and the cluster differ."""
+    """One difference between NetBox and the cluster."""
 
     kind: str
-    """The manual lists them."""
+    """The kind of difference, such as `missing` or `taken`. docs/netbox.md lists all kinds."""
     address: str
     vrf: str
     detail: str
@@ -74,14 +83,18 @@ class Discrepancy(NamedTuple):
 async def read_entries(
     daemon: InternalClient, config: NetBoxConfig, mark: Mark, pools: list[str | None]
 ) -> tuple[dict[RecordPlace, RecordContent], list[str]]:
-    """The entries for the allocations in pools (None: all), and members that did not answer."""
+    """
+    Returns the desired records for the allocations in `pools`, and the members that did not respond.
+
+    None in `pools` stands for all pools.
+    """
     entries: dict[RecordPlace, RecordContent] = {}
     silent: set[str] = set()
     for pool in pools:
         try:
             async for allocation in daemon.allocations(pool=pool):
                 for place, entry in _entries(allocation, pool, config.vrf_of(allocation.network), mark):
-                    # Two members may list an address. The choice must be the same in each round.
+                    # Two members may list the same address. `min` makes the same choice in every round.
                     entries[place] = min(entry, entries.get(place, entry))
         except IncompleteError as error:
             silent |= {member.name for member in error.unanswered}
@@ -107,13 +120,13 @@ def _user_of(allocation: Allocation) -> str:
         return f"Service {labels['namespace']}/{labels['service']}"
     is_pod = "namespace" in labels and "pod" in labels
     user = f"Pod {labels['namespace']}/{labels['pod']}" if is_pod else allocation.key
-    # The keys and pods of a name change, as when a virtual machine migrates.
+    # Include the sticky name, because its key and pod can change, as when a virtual machine migrates.
     name = allocation.name
     is_named = not name or user in {f"name/{name}", f"Pod {name}"}
     return f"{user} on {allocation.node}{'' if is_named else f' as {name}'}"
 
 
 def _users_in(description: str) -> set[str]:
-    """The key, pod, name or Service in a description. Empty if a person has rewritten it."""
+    """Returns the key, pod, name or Service in a description, or an empty set if it was edited by hand."""
     found = _USER.fullmatch(description)
     return {re.sub("^(name/|Pod )", "", text) for text in found.groups() if text} if found else set()

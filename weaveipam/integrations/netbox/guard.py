@@ -1,4 +1,10 @@
-"""Keeps NetBox and a pool from giving out the same address of a block."""
+"""
+Prevents NetBox and a pool from allocating the same address in a block that the pool took from NetBox.
+
+In each round, the guard surveys the pool's blocks in NetBox. It reserves in the pool any address that another
+NetBox client has recorded (a *foreign* address), restores the records that stop NetBox from offering the
+pool's addresses, and reports the addresses that both sides have already allocated.
+"""
 
 from __future__ import annotations
 
@@ -19,20 +25,21 @@ from weaveipam.integrations.netbox.source import AGREE_S, Supply
 
 
 class Survey(NamedTuple):
-    """The blocks of a pool in NetBox, at one time."""
+    """A snapshot of a pool's blocks in NetBox, compared with the pool."""
 
     vrf: str
     unknown: Sequence[Range]
-    """Addresses of the pool that are in the source's prefix, but in none of its blocks."""
+    """The pool's addresses that are in the source's prefix, but not in any of its blocks in NetBox."""
     exposure: Exposure
+    """The pool's addresses that NetBox would still offer to other clients."""
     foreign: Sequence[Range]
-    """Addresses that others have recorded, and that the pool does not exclude; sorted and disjoint."""
+    """The addresses that other clients have recorded and the pool does not exclude, sorted and disjoint."""
     unreserved: Sequence[Range]
-    """The part of `foreign` that any request can get."""
+    """The part of `foreign` that the pool has not reserved, and so could allocate to any request."""
 
 
 class Guard:
-    """The blocks of one source. Methods raise the errors of `NetBox` and `InternalClient`."""
+    """Guards the blocks of one source. Methods raise the errors of `NetBox` and `InternalClient`."""
 
     def __init__(self, supply: Supply, config: NetBoxConfig, netbox: NetBox, daemon: InternalClient) -> None:
         self.source = supply.source
@@ -45,7 +52,11 @@ class Guard:
         self._mirrored = Mark.of(supply.cluster)
 
     async def survey(self, pool: Document, kept: Iterable[Discrepancy]) -> Survey:
-        """Reads NetBox. `kept` are records of the mirror that count as those of others."""
+        """
+        Reads the pool's blocks from NetBox, and compares them with the pool.
+
+        `kept` lists the mirror's records that cannot be deleted, and that therefore count as foreign.
+        """
         vrf = self._config.vrf_of(pool["network"])
         prefixes = await self._netbox.records(
             PREFIXES,
@@ -59,7 +70,7 @@ class Guard:
         if not own:
             return Survey(vrf, unknown, Exposure(), (), ())
         reserved = self._parse(pool["reserved"])
-        # A reserved gateway can be allocated, and then its record is that of the mirror.
+        # A reserved gateway can be allocated, in which case the mirror is responsible for its record.
         gateways = subtract(_common(self._parse(pool["gateways"]), [range_of(self.source.prefix)]), reserved)
         outside = (f"{self._text(at)}/{self._family.bits}" for at in _singles(subtract(gateways, own)))
         addresses = await self._addresses(vrf, [*map(addresses_of, held), *outside])
@@ -81,7 +92,7 @@ class Guard:
         return Survey(vrf, unknown, exposure, foreign, unreserved=subtract(foreign, reserved))
 
     async def reserve(self, survey: Survey) -> list[str]:
-        """Reserves the addresses of others in the pool, and returns them."""
+        """Reserves the survey's unreserved foreign addresses in the pool, and returns their ranges."""
         pool = await self._daemon.pool(self.source.pool)
         entries = [dict(entry) for entry in range_tables(pool.settings["ranges"])]
         for entry in entries:
@@ -95,7 +106,7 @@ class Guard:
         return await self._supply.protection.protect(survey.vrf, survey.exposure)
 
     async def taken(self, survey: Survey) -> list[Discrepancy]:
-        """The allocations of addresses that others have recorded, at the members that answer."""
+        """Reports each foreign address that the pool has allocated. Unreachable members are skipped."""
         if not survey.foreign:
             return []
         found = []
@@ -107,12 +118,12 @@ class Guard:
         return found
 
     def unknown_blocks(self, survey: Survey) -> list[Discrepancy]:
-        """The ranges of the pool that NetBox may give to others, because it has no block for them."""
+        """Reports the pool's ranges that have no block in NetBox, which may assign them to other clients."""
         why = f"pool {self.source.pool} has it, but NetBox has no such block of this pool"
         return [Discrepancy("unknown-block", self._text(piece), survey.vrf, why) for piece in survey.unknown]
 
     async def differences(self, survey: Survey) -> list[Discrepancy]:
-        """All that is wrong in a survey. It changes nothing."""
+        """Returns every discrepancy that a survey shows, without changing anything."""
         pool, exposure = f"pool {self.source.pool}", survey.exposure
         offered = (*exposure.uncovered, *self._in(exposure.open_ranges))
         kinds = (
@@ -131,7 +142,7 @@ class Guard:
         )
 
     async def _addresses(self, vrf: str, cidrs: Sequence[str]) -> tuple[Range, ...]:
-        """The addresses in these prefixes that have a record, except those of the mirror."""
+        """Returns the addresses in the given prefixes that have a record other than the mirror's."""
         records = []
         for start in range(0, len(cidrs), BATCH):
             records += await self._netbox.records(
@@ -152,7 +163,7 @@ class Guard:
 
 
 def _common(first: Sequence[Range], second: Sequence[Range]) -> list[Range]:
-    """The addresses that are in both. `second` is sorted and disjoint."""
+    """Returns the intersection of two lists of ranges. `second` must be sorted and disjoint."""
     return [both for piece in first for other in meeting(second, piece) if (both := piece.meet(other))]
 
 

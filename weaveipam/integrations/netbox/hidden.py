@@ -1,8 +1,9 @@
 """
-Finds the addresses of a block that NetBox has, but does not show to a token with constraints.
+Finds the addresses in a block that exist in NetBox, but that the API token is not allowed to view.
 
-Lists obey the constraints of permissions. `available-ips` does not: it leaves out every address that has a
-record. It has no further pages, so it only covers the beginning of a large block.
+List endpoints obey the constraints on the token's permissions. `available-ips` does not, and omits every
+address that has a record. So an address that is neither listed nor available must be hidden. `available-ips`
+is not paginated, so this method covers only the beginning of a large block.
 """
 
 from __future__ import annotations
@@ -17,37 +18,38 @@ from weaveipam.integrations.netbox.client import PAGE, PREFIXES, DeniedError, Ne
 
 
 class Hidden(NamedTuple):
-    """The parts of a block that a token cannot view."""
+    """The parts of a block that the token cannot view."""
 
     addresses: tuple[Range, ...]
     is_complete: bool
-    """False: NetBox has only told about the beginning of the block."""
+    """Whether the whole block was checked. If not, NetBox's response covered only its beginning."""
 
 
 async def find_hidden(netbox: NetBox, block: Record, parent: Record, visible: Sequence[Range]) -> Hidden:
     """
-    The addresses of a block that are neither available nor visible.
+    Returns the addresses in a block that are neither available nor visible.
 
     Args:
-        netbox: Its errors are raised.
-        block: The record of a prefix.
+        netbox: The NetBox client, whose errors are propagated.
+        block: The block's prefix record.
         parent: The record of a prefix that contains the block.
-        visible: The addresses and ranges that the token can view; sorted and disjoint.
+        visible: The addresses and ranges that the token can view, sorted and disjoint.
     """
     free = await _available(netbox, block, PAGE)
-    if not free and block.get("mark_utilized"):  # older releases then call no address available
+    if not free and block.get("mark_utilized"):  # older releases then report no available addresses
         return Hidden((), is_complete=False)
     hidden = subtract(_usable(block), union([*visible, *(Range(at, at + 1) for at in free)]))
     if not free or not hidden or hidden[-1].start < free[-1]:
         return Hidden(hidden, is_complete=True)
-    # The list ends early. If the parent gets a longer one, that is not because of MAX_PAGE_SIZE.
+    # The list stops before the end of the block, either because the rest is hidden or because of
+    # MAX_PAGE_SIZE. If the parent prefix returns a longer list, the page size was not the cause.
     if len(free) < PAGE and len(await _available(netbox, parent, len(free) + 1)) > len(free):
         return Hidden(hidden, is_complete=True)
     return Hidden(tuple(piece for piece in hidden if piece.start < free[-1]), is_complete=False)
 
 
 async def _available(netbox: NetBox, prefix: Record, limit: int) -> list[int]:
-    """The first addresses without a record, sorted."""
+    """Returns the first `limit` addresses in a prefix that have no record, sorted."""
     path = f"{PREFIXES}{prefix['id']}/available-ips/"
     listed = (await netbox.ask("GET", path, {"limit": limit})).body
     if not isinstance(listed, list):
@@ -56,10 +58,10 @@ async def _available(netbox: NetBox, prefix: Record, limit: int) -> list[int]:
 
 
 def _usable(block: Record) -> tuple[Range, ...]:
-    """The addresses that NetBox can call available."""
+    """Returns the addresses in a block that NetBox can report as available."""
     network = ip_network(block["prefix"])
     whole = range_of(network)
-    if block.get("is_pool") or network.num_addresses <= 2:  # noqa: PLR2004 - a link between two hosts
+    if block.get("is_pool") or network.num_addresses <= 2:  # noqa: PLR2004 - a point-to-point link
         return (whole,)
     last = whole.stop - 1 if Family(network.version) is Family.V4 else whole.stop
     return (Range(whole.start + 1, last),)

@@ -1,4 +1,14 @@
-"""`weaveipam netbox sync`: runs the sources, their guards and the mirror, and reports their problems."""
+"""
+The main loop of `weaveipam netbox sync`, which keeps NetBox and the cluster in sync.
+
+The process has three parts, each of which runs in periodic rounds:
+
+- `source` takes blocks from NetBox prefixes for pools that are low on addresses.
+- `guard` prevents NetBox and a pool from allocating the same address in those blocks.
+- `mirror` writes the cluster's allocations to NetBox.
+
+Their problems are logged, and sent to the local daemon for `weaveipam check`.
+"""
 
 from __future__ import annotations
 
@@ -22,23 +32,25 @@ from weaveipam.integrations.netbox.source import Supply, read_pools
 from weaveipam.system.log import PlainLog
 
 FAILURES = (ManagerError, DaemonError)
-"""The errors of NetBox and of the daemon."""
+"""The exceptions that requests to NetBox and to the daemon can raise."""
 PAUSE_S_MAX = 60.0
-"""The pause doubles after each failed round, up to this."""
+"""The longest backoff in seconds. The pause doubles after each failed round until it reaches this value."""
 BLOCKS_MAX = 16
-"""Blocks that a source takes in one round."""
+"""The most blocks that one source takes in a round."""
 IDLE_RATIO = 10
-"""The mirror and the guards pause at least so many times as long as they needed for their lists."""
+"""The mirror and the guard pause for at least this multiple of the time that they spent on listing."""
 REPORT_INTERVAL_S = 10.0
-"""The longest pause between two reports to the daemon. A restarted daemon has lost the last one."""
+"""The most seconds between reports to the daemon, which loses the last report when it restarts."""
 REPORT_TTL_S = 60
-"""How long `weaveipam check` lists the problems after the process has stopped."""
+"""Seconds for which `weaveipam check` still lists the problems after the process has stopped."""
 ONCE_REPORT_TTL_S = 600
-"""The same after a single round, which a timer may repeat."""
+"""
+The lifetime of the report from `sync --once`, in seconds. It is longer, as a timer may rerun the command.
+"""
 
 
 class Synchroniser:
-    """Keeps one cluster and NetBox in step."""
+    """Runs the sources, guards and mirror that keep one cluster and NetBox in sync."""
 
     def __init__(self, config: NetBoxConfig, netbox: NetBox, daemon: InternalClient, log: PlainLog) -> None:
         self._config = config
@@ -50,24 +62,24 @@ class Synchroniser:
         self._guards: list[Guard] = []
         self._listing_s = {"source": 0.0, "mirror": 0.0, "guard": 0.0}
         self._changing = asyncio.Lock()
-        """Held while the ranges of a pool are read and written back."""
+        """Held while a pool's ranges are read, modified and written back."""
         self.mirror = Mirror(config, netbox, daemon, "")
         self.added: list[str] = []
-        """The ranges that pools have got."""
+        """The ranges that have been added to pools."""
         self.reserved: list[str] = []
-        """The addresses of others that pools have reserved in the last round."""
+        """The addresses of other NetBox clients that were reserved in pools during the last round."""
         self.advice: list[str] = []
-        """Why NetBox still offers addresses of pools. Sources and the mirror work all the same."""
+        """The reasons why NetBox still offers some pool addresses. They do not stop sources or the mirror."""
         self._unknown_blocks: list[Discrepancy] = []
         self._problems: dict[str, list[Problem]] = {"source": [], "mirror": [], "guard": []}
 
     @property
     def problems(self) -> dict[str, list[str]]:
-        """The problems in the last round of each part."""
+        """The problem messages from the last round, for each of `source`, `mirror` and `guard`."""
         return {part: [problem.detail for problem in found] for part, found in self._problems.items()}
 
     async def run(self) -> None:
-        """Runs until it is cancelled. A long backlog of the mirror does not delay the sources."""
+        """Runs until cancelled. Each part has its own task, so a long mirror backlog cannot delay sources."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._keep_publishing())
             if self._config.source:
@@ -89,7 +101,7 @@ class Synchroniser:
         return list(dict.fromkeys(problem for part in self.problems.values() for problem in part))
 
     async def differences(self) -> list[Discrepancy]:
-        """Compares, and changes nothing. Raises one of `FAILURES`."""
+        """Compares NetBox with the cluster, without changing anything. Raises one of `FAILURES`."""
         await self._identify()
         found: list[Discrepancy] = []
         pools = await read_pools(self._daemon)
@@ -115,13 +127,14 @@ class Synchroniser:
             await self._publish(REPORT_TTL_S)
 
     async def _publish(self, ttl_s: int) -> None:
-        """Reports the differences that no round will fix. The backlog is normal, so it is not reported."""
+        """Sends the daemon the problems that no round will fix. A backlog is normal, and is not reported."""
         problems = [problem for found in self._problems.values() for problem in found]
         problems += (Problem("unprotected", why) for why in self.advice)
         problems += (Problem(each.kind, f"{each.address}: {each.detail}") for each in self._unknown_blocks)
         await publish(self._daemon, problems, ttl_s)
 
     async def _repeat(self, part: str, work: Callable[[], Awaitable[list[Problem]]]) -> None:
+        """Runs one part's rounds forever, with exponential backoff after failures."""
         pause_s = interval_s = self._config.interval
         while True:
             is_done = await self._round(part, work)
@@ -129,7 +142,7 @@ class Synchroniser:
             await asyncio.sleep(max(pause_s, IDLE_RATIO * self._listing_s[part]))
 
     async def _round(self, part: str, work: Callable[[], Awaitable[list[Problem]]]) -> bool:
-        """Returns whether the round came to its end."""
+        """Runs one round of a part, logs its problems, and returns whether the round ran to completion."""
         try:
             await self._identify()
             problems, is_done = await work(), True
@@ -145,9 +158,9 @@ class Synchroniser:
         return is_done
 
     async def _identify(self) -> None:
-        """Begins again if the daemon belongs to another cluster now."""
+        """Creates the sources, guards and mirror, and recreates them if the daemon's cluster ID changes."""
         status = await self._daemon.status()
-        if not status["ready"]:  # it may know too little
+        if not status["ready"]:  # its view of the cluster may be incomplete
             raise RefusedError(Reason.NOT_READY, status["why_not_ready"])
         identity = status["cluster_id"]
         if identity != self._identity:
@@ -159,7 +172,7 @@ class Synchroniser:
             self.mirror = Mirror(*parts, cluster)
 
     async def _supply(self) -> list[Problem]:
-        """Serves the sources in their order. So a pool uses a second prefix when its first one is full."""
+        """Runs the sources in the configured order, so a pool uses a second prefix once the first is full."""
         problems: list[Problem] = []
         full: dict[tuple[str, int], str] = {}
         pools = await read_pools(self._daemon)
@@ -180,7 +193,7 @@ class Synchroniser:
                 full[source.pool, source.prefix.version] = str(error)
             except FAILURES as error:
                 problems.append(Problem(FAILED, str(error)))
-                pools = await read_pools(self._daemon)  # the pool may have changed all the same
+                pools = await read_pools(self._daemon)  # the pool may have changed despite the error
         return [*dict.fromkeys(problems), *(Problem("low", why) for why in full.values())]
 
     async def _guard(self) -> list[Problem]:
@@ -217,6 +230,7 @@ class Synchroniser:
         return problems
 
     def _assigned(self) -> list[Discrepancy]:
+        """Returns the mirror's records that cannot be deleted because they are assigned to an interface."""
         return [difference for difference in self.mirror.blocked() if difference.kind == "assigned"]
 
     async def _reflect(self) -> list[Problem]:

@@ -1,4 +1,9 @@
-"""How a cluster recognises its records in NetBox: by the beginning of their description."""
+"""
+Marks NetBox records as belonging to a cluster, with a tag at the start of their description.
+
+A mark has a *use*: `block` for the records of a pool's blocks, `service` for Service addresses, and none for
+mirrored allocations.
+"""
 
 from __future__ import annotations
 
@@ -10,39 +15,43 @@ from typing import Self
 from weaveipam.integrations.netbox.client import Filters, Record
 
 DESCRIPTION_CHARACTERS = 200
-"""NetBox refuses longer descriptions."""
+"""The longest description that NetBox accepts."""
 _PLAIN_NAME = re.compile(r"[A-Za-z0-9._-]{1,63}")
 
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """The mark of one cluster for one use."""
+    """The description prefix that identifies one cluster's records for one use."""
 
     text: str
 
     @classmethod
     def of(cls, cluster: str, use: str = "") -> Self:
-        """`[weaveipam:CLUSTER]` or `[weaveipam-USE:CLUSTER]`. An unusual name is replaced by its hash."""
+        """
+        Returns the mark `[weaveipam:CLUSTER]`, or `[weaveipam-USE:CLUSTER]` if `use` is given.
+
+        A cluster name that is too long or has special characters is replaced by its hash.
+        """
         if not _PLAIN_NAME.fullmatch(cluster):
             cluster = hashlib.sha256(cluster.encode(errors="backslashreplace")).hexdigest()[:16]
         return cls(f"[weaveipam{'-' if use else ''}{use}:{cluster}]")
 
     @property
     def filters(self) -> Filters:
-        """Asks NetBox for the records with this mark. It ignores letter case, so check with `is_on`."""
+        """The query filters for records with this mark. They ignore case, so check results with `is_on`."""
         return {"description__isw": self.text}
 
     @property
     def filters_of_others(self) -> Filters:
-        """Asks NetBox for the records without this mark, in any letter case."""
+        """The query filters for records that do not have this mark in any letter case."""
         return {"description__nisw": self.text}
 
     def is_on(self, record: Record) -> bool:
-        """Whether a record has this mark."""
+        """Returns whether a record has this mark."""
         return str(record["description"]).startswith(self.text)
 
     def describe(self, text: str) -> str:
-        """A description with the mark that NetBox stores unchanged: one line, and not too long."""
+        """Returns the mark followed by `text`, escaped and truncated so that NetBox stores it unchanged."""
         shown = "".join(
             character if character.isprintable() else character.encode("unicode_escape").decode()
             for character in f"{self.text} {text}"
@@ -51,10 +60,10 @@ class Mark:
 
 
 def has_any_mark(record: Record) -> bool:
-    """Whether any cluster has marked a record, for any use."""
+    """Returns whether a record has the mark of any cluster, for any use."""
     return re.match(r"\[weaveipam[-:]", record["description"]) is not None
 
 
 def vrf_of(record: Record) -> str:
-    """The name of a record's VRF. Empty: the global table."""
+    """Returns the name of a record's VRF, or "" for the global table."""
     return str(record["vrf"]["name"]) if record["vrf"] else ""

@@ -1,4 +1,4 @@
-"""Shows the backlog and the problems of the synchroniser over HTTP."""
+"""Serves the Prometheus metrics and the health endpoint of `weaveipam netbox sync`."""
 
 from __future__ import annotations
 
@@ -35,7 +35,11 @@ class _Metrics(Collector):
 
 
 def serving(synchroniser: Synchroniser, host: str, port: int) -> AbstractAsyncContextManager[int]:
-    """Answers `GET /metrics` and `GET /healthz` in this context. Returns the port; 0 chooses a free one."""
+    """
+    Returns a context manager that serves `GET /metrics` and `GET /healthz`, and yields the port.
+
+    If `port` is 0, a free port is chosen.
+    """
 
     async def metrics(_request: web.Request) -> web.Response:
         body = generate_latest(_Metrics(synchroniser))

@@ -1,8 +1,9 @@
 """
-Writes the allocations of the cluster to NetBox.
+Mirrors the cluster's allocations to NetBox, as IP address and prefix records.
 
-There is no queue. Each round compares the allocations with a copy of our records, and the differences are the
-backlog. So a round without changes sends nothing to NetBox.
+The mirror has no queue. Each round compares the allocations with a cached copy of the NetBox records that
+have this cluster's mark, and the differences are the *backlog*. A round without changes therefore sends
+nothing to NetBox. Records are compared by *place*, which is their kind, VRF and address.
 """
 
 from __future__ import annotations
@@ -39,32 +40,36 @@ from weaveipam.integrations.netbox.staging import StagingError, create_staged, f
 
 
 class Mirror:
-    """The records of one cluster. Methods raise the errors of `NetBox` and `InternalClient`."""
+    """Keeps one cluster's records up to date. Methods raise the errors of `NetBox` and `InternalClient`."""
 
     def __init__(self, config: NetBoxConfig, netbox: NetBox, daemon: InternalClient, cluster: str) -> None:
-        """`cluster` is the name in the marks."""
+        """Creates an empty mirror. `cluster` is the cluster name that appears in the records' marks."""
         self._config = config
         self._netbox = netbox
         self._daemon = daemon
         self._mark = Mark.of(cluster)
         self._block_mark = Mark.of(cluster, "block")
         self._wanted: dict[RecordPlace, RecordContent] = {}
+        """The desired record at each place, according to the allocations."""
         self._stored: dict[RecordPlace, dict[int, RecordContent]] = {}
-        """Our records in NetBox, by their id."""
+        """The cached records that have this cluster's mark, by place and then by record ID."""
         self._stored_until = 0.0
+        """The monotonic time at which `_stored` must be reloaded from NetBox."""
         self._blocked: dict[RecordPlace, Discrepancy] = {}
-        """The records that cannot be written. They are tried again when all records are read again."""
+        """The places that cannot be written, with the reason. They are retried after the next full reload."""
         self._staging_problem = ""
-        """Why no record can be created inside our populated ranges. It is cleared with `_blocked`."""
+        """The reason why records cannot be created inside populated ranges. It is cleared with `_blocked`."""
         self._interrupted: set[RecordPlace] = set()
+        """The places that `write` has attempted since it last ran to completion."""
         self._ids: dict[tuple[str, str], int] = {}
+        """The cached IDs of VRFs and tenants, by API path and name."""
         self.hold = ""
-        """Why nothing may be deleted. Empty: the list of allocations is complete."""
+        """The reason why deletions are on hold, or empty if the list of allocations is complete."""
         self.unknown_pools: list[str] = []
         self.written = dict.fromkeys(("created", "changed", "deleted"), 0)
 
     async def read_cluster(self) -> None:
-        """Reads the allocations of all members."""
+        """Lists the allocations of all members, and puts deletions on hold if the list may be incomplete."""
         names = set(self._config.mirror)
         present = names if "*" in names else names & {pool.name for pool in await self._daemon.pools()}
         self.unknown_pools = sorted(names - present)
@@ -82,7 +87,7 @@ class Mirror:
                 self.hold = ""
 
     async def read_netbox(self) -> None:
-        """Reads all of our records, if the copy is too old."""
+        """Reloads all of this cluster's records from NetBox, if the cached copy has expired."""
         if time.monotonic() < self._stored_until:
             return
         stored: dict[RecordPlace, dict[int, RecordContent]] = {}
@@ -95,27 +100,28 @@ class Mirror:
         self._stored_until = time.monotonic() + self._config.verify_interval
 
     def backlog(self) -> list[RecordPlace]:
-        """The places that differ, and can be written."""
+        """Returns the places whose records are out of date and are not blocked."""
         return [place for place in self._differing() if place not in self._blocked]
 
     def blocked(self) -> list[Discrepancy]:
-        """The places that NetBox has refused, or where it has a record that we must leave alone."""
+        """Returns the writes that NetBox rejected, or that conflict with a record that must be left alone."""
         return list(self._blocked.values())
 
     async def differences(self) -> list[Discrepancy]:
-        """All differences. It looks up their addresses in NetBox, and changes nothing."""
+        """Returns all discrepancies, after rereading their records from NetBox. Changes nothing there."""
         for batch in _batches(self._writable()):
             await self._read_again(batch)
         return [self._blocked.get(place) or self._difference(place) for place in sorted(self._differing())]
 
     async def write(self) -> None:
-        """Writes the backlog. Places at which the last attempt failed come last."""
+        """Writes the backlog to NetBox. Places from an interrupted earlier attempt are written last."""
         backlog = self._writable()
         first = [place for place in backlog if place not in self._interrupted]
         last = [place for place in backlog if place in self._interrupted]
         for batch in (*_batches(first), *_batches(last)):
             self._interrupted.update(batch)
-            # Requests for many records have no conditions, and an earlier answer may have been lost.
+            # Reread the batch first, because bulk writes cannot be conditional, and the response to an
+            # earlier write may have been lost.
             records = await self._read_again(batch)
             await self._write([place for place in batch if place not in self._blocked], records)
         self._interrupted.clear()
@@ -124,7 +130,7 @@ class Mirror:
         return [place for place in self.backlog() if place in self._wanted or not self.hold]
 
     def _current(self, place: RecordPlace) -> int | None:
-        """The id of the record that describes the present user of a place. All others are to be deleted."""
+        """Returns the ID of the record for a place's current user, or None. All other records are stale."""
         wanted, stored = self._wanted.get(place), self._stored.get(place, {})
         return min((key for key in stored if wanted and stored[key].is_for_user_of(wanted)), default=None)
 
@@ -145,7 +151,7 @@ class Mirror:
         return Discrepancy(kind, place.address, place.vrf, detail)
 
     async def _read_again(self, batch: Sequence[RecordPlace]) -> dict[int, Record]:
-        """Returns the records at these places, by their id."""
+        """Rereads the records at these places, updates the cache and `_blocked`, and returns them by ID."""
         path = batch[0].path
         records = await self._netbox.records(
             path,
@@ -193,11 +199,13 @@ class Mirror:
             if allowed := [item for item in items if item[0] not in self._blocked]:
                 await (self._create(allowed) if method == "POST" else self._send(method, allowed))
         refused = [self._blocked[place] for place in batch if place in self._blocked]
-        # The next batch probably fails too, so wait before it. Unrecorded addresses cost no more requests.
+        # If a whole batch was rejected, the next one will probably fail too, so end the round. `unrecorded`
+        # addresses do not count, because they cause no further requests.
         if sum(difference.kind != "unrecorded" for difference in refused) == BATCH:
             raise RejectedError(HTTPStatus.BAD_REQUEST, refused[0].detail)
 
     async def _create(self, items: Sequence[tuple[RecordPlace, Record]]) -> None:
+        """Creates records, through staging addresses for those that lie inside a populated range."""
         path, vrf, _ = items[0][0]
         populated: set[str] = set()
         if path == ADDRESSES:
@@ -220,7 +228,7 @@ class Mirror:
     async def _send(
         self, method: str, items: Sequence[tuple[RecordPlace, Record]], *, staged: bool = False
     ) -> None:
-        """NetBox writes all records of a request or none, so a refused request is halved."""
+        """Sends a bulk write. It is atomic, so a rejected one is bisected to isolate the bad records."""
         path, vrf, _ = items[0][0]
         try:
             common = await self._fields_of_new(path, vrf) if method == "POST" else {}
@@ -274,7 +282,7 @@ class Mirror:
 
 
 def _batches(places: Iterable[RecordPlace]) -> Iterator[list[RecordPlace]]:
-    """Groups of places of the same kind and VRF."""
+    """Groups places by kind and VRF, and yields them in batches of up to `BATCH`."""
     groups: dict[tuple[str, str], list[RecordPlace]] = {}
     for place in places:
         groups.setdefault((place.path, place.vrf), []).append(place)

@@ -1,4 +1,4 @@
-"""Summarises the problems of `weaveipam netbox sync`, and sends them to the daemon for `weaveipam check`."""
+"""Summarizes the problems of `weaveipam netbox sync`, and sends them to the daemon for `weaveipam check`."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.integrations.netbox.entries import Discrepancy
 
 FAILED = "failed"
-"""The kind of an error. All other kinds are those of `weaveipam netbox diff`."""
+"""The problem kind for an error. All other kinds are the same as in `weaveipam netbox diff`."""
 SUMMARY_CHARACTERS_MAX = 900
-"""With the advice, this fits the limit of the daemon's route."""
+"""The maximum length of a summary. Together with `_ADVICE`, it fits the limit of the daemon's API."""
 _ADVICE = " `weaveipam netbox diff` lists all differences."
 
 
 def summarise_blocked(blocked: Iterable[Discrepancy]) -> Iterator[Problem]:
-    """One problem for each kind of record that the mirror cannot write."""
+    """Yields one summary for each kind of discrepancy that stops the mirror from writing records."""
     by_kind: dict[str, list[Discrepancy]] = {}
     for difference in blocked:
         by_kind.setdefault(difference.kind, []).append(difference)
@@ -28,18 +28,18 @@ def summarise_blocked(blocked: Iterable[Discrepancy]) -> Iterator[Problem]:
 
 
 async def publish(daemon: InternalClient, problems: Iterable[Problem], ttl_s: int) -> None:
-    """Replaces the daemon's report, which then lasts for `ttl_s`. Errors of the daemon are ignored."""
+    """Replaces the daemon's NetBox report with one that lasts `ttl_s` seconds. Ignores daemon errors."""
     by_kind: dict[str, list[str]] = {}
     for problem in dict.fromkeys(problems):
         by_kind.setdefault(problem.kind, []).append(problem.detail)
     details = {kind: _detail(kind, sentences) for kind, sentences in by_kind.items()}
-    # The rounds already report an unreachable daemon, and a daemon of 0.3.0 lacks the route.
+    # The sync rounds already report an unreachable daemon, and a 0.3.0 daemon lacks this endpoint.
     with suppress(DaemonError):
         await daemon.report_netbox(details, ttl_s)
 
 
 def _detail(kind: str, sentences: Iterable[str]) -> str:
-    """One printable line. The sentences can quote what users have written in NetBox."""
+    """Joins messages into one printable line. They can quote arbitrary text that users entered in NetBox."""
     text = "".join(character if character.isprintable() else "?" for character in "; ".join(sentences))
     text = text[:SUMMARY_CHARACTERS_MAX].rstrip(".") + "."
     return text if kind == FAILED else text + _ADVICE

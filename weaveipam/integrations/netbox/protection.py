@@ -1,9 +1,9 @@
 """
-Writes the records that stop NetBox from offering the addresses of a pool: IP ranges and gateways.
+Writes the IP ranges and gateway records that stop NetBox from offering a pool's addresses.
 
-NetBox's available addresses ignore child prefixes, but skip an IP range that is marked as populated. We set
-that mark in the request that creates the range, and never clear it, so no crash leaves a block unprotected.
-Before NetBox 4.3, ranges lack the field, and NetBox skips all of them.
+When NetBox lists available addresses, it ignores child prefixes, but skips IP ranges that are marked as
+populated. weaveipam sets `mark_populated` in the request that creates a range, and never clears it, so a
+crash cannot leave a block unprotected. Releases before NetBox 4.3 lack that field, and skip all IP ranges.
 """
 
 from __future__ import annotations
@@ -32,18 +32,22 @@ from weaveipam.integrations.netbox.client import (
 from weaveipam.integrations.netbox.marks import Mark
 
 RANGE_SIZE_MAX = 2**31 - 1
-"""NetBox stores the size of a range in a signed column of 32 bits."""
+"""The size of the largest IP range, because NetBox stores the size in a signed 32-bit column."""
 _HIDDEN_NOTE = "In use, but hidden from the token of weaveipam: "
-"""Begins a line in the comments of a range. Hidden addresses cannot be detected inside a populated range."""
+"""
+The start of the line in a range's comments that lists addresses which the token cannot view.
+
+They have to be saved, because hidden addresses cannot be detected once the range is populated.
+"""
 
 
 def is_open(ip_range: Record) -> bool:
-    """Whether NetBox offers the addresses of an IP range."""
+    """Returns whether NetBox offers an IP range's addresses, because it is not marked as populated."""
     return ip_range.get("mark_populated") is False
 
 
 def noted_hidden(ip_range: Record, family: Family) -> list[Range]:
-    """The hidden addresses that were found before one of our ranges became populated."""
+    """Returns the hidden addresses that were saved in a range's comments when it became populated."""
     found: list[Range] = []
     for line in re.findall(f"{_HIDDEN_NOTE}(.*)", ip_range["comments"]):
         for text in line.split():
@@ -53,30 +57,36 @@ def noted_hidden(ip_range: Record, family: Family) -> list[Range]:
 
 
 class Exposure(NamedTuple):
-    """The addresses of some blocks that NetBox would give to another client."""
+    """The parts of a pool's blocks that NetBox would offer to other clients."""
 
     gateways: Sequence[Range] = ()
-    """Gateways that have no record, and are in no populated range."""
+    """The gateways that have no record, and are not inside a populated range."""
     uncovered: Sequence[Range] = ()
-    """Parts of the blocks that are in no IP range."""
+    """The parts of the blocks that no IP range covers."""
     open_ranges: Sequence[Record] = ()
-    """Our ranges that are not marked as populated."""
+    """This cluster's IP ranges that are not marked as populated."""
 
 
 class Protection:
-    """The IP ranges and gateway records of one source. Methods raise the errors of `NetBox`."""
+    """Manages the IP ranges and gateway records of one source. Methods raise the errors of `NetBox`."""
 
     def __init__(self, source: Source, config: NetBoxConfig, netbox: NetBox, mark: Mark) -> None:
-        """`mark` is that of the cluster's blocks."""
+        """Initializes the protection. `mark` identifies the records of this cluster's blocks."""
         self._source = source
         self._config = config
         self._netbox = netbox
         self._mark = mark
         self._family = Family(source.prefix.version)
         self._refused: dict[tuple[str, Range], tuple[float, str]] = {}
-        """When to try a record again, and the advice until then."""
+        """
+        For each rejected record, the monotonic time of the next attempt and the advice to show until then.
+        """
         self._unseen: set[Range] = set()
-        """Gateways whose new record the token has not viewed yet. A VRF may accept any number of them."""
+        """
+        The gateways whose newly created record the token has not seen yet.
+
+        They are not created again, because a VRF may accept any number of duplicates.
+        """
 
     def find_exposure(
         self,
@@ -90,9 +100,9 @@ class Protection:
 
         Args:
             blocks: The blocks to protect.
-            gateways: Sorted and disjoint.
-            addresses: The addresses that have a record; sorted and disjoint.
-            ranges: All IP ranges of the source's family, including those of others.
+            gateways: The blocks' gateways, sorted and disjoint.
+            addresses: The addresses that have a record, sorted and disjoint.
+            ranges: All IP ranges of the source's family, including those of other clients.
         """
         self._unseen = {gateway for gateway in self._unseen if not meeting(addresses, gateway)}
         populated = self._addresses_of(record for record in ranges if not is_open(record))
@@ -117,7 +127,7 @@ class Protection:
         A rejected record is retried after `verify_interval`. `hidden` is saved for `noted_hidden`, and must
         be sorted and disjoint.
         """
-        # Gateways come first, because NetBox creates no address inside a populated range.
+        # Gateways come first, because NetBox does not create addresses inside a populated range.
         work: dict[tuple[str, Range], Callable[[], Awaitable[None]]] = {
             (ADDRESSES, gateway): partial(self._create_gateway, vrf, gateway)
             for gateway in exposure.gateways
@@ -140,10 +150,10 @@ class Protection:
 
     async def wait_for_writers(self) -> None:
         """
-        Returns when the addresses that NetBox validated before a range became populated are committed.
+        Waits until NetBox has committed any addresses that it validated before a range became populated.
 
-        The API creates addresses under one lock, which writing a range does not take. An empty bulk request
-        takes the lock, and creates nothing.
+        NetBox's API creates addresses under a single lock, which writing a range does not take. An empty bulk
+        request acquires that lock without creating anything.
         """
         with suppress(RejectedError):  # without the permission, the guard finds those addresses later
             await self._netbox.ask("POST", ADDRESSES, body=[])

@@ -1,11 +1,12 @@
 """
-PureLB's scheme: the addresses of a tenant with the status `reserved` are free, and `active` ones are in use.
+Allocates Service addresses from a NetBox tenant, using the same scheme as PureLB.
 
-An active address has our mark in its description. A note at the end of its comments has its Services, and the
-description that it gets back when it is released.
+The tenant's addresses with the status `reserved` are free, and those with the status `active` are in use. An
+address that this cluster activates gets the cluster's mark in its description. It also gets a JSON *note* at
+the end of its comments, which lists its Services and the description to restore when it is released.
 
-An address can have several records, for example in two VRFs. It is free only if all of them are free, and all
-clusters take the oldest one. So their conditional changes meet at one record.
+An address can have several records, for example in two VRFs. It is free only if all of them are free. Every
+cluster updates the oldest record, so that competing conditional updates conflict on the same record.
 """
 
 from __future__ import annotations
@@ -40,16 +41,18 @@ from weaveipam.integrations.netbox.client import (
 from weaveipam.integrations.netbox.marks import Mark, has_any_mark, vrf_of
 
 ATTEMPTS = 5
-"""How often a record is read again, if others change it at the same time."""
+"""The most attempts at an update while other clients keep changing the same record."""
 _NOTE = re.compile(r"\s*```weaveipam\r?\n(.*)\r?\n```")
 
 
 @dataclass(frozen=True, slots=True)
 class _Note:
+    """The data that is stored in the comments of an active address."""
+
     services: Sequence[str] = ()
     sharing_key: str = ""
     description: str = ""
-    """The description that the record had before."""
+    """The record's original description."""
 
     def without(self, service: str) -> _Note:
         return replace(self, services=[name for name in self.services if name != service])
@@ -57,18 +60,19 @@ class _Note:
 
 class ReservedAddresses(Manager):
     """
-    The addresses of one tenant.
+    An address manager for the addresses of one NetBox tenant.
 
     Args:
-        url: Of NetBox, with or without `/api/`.
-        tenant: Its slug.
-        token: Called for each request.
-        cluster: Marks the addresses of this cluster.
-        vrf: The name of the only VRF whose addresses are given out. Empty: the global table. None: all.
-        custom_fields: Values for the fields that are empty in a record that is changed.
+        url: NetBox's URL, with or without `/api/`.
+        tenant: The tenant's slug.
+        token: Returns the API token. It is called for each request.
+        cluster: The name with which this cluster marks its addresses.
+        vrf: The name of the only VRF to allocate from. An empty string means the global table, and None means
+            all VRFs.
+        custom_fields: Values for custom fields that are empty in a record when it is updated.
 
     Raises:
-        ManagerError: the URL is wrong, or the tenant is empty.
+        ManagerError: the URL is invalid, or the tenant is empty.
     """
 
     can_list = True
@@ -95,7 +99,11 @@ class ReservedAddresses(Manager):
         self._lock = asyncio.Lock()
 
     async def allocate(self, wanted: Wanted) -> Sequence[str]:
-        """All wanted addresses or none, in the order of the request. Takes the lowest reserved ones."""
+        """
+        Allocates all requested addresses or none, and returns them in request order.
+
+        A request for an address family gets the lowest free address.
+        """
         choices: Sequence[str | Family] = [_normal(text) for text in wanted.addresses] or wanted.families
         async with self._lock:
             held = [
@@ -110,13 +118,17 @@ class ReservedAddresses(Manager):
                 raise  # the next attempt finds the addresses by their notes
             except ManagerError:
                 for host in set(given) - set(held):
-                    with contextlib.suppress(ManagerError):  # `holders` still lists it
+                    with contextlib.suppress(ManagerError):  # on failure, `holders` still lists the address
                         await self._release(wanted.service, host, unmarked=False)
                 raise
             return given
 
     async def release(self, service: str, address: str | None = None) -> None:
-        """Makes addresses reserved again. A named one may also be one that PureLB has made active."""
+        """
+        Sets one address of a Service, or all of them if `address` is None, back to `reserved`.
+
+        An explicitly given address may also be one that PureLB activated.
+        """
         async with self._lock:
             if address is not None:
                 await self._release(service, _normal(address), unmarked=True)
@@ -125,14 +137,14 @@ class ReservedAddresses(Manager):
                 await self._release(service, _host(record), unmarked=False)
 
     async def usage(self) -> Usage:
-        """Counts active addresses as used, and reserved ones as free."""
+        """Returns the tenant's utilization, counting active addresses as used and reserved ones as free."""
         hosts = self._by_host(await self._records({}, "reserved", "active"))
         used = Counter(_family(host) for host, same in hosts.items() if "active" in map(_status, same))
         sizes = Counter(map(_family, hosts))
         return Usage(used=dict(used), sizes=dict(sizes), ranges=(f"NetBox {self._name}",))
 
     async def holders(self) -> Mapping[str, Sequence[str]]:
-        """The addresses with the mark of this cluster, by Service."""
+        """Returns the active addresses that have this cluster's mark, by Service."""
         found: dict[str, list[str]] = {}
         for record in await self._records(self._mark.filters, "active"):
             for service in self._note(record).services:
@@ -144,6 +156,7 @@ class ReservedAddresses(Manager):
         await self._netbox.aclose()
 
     async def _take(self, choice: str | Family, wanted: Wanted) -> str:
+        """Activates a specific address, or the lowest free address of a family, and returns it."""
         for _ in range(ATTEMPTS):
             for record in await self._candidates(choice, wanted):
                 note = self._note(record)
@@ -154,7 +167,7 @@ class ReservedAddresses(Manager):
         raise self._contested()
 
     async def _candidates(self, choice: str | Family, wanted: Wanted) -> list[Record]:
-        """The records that a Service may take, the lowest first. Raises if there is none."""
+        """Returns the records that a Service may take, lowest first, or raises ManagerError if none exist."""
         if isinstance(choice, Family):
             hosts = self._by_host(await self._records({"family": int(choice)}, "reserved", "active"))
             free = [
@@ -186,7 +199,7 @@ class ReservedAddresses(Manager):
         return self._vrf in {None, vrf_of(record)}
 
     def _by_host(self, records: Iterable[Record]) -> dict[str, list[Record]]:
-        """The records of each address that may be given out, in their order."""
+        """Groups records by address, keeping their order, and omits those outside the configured VRF."""
         hosts: dict[str, list[Record]] = {}
         for record in filter(self._is_in_vrf, records):
             hosts.setdefault(_host(record), []).append(record)
@@ -194,7 +207,7 @@ class ReservedAddresses(Manager):
 
     @staticmethod
     def _advice(hosts: Iterable[Sequence[Record]]) -> str:
-        """A further sentence if an address is free in one VRF, and in use in another."""
+        """Returns a hint for an error message if an address is free in one VRF, but in use in another."""
         for same in hosts:
             used = {vrf_of(record) for record in same if not _is_free(record)}
             if used and any(vrf_of(record) not in used for record in same):
@@ -202,10 +215,11 @@ class ReservedAddresses(Manager):
         return ""
 
     async def _release(self, service: str, host: str, *, unmarked: bool) -> None:
+        """Removes a Service from an address. With `unmarked`, PureLB's own addresses can be freed too."""
         for _ in range(ATTEMPTS):
             active = [record for record in await self._at(host) if _status(record) == "active"]
             near = list(filter(self._is_in_vrf, active))
-            # In all VRFs, because the setting may have changed since the Service got the address.
+            # Search all VRFs, because the `vrf` setting may have changed since the Service got the address.
             if own := [record for record in active if service in self._note(record).services]:
                 done = [await self._write(record, self._note(record).without(service)) for record in own]
             elif unmarked and len(near) == 1 and _may_be_of_purelb(near[0]):
@@ -218,11 +232,15 @@ class ReservedAddresses(Manager):
         raise self._contested()
 
     async def _write(self, record: Record, note: _Note) -> bool:
-        """Stores the Services of an address. Returns False if another client has changed it first."""
+        """
+        Writes a record's note, or frees the record if the note lists no Services.
+
+        Returns False if another client changed the record first.
+        """
         comments = _NOTE.sub("", record["comments"])
         changes = {"status": "reserved", "description": note.description, "comments": comments}
         if note.services:
-            # Comments are Markdown. In a code block, and without backticks, names stay text.
+            # NetBox renders comments as Markdown. A code block, with backticks escaped, keeps names literal.
             line = json.dumps(asdict(note)).replace("`", "\\u0060")
             changes = {
                 "status": "active",
@@ -236,12 +254,12 @@ class ReservedAddresses(Manager):
         return await self._netbox.change_if_same(ADDRESSES, record, changes | lacking)
 
     def _note(self, record: Record) -> _Note:
-        """The note of an address that this cluster uses; an empty one for all others."""
+        """Returns the note of a record that this cluster has activated, or an empty note for any other."""
         return _note_in(record) if self._mark.is_on(record) and _status(record) == "active" else _Note()
 
     @staticmethod
     def _own_description(record: Record) -> str:
-        """The description without a mark, which remains if a user has only changed the status."""
+        """Returns a record's original description. A mark remains if a user has reset only the status."""
         return _note_in(record).description if has_any_mark(record) else str(record["description"])
 
     async def _held_by(self, service: str) -> list[Record]:
@@ -273,7 +291,7 @@ def _note_in(record: Record) -> _Note:
     found = _NOTE.search(record["comments"])
     try:
         return _Note(**json.loads(found[1])) if found else _Note()
-    except (ValueError, TypeError):  # a user has edited it
+    except (ValueError, TypeError):  # a user has edited the note
         return _Note()
 
 
@@ -282,7 +300,7 @@ def _is_free(record: Record) -> bool:
 
 
 def _may_be_of_purelb(record: Record) -> bool:
-    """PureLB changes only the status: it neither marks an address nor assigns it to an interface."""
+    """Returns whether PureLB may have activated a record, since it neither marks nor assigns addresses."""
     return not has_any_mark(record) and not record.get("assigned_object_id")
 
 

@@ -1,11 +1,12 @@
 """
-Gives a pool blocks from a prefix in NetBox.
+Grows a pool by taking blocks from a NetBox prefix. One such pairing is called a source.
 
-NetBox creates a block together with our mark. A marked block that is in no pool is added before another one
-is taken, so a crash between the two steps neither loses a block nor takes two.
+A block is a child prefix, which gets this cluster's mark in the request that creates it. Any marked block
+that is missing from the pools is added before another block is taken, so a crash between the two steps
+neither loses a block nor takes two.
 
-A block is protected in NetBox first, then searched for the addresses of others, and only then added to the
-pool. So NetBox and the pool never both consider one of its addresses free.
+A block is first protected in NetBox, then searched for addresses that other clients have recorded, and only
+then added to the pool. NetBox and the pool therefore never both consider an address free.
 """
 
 from __future__ import annotations
@@ -39,44 +40,45 @@ from weaveipam.integrations.netbox.marks import Mark, vrf_of
 from weaveipam.integrations.netbox.protection import Protection, is_open, noted_hidden
 
 AGREE_S = 15.0
-"""How long the members have to agree to a change of a pool."""
+"""Seconds to wait for the cluster to reach consensus on a pool change."""
 
 
 class PoolSnapshot(NamedTuple):
-    """The pools of the cluster at one time."""
+    """A snapshot of the cluster's pools and their usage."""
 
     by_name: dict[str, Pool]
     counts: list[ClusterPool]
     silent: list[str]
-    """Members that did not answer."""
+    """The names of the members that did not respond."""
 
 
 async def read_pools(daemon: InternalClient) -> PoolSnapshot:
-    """Reads the settings first, so that the counts are never older."""
+    """Reads the pools and then their usage, so that the counts are never older than the settings."""
     by_name = {pool["name"]: pool for pool in await daemon.pool_documents()}
     usage = await daemon.usage_document()
     return PoolSnapshot(by_name, usage["pools"], [member["name"] for member in usage["unanswered"]])
 
 
 class BlockContents(NamedTuple):
-    """What NetBox has in a block. The tuples are sorted and disjoint."""
+    """The NetBox records that affect a block. All tuples are sorted and disjoint."""
 
     addresses: tuple[Range, ...]
-    """Addresses with a record, including the hidden ones."""
+    """The addresses that have a record, including hidden ones."""
     ranges: list[Record]
-    """All IP ranges of the VRF and family."""
+    """All IP ranges in the block's VRF and family."""
     hidden: tuple[Range, ...]
+    """The addresses that have a record which the token is not allowed to view."""
     foreign: tuple[Range, ...]
-    """The addresses that the pool must exclude."""
+    """The addresses of other NetBox clients, which the pool must exclude."""
 
 
 class Supply:
-    """One source. Methods raise the errors of `NetBox` and `InternalClient`."""
+    """Supplies a pool with blocks from one source. Methods raise NetBox and daemon client errors."""
 
     def __init__(
         self, source: Source, config: NetBoxConfig, netbox: NetBox, daemon: InternalClient, cluster: str
     ) -> None:
-        """`cluster` is the name in the marks."""
+        """Initializes the supply. `cluster` is the cluster name that appears in the records' marks."""
         self.source = source
         self.cluster = cluster
         self._config = config
@@ -88,17 +90,18 @@ class Supply:
         self.protection = Protection(source, config, netbox, self._mark)
         self._description = self._mark.describe(f"pool {source.pool}")
         self._settled: list[str] | None = None
-        """The ranges with which the pool had all of its blocks."""
+        """The pool's ranges at the last check that found no missing block, or None if a check is needed."""
         self._settled_until = 0.0
         self._taken: Record | None = None
-        """The last block, until it is known that the token can view it."""
+        """The most recently taken block, until a listing confirms that the token can view it."""
 
     async def step(self, pools: PoolSnapshot) -> list[str] | None:
         """
-        Adds blocks that the pool lacks, or takes one if it is low.
+        Adds any of the pool's blocks that it is missing, or else takes a new block if the pool is low.
 
         Returns:
-            The new ranges. None if there was nothing to do; otherwise call it again with new `pools`.
+            The added ranges, or None if there was nothing to do. Unless the result is None, call this method
+            again with a fresh snapshot.
 
         Raises:
             FullError: the prefix has no free block.
@@ -121,7 +124,7 @@ class Supply:
         return [entry["range"] for entry in entries]
 
     async def differences(self, pools: PoolSnapshot) -> list[Discrepancy]:
-        """Compares the pool with its blocks in NetBox, and changes nothing."""
+        """Compares the pool with its blocks in NetBox, without changing anything."""
         name, vrf = self.source.pool, self._vrf(pools)
         await self._parent(vrf)
         held = await self._held(pools)
@@ -137,9 +140,9 @@ class Supply:
         return found
 
     def is_block(self, prefix: Record) -> bool:
-        """Whether a prefix of the pool's VRF is a block of this source."""
+        """Returns whether a prefix record in the pool's VRF is one of this source's blocks."""
         return (
-            f"{prefix['description']} ".startswith(f"{self._description} ")  # users may add words
+            f"{prefix['description']} ".startswith(f"{self._description} ")  # users may append text
             and ip_network(prefix["prefix"]).version == self._family
             and blocks.range_of(self.source.prefix).covers(_range(prefix))
         )
@@ -156,7 +159,7 @@ class Supply:
         return self._config.vrf_of(self._network(pools))
 
     async def _held(self, pools: PoolSnapshot) -> list[Record]:
-        """The blocks of this pool in NetBox."""
+        """Returns the records of this source's blocks in NetBox."""
         vrf = self._vrf(pools)
         records = await self._netbox.records(
             PREFIXES,
@@ -170,7 +173,7 @@ class Supply:
     def _outside_pools(
         self, held: list[Record], pools: PoolSnapshot
     ) -> list[tuple[Record, tuple[Range, ...]]]:
-        """The blocks with parts that are in no pool, and these parts."""
+        """Returns each block that the pools do not fully cover, together with its uncovered parts."""
         network = self._network(pools)
         texts = (
             text for pool in pools.by_name.values() if pool["network"] == network for text in pool["ranges"]
@@ -180,9 +183,10 @@ class Supply:
 
     async def _lacking(self, held: list[Record], pools: PoolSnapshot, *, protect: bool) -> list[Record]:
         """
-        Entries of `ranges` for the parts of these blocks that are in no pool.
+        Returns entries for the pool's `ranges`, covering the parts of these blocks that are in no pool.
 
-        They are safe to add only with `protect`, which writes to NetBox.
+        The entries are safe to add only if `protect` is set, which first writes the protecting records to
+        NetBox.
         """
         pool, vrf = pools.by_name.get(self.source.pool), self._vrf(pools)
         entries = []
@@ -202,7 +206,7 @@ class Supply:
         ]
 
     async def _protect(self, block: Record, vrf: str, contents: BlockContents) -> None:
-        """If NetBox rejects a record, the block is used nevertheless, and the guard reports it."""
+        """Protects a block. If NetBox rejects a record, the block is still used, and the guard reports it."""
         extent = _range(block)
         gateways = [gateway for gateway in self._gateways(block) if extent.covers(gateway)]
         exposure = self.protection.find_exposure([extent], gateways, contents.addresses, contents.ranges)
@@ -213,7 +217,7 @@ class Supply:
         return blocks.ranges_in({blocks.gateway_of(self.source, _range(block))} - {"none"}, self._family)
 
     async def _read_block(self, block: Record, vrf: str) -> BlockContents:
-        """NetBox calls a block free even if it contains addresses and ranges."""
+        """Protects a block. If NetBox rejects a record, the block is still used, and the guard warns."""
 
         def is_in_vrf(record: Record) -> bool:
             return vrf_of(record) == vrf
@@ -222,7 +226,7 @@ class Supply:
             return blocks.ranges_in(map(blocks.addresses_of, records), self._family)
 
         addresses = await self._netbox.records(ADDRESSES, {"parent": block["prefix"]}, is_in_vrf)
-        # A range may begin outside of the block, and even outside of the prefix.
+        # A range may start outside the block, and even outside the prefix.
         ranges = await self._netbox.records(RANGES, {"family": int(self._family)}, is_in_vrf)
         own_ranges = list(filter(self._mark.is_on, ranges))
         others = [record for record in ranges if not self._mark.is_on(record)]
@@ -270,12 +274,14 @@ class Supply:
         return found[0]
 
     async def _take(self, pools: PoolSnapshot) -> Record:
+        """Creates a marked block in the source's prefix, and returns its record."""
         parent = await self._parent(self._vrf(pools))
         if self._taken is not None:  # without this check, each round would take another block
             raise _invisible(self._taken)
         body = new_fields(self._config.prefix_fields, self._config.tags)
         body |= {"prefix_length": self.source.block, "description": self._description}
-        # The first and the last address are given out too, so `available-ips` must tell about them.
+        # Unless each block is its own subnet, the pool also allocates its first and last addresses. `is_pool`
+        # makes `available-ips` include them.
         body["is_pool"] = self.source.subnet != "block"
         if self._config.tenant:
             body["tenant"] = await self._netbox.id_of(TENANTS, "slug", self._config.tenant)
@@ -294,7 +300,7 @@ class Supply:
         return self._taken
 
     async def _add(self, entries: list[Record]) -> None:
-        # Read again, because NetBox may have been slow, and a user may have changed the ranges meanwhile.
+        # Reread the pool, because NetBox may have been slow, and a user may have changed the ranges since.
         source = self.source
         try:
             pool = await self._daemon.pool(source.pool)

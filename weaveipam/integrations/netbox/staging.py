@@ -1,9 +1,10 @@
 """
-Creates IP address records inside our populated ranges, without making those ranges available.
+Creates IP address records inside this cluster's populated ranges, without unprotecting the ranges.
 
 NetBox rejects a new address inside a populated range, but since 4.4.9 it accepts an update of an existing
-record. So a record is created with a staging address, and a second request sets its real address. A record
-that a crash leaves in between has the mirror's mark and no allocation, so the mirror deletes it as stale.
+record. So a record is created with a staging address, and a second request sets its real address. If the
+process crashes between the two requests, the staged record has the mirror's mark but no allocation, so the
+mirror deletes it as stale.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ STAGING = ip_network("100::/64")
 
 
 class StagingError(RejectedError):
-    """NetBox does not support staging, or does not permit it to this token. Other records would fail too."""
+    """NetBox does not support staging, or the token may not use it. Other records would fail too."""
 
 
 async def find_populated(netbox: NetBox, mark: Mark, vrf: str, addresses: Sequence[str]) -> set[str]:
-    """Those of the addresses that are inside a populated range with this mark."""
+    """Returns the subset of `addresses` that lies inside a populated range with the given mark."""
     records: list[Record] = []
     with suppress(DeniedError):  # a mirror without sources needs no permission for ranges
         records = await netbox.records(
@@ -45,12 +46,12 @@ async def find_populated(netbox: NetBox, mark: Mark, vrf: str, addresses: Sequen
 
 async def create_staged(netbox: NetBox, bodies: Sequence[Record]) -> list[Record]:
     """
-    Creates IP addresses through staging addresses, and returns their records.
+    Creates IP address records through staging addresses, and returns the final records.
 
     Raises:
         StagingError: no record can be created in this way.
-        RejectedError: NetBox rejects at least one of the records.
-        ManagerError: any other error of `NetBox`. Staged records may remain.
+        RejectedError: NetBox rejected at least one of the records.
+        ManagerError: any other error from `NetBox`. Staged records may remain.
     """
     by_staging = {ip_interface(STAGING[secrets.randbits(64)]): body for body in bodies}
     staged = [{**body, "address": str(address)} for address, body in by_staging.items()]
@@ -70,11 +71,12 @@ async def create_staged(netbox: NetBox, bodies: Sequence[Record]) -> list[Record
 
 
 async def _move(netbox: NetBox, addresses: dict[int, str]) -> list[Record]:
-    """Sets the address of each record id. If NetBox rejects that, deletes the records."""
+    """Sets each record, given by ID, to its real address. Deletes the records if NetBox rejects that."""
     changes = [{"id": number, "address": address} for number, address in addresses.items()]
     try:
         moved: list[Record] = (await netbox.ask("PATCH", ADDRESSES, body=changes)).body
-        if len(moved) < len(changes):  # before 4.7, NetBox skips what the token may not change
+        # Before 4.7, NetBox silently skips records that the token may not change.
+        if len(moved) < len(changes):
             raise RejectedError(HTTPStatus.FORBIDDEN, "NetBox did not update a new IP address")  # noqa: TRY301 - the same cleanup applies
     except RejectedError:
         await netbox.ask("DELETE", ADDRESSES, body=[{"id": number} for number in addresses])

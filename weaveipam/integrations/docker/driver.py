@@ -76,7 +76,7 @@ class Driver:
         self._require_mac = require_mac
         self._new_subnets: set[str] = set()
         """The pool IDs of Docker networks that dockerd may still be creating."""
-        self._lost: set[str] = set()
+        self._unavailable_keys: set[str] = set()
         """The keys of released allocations whose addresses could not be allocated again."""
         self._offers: Counter[str] = Counter()
         """For each pool ID, how often the subnet was offered since dockerd last used or released it."""
@@ -104,10 +104,10 @@ class Driver:
         return {"LocalDefaultAddressSpace": ADDRESS_SPACE, "GlobalDefaultAddressSpace": ADDRESS_SPACE}
 
     async def _request_pool(self, call: Document) -> Document:
-        version, named = 6 if _field(call, "V6", bool) else 4, _field(call, "Pool", str)
+        version, requested_subnet = 6 if _field(call, "V6", bool) else 4, _field(call, "Pool", str)
         options, ip_range = _options(call), _field(call, "SubPool", str)
-        pool, subnet = choose(await self._client.pools(), options, version, named, ip_range)
-        if not named:
+        pool, subnet = choose(await self._client.pools(), options, version, requested_subnet, ip_range)
+        if not requested_subnet:
             self._offers[subnet.pool_id] += 1
             if self._offers[subnet.pool_id] > OFFERS_MAX:
                 raise CallError(
@@ -146,7 +146,7 @@ class Driver:
         elif is_anonymous:
             address = await self._claim_lowest_released(subnet)
         else:
-            address = await self._claim_last(subnet, mac, name)
+            address = await self._claim_previous(subnet, mac, name)
         address = address or await self._allocate(subnet, mac, name)
         self._reconciler.note_container()
         return {"Address": subnet.with_length(address), "Data": {}}
@@ -175,13 +175,13 @@ class Driver:
                 return False
         return True
 
-    async def _claim_last(self, subnet: Subnet, mac: str, name: str) -> IPAddress | None:
+    async def _claim_previous(self, subnet: Subnet, mac: str, name: str) -> IPAddress | None:
         """Allocates the container's previous address on this host. Returns None if it needs a new one."""
         try:
-            last = await self._newest(subnet, name or mac)
+            last = await self._latest_allocation(subnet, name or mac)
             if last is None or endpoint_of(last) is None:
                 return None
-            return await self._claim_again(subnet, mac, name, last)
+            return await self._reclaim(subnet, mac, name, last)
         except NotReadyError:  # the address may turn out to be free once the daemon is ready
             raise
         except RefusedError:
@@ -194,36 +194,38 @@ class Driver:
         Docker's own allocator does the same, so a container that restarts usually keeps its address.
         """
         entries = (await self._client.history(DOCKER_DYNAMIC, local=True)).entries
-        self._lost &= {entry.allocation.key for entry in entries}
+        self._unavailable_keys &= {entry.allocation.key for entry in entries}
         newest = {
             entry.allocation.addresses[0].address: entry
             for entry in reversed(entries)
-            if _is_in(entry.allocation, subnet)
+            if _is_in_subnet(entry.allocation, subnet)
         }
         for address in sorted(newest, key=int):
             last = newest[address].allocation
-            if newest[address].until is None or last.key in self._lost:
+            if newest[address].until is None or last.key in self._unavailable_keys:
                 continue
             try:
-                if await self._claim_again(subnet, UNKNOWN_MAC, "", last):
+                if await self._reclaim(subnet, UNKNOWN_MAC, "", last):
                     return address
             except NotReadyError:
                 raise
             except RefusedError:
-                self._lost.add(last.key)
+                self._unavailable_keys.add(last.key)
                 # Its owner may be down, in which case every further attempt would wait for it too.
                 return None
-            self._lost.add(last.key)
+            self._unavailable_keys.add(last.key)
         return None
 
-    async def _claim_again(self, subnet: Subnet, mac: str, name: str, last: Allocation) -> IPAddress | None:
+    async def _reclaim(self, subnet: Subnet, mac: str, name: str, last: Allocation) -> IPAddress | None:
         """
         Allocates the address of the released allocation `last` again, and returns the address.
 
         Returns None if the address is reserved, or has been allocated to another key since.
         """
         address, pool = last.addresses[0].address, await self._client.pool(subnet.pool)
-        if any(address in part for part in pool.reserved) or last != await self._newest(subnet, address):
+        if any(address in part for part in pool.reserved) or last != await self._latest_allocation(
+            subnet, address
+        ):
             return None
         try:
             await self._claim(subnet, mac, name, address, static=False)
@@ -231,10 +233,10 @@ class Driver:
             return None
         return address
 
-    async def _newest(self, subnet: Subnet, subject: str | IPAddress) -> Allocation | None:
+    async def _latest_allocation(self, subnet: Subnet, subject: str | IPAddress) -> Allocation | None:
         """Returns the latest allocation of a container or address in the subnet, from the local history."""
         for entry in (await self._client.history(subject, local=True)).entries:
-            if _is_in(entry.allocation, subnet):
+            if _is_in_subnet(entry.allocation, subnet):
                 return entry.allocation
         return None
 
@@ -289,8 +291,11 @@ class Driver:
         return {}
 
 
-def _is_in(allocation: Allocation, subnet: Subnet) -> bool:
-    return any(given.pool == subnet.pool and given.address in subnet.usable for given in allocation.addresses)
+def _is_in_subnet(allocation: Allocation, subnet: Subnet) -> bool:
+    return any(
+        assigned.pool == subnet.pool and assigned.address in subnet.usable
+        for assigned in allocation.addresses
+    )
 
 
 def _field(call: Document, name: str, kind: type) -> Any:

@@ -24,8 +24,8 @@ Timeout in seconds for requests that wait for containers to start.
 
 At startup, dockerd accepts connections immediately, but responds only after it has started its containers.
 """
-_KEEP_S = 86_400.0
-_BUILT_IN = frozenset({"default", "null"})
+_KEEPALIVE_S = 86_400.0
+_BUILT_IN_DRIVERS = frozenset({"default", "null"})
 
 
 class Endpoint(NamedTuple):
@@ -71,7 +71,7 @@ class Engine:
         self._may_connect = False
         hooks = aiohttp.TraceConfig()
         hooks.on_connection_create_start.append(self._before_connecting)
-        connector = aiohttp.UnixConnector(str(socket), limit=1, keepalive_timeout=_KEEP_S)
+        connector = aiohttp.UnixConnector(str(socket), limit=1, keepalive_timeout=_KEEPALIVE_S)
         self._session = aiohttp.ClientSession(connector=connector, trace_configs=[hooks])
 
     async def aclose(self) -> None:
@@ -109,9 +109,9 @@ class Engine:
             found = [
                 await self._get(f"/networks/{listed['Id']}", may_be_gone=True)
                 for listed in await self._get("/networks")
-                if listed["IPAM"]["Driver"] not in _BUILT_IN
+                if listed["IPAM"]["Driver"] not in _BUILT_IN_DRIVERS
             ]
-            return [_network(document) for document in found if document is not None]
+            return [_parse_network(document) for document in found if document is not None]
         except (KeyError, TypeError, ValueError) as error:  # containers must still get addresses
             raise EngineError(f"cannot read dockerd's networks: {error!r}. Please {REPORT_BUG}") from None
 
@@ -164,7 +164,7 @@ class Engine:
             raise EngineError(f"{self._socket}: {why}. If dockerd runs, check --docker-socket") from None
 
 
-def _network(document: Mapping[str, Any]) -> Network:
+def _parse_network(document: Mapping[str, Any]) -> Network:
     ipam = document["IPAM"]
     configs = tuple(
         IpamConfig(

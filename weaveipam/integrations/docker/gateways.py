@@ -26,7 +26,7 @@ class Gateways:
     def __init__(self, client: AsyncClient, log: PlainLog) -> None:
         self._client = client
         self._log = log
-        self._named: set[tuple[str, IPAddress]] = set()
+        self._protected: set[tuple[str, IPAddress]] = set()
         """
         The addresses that this host's Docker networks use, each with its pool's weaveipam network.
 
@@ -35,11 +35,11 @@ class Gateways:
 
     def has(self, network: str, address: IPAddress) -> bool:
         """Returns whether a Docker network on this host has the address as a gateway or auxiliary address."""
-        return (network, address) in self._named
+        return (network, address) in self._protected
 
     def forget(self, network: str, address: IPAddress) -> None:
         """Records that a Docker network no longer uses an address. It stays allocated for other hosts."""
-        self._named.discard((network, address))
+        self._protected.discard((network, address))
 
     async def keep_out(self, pool: Pool, address: IPAddress) -> None:
         """
@@ -51,9 +51,9 @@ class Gateways:
             CallError: a container is using the address.
             UnreachableError: the local daemon does not respond.
         """
-        is_set_apart = any(address in part for part in (*pool.excluded, *pool.reserved))
+        is_excluded_or_reserved = any(address in part for part in (*pool.excluded, *pool.reserved))
         warning = None
-        if not is_set_apart and any(address in part for part in pool.ranges):
+        if not is_excluded_or_reserved and any(address in part for part in pool.ranges):
             key = gateway_key("docker", *parse_address(str(address)))
             try:
                 await self._client.claim(
@@ -64,7 +64,7 @@ class Gateways:
             except RefusedError as error:
                 warning = Report.warning("docker-gateway-waits", address=str(address), detail=error.detail)
         self._log.update(f"gateway {pool.network} {address}", warning)
-        self._named.add((pool.network, address))
+        self._protected.add((pool.network, address))
 
     async def _require_durable(self, pool: Pool, address: IPAddress) -> None:
         """

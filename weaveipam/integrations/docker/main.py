@@ -74,7 +74,7 @@ async def run(settings: DriverSettings, log: PlainLog, on_ready: Callable[[], No
         application = web.Application()
         driver = Driver(client, engine, releases, gateways, reconciler, require_mac=settings.require_mac)
         for name, method in driver.methods().items():
-            application.router.add_post(f"/{name}", partial(_answer, method, log))
+            application.router.add_post(f"/{name}", partial(_handle_call, method, log))
         runner = web.AppRunner(application, access_log=None, shutdown_timeout=GRACE_S)
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
@@ -103,7 +103,7 @@ def _listen(path: Path) -> socket.socket:
     raise ConfigError(f"cannot listen at {path}: {why}, or set --listen")
 
 
-async def _answer(method: Method, log: PlainLog, request: web.Request) -> web.Response:
+async def _handle_call(method: Method, log: PlainLog, request: web.Request) -> web.Response:
     try:
         call = json.loads(await request.read() or "{}")
         if not isinstance(call, dict):
@@ -111,7 +111,7 @@ async def _answer(method: Method, log: PlainLog, request: web.Request) -> web.Re
         return web.json_response(await method(call))
     except (CallError, DaemonError, ValueError) as error:
         log(Report.warning("docker-refused", call=request.path[1:], detail=str(error)))
-        is_early = isinstance(error, NoDaemonError | NotReadyError | UnreachableError)
-        prefix = NO_DAEMON if is_early else "weaveipam"
+        needs_daemon = isinstance(error, NoDaemonError | NotReadyError | UnreachableError)
+        prefix = NO_DAEMON if needs_daemon else "weaveipam"
         # Libnetwork reads the `Error` field only if the HTTP status is 200.
         return web.json_response({"Error": f"{prefix}: {error}"})

@@ -74,7 +74,7 @@ class Reconciler:
         while True:
             self._is_due.clear()
             try:
-                await self._round()
+                await self._run_round()
             except (EngineError, DaemonError, NoDaemonError) as error:
                 self._log.update("round", Report.warning("docker-unchecked", detail=str(error)))
             else:
@@ -82,7 +82,7 @@ class Reconciler:
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._is_due.wait(), self._interval_s)
 
-    async def _round(self) -> None:
+    async def _run_round(self) -> None:
         await self._engine.connect()
         # List the containers first, and hold back releases until the allocations are listed too. Otherwise a
         # listed container could appear to have no allocation.
@@ -94,24 +94,26 @@ class Reconciler:
                 async for allocation in self._client.allocations(local=True)
                 if (endpoint := endpoint_of(allocation)) is not None
             ]
-            await self._label(networks, dict(allocated))
+            await self._update_labels(networks, dict(allocated))
         # Endpoints of other drivers count too, in case dockerd also knows this driver by a second name.
         used = matches(endpoint for network in networks for endpoint in network.endpoints)
-        await self._collect([allocation for endpoint, allocation in allocated if endpoint not in used], now)
-        own = [network for network in networks if network.ipam_driver == self._name]
-        pools, known = await self._client.pools() if own else [], dict(allocated)
+        await self._release_unused(
+            [allocation for endpoint, allocation in allocated if endpoint not in used], now
+        )
+        own_networks = [network for network in networks if network.ipam_driver == self._name]
+        pools, known = await self._client.pools() if own_networks else [], dict(allocated)
         warnings = {}
-        for network in own:
+        for network in own_networks:
             if problems := await self._protect(network, pools, known):
                 detail = "; ".join(problems)
                 warnings[network.name] = Report.error(
                     "docker-unprotected", network=network.name, detail=detail
                 )
         self._log.update_all("network", warnings)
-        if own:
-            await self._start_refused(own)
+        if own_networks:
+            await self._start_failed_containers(own_networks)
 
-    async def _label(self, networks: Sequence[Network], known: Mapping[Endpoint, Allocation]) -> None:
+    async def _update_labels(self, networks: Sequence[Network], known: Mapping[Endpoint, Allocation]) -> None:
         """
         Labels allocations with the names and MAC addresses of their containers.
 
@@ -132,7 +134,7 @@ class Reconciler:
                         found.key, endpoint.address, pool=pool, network=found.network, labels=labels, wait=0
                     )
 
-    async def _start_refused(self, networks: Sequence[Network]) -> None:
+    async def _start_failed_containers(self, networks: Sequence[Network]) -> None:
         """
         Starts the containers that dockerd could not restart while the daemon was down.
 
@@ -148,7 +150,7 @@ class Reconciler:
             else:
                 self._log(Report.info("docker-started", container=name))
 
-    async def _collect(self, unused: Sequence[Allocation], now: float) -> None:
+    async def _release_unused(self, unused: Sequence[Allocation], now: float) -> None:
         """Releases the allocations that have had no container for at least `interval_s`."""
         self._unused_since = {found.key: self._unused_since.get(found.key, now) for found in unused}
         for allocation in unused:

@@ -43,23 +43,23 @@ class Releases:
         self._log = log
         self._queue: deque[_Release] = deque()
         self._has_work = asyncio.Event()
-        self._is_done = asyncio.Event()
-        self._is_done.set()
-        self._why = ""
+        self._is_empty = asyncio.Event()
+        self._is_empty.set()
+        self._last_error = ""
 
     def add(self, network: str, address: IPAddress) -> None:
         """Queues the release of an address."""
         self._queue.append(_Release(network, address))
-        self._is_done.clear()
+        self._is_empty.clear()
         self._has_work.set()
 
     async def wait(self, timeout_s: float) -> None:
         """Waits until the queue is empty. Raises NoDaemonError if the timeout expires first."""
         try:
-            await asyncio.wait_for(self._is_done.wait(), timeout_s)
+            await asyncio.wait_for(self._is_empty.wait(), timeout_s)
         except TimeoutError:
             raise NoDaemonError(
-                self._why or "the daemon does not answer. Check it: weaveipam status"
+                self._last_error or "the daemon does not answer. Check it: weaveipam status"
             ) from None
 
     async def run(self) -> None:
@@ -69,16 +69,16 @@ class Releases:
                 async with self.lock:
                     await self._release(self._queue[0])
             except DaemonError as error:
-                self._why = error.detail
+                self._last_error = error.detail
                 self._log.update("release", Report.warning("docker-release-waits", detail=error.detail))
                 await asyncio.sleep(PAUSE_S)
                 continue
-            self._why = ""
+            self._last_error = ""
             self._log.update("release", None)
             self._queue.popleft()
             if not self._queue:
                 self._has_work.clear()
-                self._is_done.set()
+                self._is_empty.set()
 
     async def _release(self, release: _Release) -> None:
         with suppress(NotFoundError):  # the address may be outside all pools, as a gateway can be

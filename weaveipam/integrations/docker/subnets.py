@@ -14,7 +14,7 @@ from weaveipam.integrations.docker.errors import CallError
 
 OPTION = "pool"
 """The only key that `--ipam-opt` supports."""
-_LINK_SIZE_MIN = 4
+_SUBNET_SIZE_MIN = 4
 """The size of the smallest subnet that has a network address and a broadcast address."""
 
 
@@ -47,7 +47,7 @@ class Subnet(NamedTuple):
         The pool cannot be relied on to exclude them, because it may have a different subnet.
         """
         first, last = int(self.cidr[0]), int(self.cidr[-1])
-        if self.cidr.num_addresses >= _LINK_SIZE_MIN:
+        if self.cidr.num_addresses >= _SUBNET_SIZE_MIN:
             first, last = first + 1, last - (self.cidr.version == 4)  # noqa: PLR2004 - IPv4
         kind = type(self.cidr[0])
         return AddressRange(kind(max(first, int(self.ip_range[0]))), kind(min(last, int(self.ip_range[-1]))))
@@ -73,14 +73,16 @@ def choose(
     Raises:
         CallError: the options do not match the pools.
     """
-    named = _named(pools, options)
-    cidr = ip_network(subnet, strict=False) if subnet else _only_subnet(named, version)
+    requested = _requested_pools(pools, options)
+    cidr = ip_network(subnet, strict=False) if subnet else _only_subnet(requested, version)
     part = ip_network(ip_range, strict=False) if ip_range else cidr
-    for pool in named:
+    for pool in requested:
         chosen = Subnet(pool.network, pool.name, cidr, part)
-        if part.version == cidr.version and any(_overlap(chosen.usable, own) for own in pool.ranges):
+        if part.version == cidr.version and any(
+            _overlap(chosen.usable, pool_range) for pool_range in pool.ranges
+        ):
             return pool, chosen
-    ranges = listed([str(own) for pool in named for own in pool.ranges])
+    ranges = listed([str(pool_range) for pool in requested for pool_range in pool.ranges])
     flag = "--ip-range" if ip_range else "--subnet"
     raise CallError(
         f"pool {options[OPTION]} has no address for containers in {part}. It has {ranges}. "
@@ -107,7 +109,7 @@ def pool_names(options: Mapping[str, str]) -> list[str]:
     return [name.strip() for name in options.get(OPTION, "").split(",")]
 
 
-def _named(pools: Sequence[Pool], options: Mapping[str, str]) -> list[Pool]:
+def _requested_pools(pools: Sequence[Pool], options: Mapping[str, str]) -> list[Pool]:
     if unknown := sorted(set(options) - {OPTION}):
         raise CallError(f"there is no option {unknown[0]}. The only one is --ipam-opt {OPTION}=NAME")
     by_name = {pool.name: pool for pool in pools}
@@ -142,6 +144,6 @@ def _only_subnet(pools: Sequence[Pool], version: int) -> IPNetwork:
     )
 
 
-def _overlap(one: AddressRange, other: AddressRange) -> bool:
-    first, last = max(int(one.first), int(other.first)), min(int(one.last), int(other.last))
-    return one.first.version == other.first.version and first <= last
+def _overlap(left: AddressRange, right: AddressRange) -> bool:
+    first, last = max(int(left.first), int(right.first)), min(int(left.last), int(right.last))
+    return left.first.version == right.first.version and first <= last

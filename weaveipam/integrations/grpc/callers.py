@@ -42,9 +42,9 @@ class Callers:
         if now < self._admitted.get(peer, now):
             return
         address = address_of(peer)
-        users = await self._users(address)
-        if not users or not all(
-            "pod" in user and user.get("namespace") in self._namespaces for user in users
+        label_sets = await self._labels_at(address)
+        if not label_sets or not all(
+            "pod" in labels and labels.get("namespace") in self._namespaces for labels in label_sets
         ):
             detail = (
                 f"{address} is no pod of the namespace {' or '.join(self._namespaces)}. "
@@ -54,7 +54,7 @@ class Callers:
         self._admitted = {known: until for known, until in self._admitted.items() if now < until}
         self._admitted[peer] = now + ADMITTED_S
 
-    async def _users(self, address: str) -> list[dict[str, str]]:
+    async def _labels_at(self, address: str) -> list[dict[str, str]]:
         """Returns the labels of each allocation of an address. Raises `RefusedError` if that is unknown."""
         try:
             response = await self._daemon.lookup(address, partial=True, wait=WAIT_S)

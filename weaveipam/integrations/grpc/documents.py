@@ -16,6 +16,7 @@ def document_of(message: Message) -> dict[str, Any]:
 
 
 def _plain(value: Any) -> object:
+    """Converts a protobuf field value to the equivalent JSON value."""
     if isinstance(value, str | int | float):
         return value
     if isinstance(value, Mapping):
@@ -30,7 +31,7 @@ def fields_of(name: str, document: Document) -> dict[str, Any]:
     Null values, and keys that the message type does not have, are omitted.
     """
     fields: dict[str, Any] = {}
-    for key, inner in _shape(name):
+    for key, inner in _field_types(name):
         value = document.get(key)
         if value is None:
             continue
@@ -44,7 +45,7 @@ def fields_of(name: str, document: Document) -> dict[str, Any]:
 
 
 @functools.cache
-def _shape(name: str) -> tuple[tuple[str, str | None], ...]:
+def _field_types(name: str) -> tuple[tuple[str, str | None], ...]:
     """
     Returns the name and the full type name of each field in a message type.
 

@@ -40,7 +40,7 @@ _OPTIONS = (
     # The default authority is the socket path, which some servers reject.
     ("grpc.default_authority", "localhost"),
 )
-_FAILED = {
+_UNCERTAIN_CODES = {
     grpc.StatusCode.ABORTED,
     grpc.StatusCode.CANCELLED,
     grpc.StatusCode.DATA_LOSS,
@@ -78,24 +78,24 @@ class ExternalManager(Manager):
         """Returns the requested addresses in request order, ignoring any others in the server's response."""
         exact = _parse(wanted.addresses, "the Service asks for")
         families = {"want_ipv4": Family.V4 in wanted.families, "want_ipv6": Family.V6 in wanted.families}
-        selector = {"explicit": {"ips": _texts(exact)}} if exact else {"families": families}
+        selector = {"explicit": {"ips": _format_addresses(exact)}} if exact else {"families": families}
         response = await self._call(
             "Allocate", service=wanted.service, sharing_key=wanted.sharing_key, **selector
         )
-        given = _parse((entry.ip for entry in response.ips), f"{self._server} has answered with")
-        if not given:
+        returned = _parse((entry.ip for entry in response.ips), f"{self._server} has answered with")
+        if not returned:
             raise ManagerError(f"{self._server} has answered without an address. See its log")
-        if lacking := [address for address in exact if address not in given]:
-            raise self._lacks(given, _texts(lacking)[0])
+        if missing := [address for address in exact if address not in returned]:
+            raise self._missing_address_error(returned, _format_addresses(missing)[0])
         if exact:
-            return _texts(exact)
+            return _format_addresses(exact)
         first: dict[Family, int] = {}
-        for family, address in given:
+        for family, address in returned:
             first.setdefault(family, address)
         for family in wanted.families:
             if family not in first:
-                raise self._lacks(given, f"an IPv{family:d} address")
-        return _texts((family, first[family]) for family in wanted.families or first)
+                raise self._missing_address_error(returned, f"an IPv{family:d} address")
+        return _format_addresses((family, first[family]) for family in wanted.families or first)
 
     async def release(self, service: str, address: str | None = None) -> None:
         """Releases one address of a Service, or all of its addresses if `address` is None."""
@@ -121,8 +121,8 @@ class ExternalManager(Manager):
     def _server(self) -> str:
         return f"the address manager at {self._socket}"
 
-    def _lacks(self, given: Sequence[tuple[Family, int]], what: str) -> ManagerError:
-        texts = ", ".join(_texts(given))[:DETAIL_CHARACTERS_MAX]
+    def _missing_address_error(self, returned: Sequence[tuple[Family, int]], what: str) -> ManagerError:
+        texts = ", ".join(_format_addresses(returned))[:DETAIL_CHARACTERS_MAX]
         return ManagerError(
             f"{self._server} has answered with {texts}, but the Service needs {what}. "
             f"Check pool {self._pool} there, or change the Service"
@@ -135,19 +135,19 @@ class ExternalManager(Manager):
         channel, method = self._channel, self._methods[name]
         call = channel.unary_unary(method.path, method.request.SerializeToString, method.response.FromString)
         request = method.request(pool=self._pool, **fields)
-        began = time.monotonic()
+        started = time.monotonic()
         while True:
             was_ready = channel.get_state() == grpc.ChannelConnectivity.READY
             try:
-                response = await call(request, timeout=began + self._deadline_s - time.monotonic())
+                response = await call(request, timeout=started + self._deadline_s - time.monotonic())
             except grpc.aio.AioRpcError as error:
                 if error.code() != grpc.StatusCode.UNAVAILABLE:
-                    raise self._error(error) from None
+                    raise self._convert_error(error) from None
                 # When a connection breaks, the call fails before the channel's state changes.
                 await asyncio.sleep(RETRY_S)
                 if was_ready and channel.get_state() == grpc.ChannelConnectivity.READY:
-                    raise self._error(error) from None  # the server itself returned UNAVAILABLE
-                if time.monotonic() - began > RECONNECT_S:
+                    raise self._convert_error(error) from None  # the server itself returned UNAVAILABLE
+                if time.monotonic() - started > RECONNECT_S:
                     advice = "Start it, or correct the socket in the service group"
                     raise AbsentError(f"no address manager answers at {self._socket}. {advice}") from None
                 continue
@@ -155,14 +155,14 @@ class ExternalManager(Manager):
                 raise AbsentError(f"{self._server} has sent an invalid answer to {name}. See its log")
             return response
 
-    def _error(self, error: grpc.aio.AioRpcError) -> ManagerError:
+    def _convert_error(self, error: grpc.aio.AioRpcError) -> ManagerError:
         code = error.code()
         detail = (error.details() or "it gives no reason")[:DETAIL_CHARACTERS_MAX]
         if code == grpc.StatusCode.DEADLINE_EXCEEDED:
             return AbsentError(f"{self._server} did not answer within {self._deadline_s:g} s. See its log")
         if code == grpc.StatusCode.RESOURCE_EXHAUSTED:
             return FullError(f"{self._server} has no free address in pool {self._pool}: {detail}")
-        if code in _FAILED:
+        if code in _UNCERTAIN_CODES:
             return AbsentError(f"{self._server} has failed ({code.name}): {detail}")
         return ManagerError(f"{self._server} has refused ({code.name}): {detail}")
 
@@ -178,5 +178,5 @@ def _parse(texts: Iterable[str], source: str) -> list[tuple[Family, int]]:
     return addresses
 
 
-def _texts(addresses: Iterable[tuple[Family, int]]) -> list[str]:
+def _format_addresses(addresses: Iterable[tuple[Family, int]]) -> list[str]:
     return [format_address(*address) for address in addresses]

@@ -96,7 +96,7 @@ class Handlers:
 
     def _unary(self, method: Method, call: Call, *, limited: bool) -> grpc.RpcMethodHandler[bytes, bytes]:
         async def handle(request: bytes, context: Context) -> bytes:
-            async with self._answering(method, context):
+            async with self._serving_call(method, context):
                 if not limited:
                     return _encode(method, await call(_decode(method, request)))
                 with self.limit.counted("calls"):
@@ -114,11 +114,11 @@ class Handlers:
                         return
 
         async def handle_one(request: bytes, context: Context) -> None:
-            async with self._answering(method, context), self.limit.stream():
+            async with self._serving_call(method, context), self.limit.stream():
                 await send(request, context)
 
         async def handle_many(requests: AsyncIterator[bytes], context: Context) -> None:
-            async with self._answering(method, context), self.limit.stream():
+            async with self._serving_call(method, context), self.limit.stream():
                 async for request in requests:
                     await send(request, context)
 
@@ -127,7 +127,7 @@ class Handlers:
         return grpc.unary_stream_rpc_method_handler(handle_one)
 
     @asynccontextmanager
-    async def _answering(self, method: Method, context: Context) -> AsyncIterator[None]:
+    async def _serving_call(self, method: Method, context: Context) -> AsyncIterator[None]:
         """Authenticates the client, and aborts the call with an error status if the `with` block raises."""
         _CONTEXT.set(context)
         try:
@@ -145,8 +145,8 @@ class Handlers:
             self.report(Report.warning("grpc-refused", method=method.path, code=code.name, detail=detail))
         except Exception:  # noqa: BLE001 - fail only this call, and log the traceback
             reason, detail = "internal", "weaveipam has failed. See the log of `weaveipam grpc`."
-            where = traceback.format_exc(limit=-2)
-            self.report(Report.error("grpc-failed", method=method.path, detail=where))
+            trace = traceback.format_exc(limit=-2)
+            self.report(Report.error("grpc-failed", method=method.path, detail=trace))
         else:
             return
         await context.abort(code_of(reason), detail, ((TYPE_TRAILER, reason),))

@@ -28,20 +28,20 @@ class DaemonHealth:
 
     def __init__(self, daemon: InternalClient) -> None:
         self._daemon = daemon
-        self._asking = asyncio.Lock()
-        self._status, self._asked_at = "NOT_SERVING", -math.inf
+        self._lock = asyncio.Lock()
+        self._status, self._checked_at = "NOT_SERVING", -math.inf
 
     async def status(self) -> str:
         """Returns `SERVING` if the daemon is ready, and otherwise `NOT_SERVING`."""
-        async with self._asking:
-            if time.monotonic() - self._asked_at >= FRESH_S:
+        async with self._lock:
+            if time.monotonic() - self._checked_at >= FRESH_S:
                 try:
                     async with asyncio.timeout(ANSWER_S):
                         await self._daemon.require_ready()
                     self._status = "SERVING"
                 except (DaemonError, TimeoutError):
                     self._status = "NOT_SERVING"
-                self._asked_at = time.monotonic()
+                self._checked_at = time.monotonic()
             return self._status
 
 
@@ -50,8 +50,8 @@ def with_standard(services: Sequence[Served], readiness: DaemonHealth) -> list[S
     names = [served.service.name for served in services]
     health = _health(names, readiness)
     reflection = _reflection([*names, health.service.name])
-    older = replace(reflection.service, name="grpc.reflection.v1alpha.ServerReflection")
-    return [*services, health, reflection, replace(reflection, service=older)]
+    alpha_schema = replace(reflection.service, name="grpc.reflection.v1alpha.ServerReflection")
+    return [*services, health, reflection, replace(reflection, service=alpha_schema)]
 
 
 def _health(names: Collection[str], readiness: DaemonHealth) -> Served:
@@ -83,7 +83,7 @@ def _reflection(names: Sequence[str]) -> Served:
 
     async def info(request: Message) -> AsyncGenerator[Fields, None]:
         try:
-            response = _reflected(request, [*names, service.name])
+            response = _reflection_response(request, [*names, service.name])
         except KeyError:
             detail = "this server has no such file, symbol or extension"
             response = {
@@ -94,7 +94,7 @@ def _reflection(names: Sequence[str]) -> Served:
     return Served(service, {}, {"ServerReflectionInfo": info})
 
 
-def _reflected(request: Message, names: Sequence[str]) -> Fields:
+def _reflection_response(request: Message, names: Sequence[str]) -> Fields:
     """Returns the response to a reflection request. Raises KeyError if the requested item is unknown."""
     match request.WhichOneof("message_request"):
         case "list_services":

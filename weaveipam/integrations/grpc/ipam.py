@@ -79,7 +79,7 @@ class _Calls:
         if not request.cluster and not request.node:
             query["node"] = (await self._daemon.status())["name"]
         listing = operations.allocations(wait=query.pop("wait_s"), within=query.pop("range", None), **query)
-        for page in _pages(await self._daemon.document(listing.request())):
+        for page in _paginate(await self._daemon.document(listing.request())):
             yield _fields("ListResponse", page)
 
     async def watch(self, request: Message) -> AsyncGenerator[Fields, None]:
@@ -124,12 +124,13 @@ def _query(request: Message, *, members: bool) -> dict[str, Any]:
 
 
 def _short(name: str, value: Any) -> Any:
+    """Returns a field's value, or raises `RefusedError` if it is too long for a URL."""
     if isinstance(value, str) and len(value.encode()) > TEXT_BYTES_MAX:
         raise RefusedError(Reason.INVALID, f"{name}: too long, with {len(value.encode())} bytes")
     return value
 
 
-def _pages(response: Document) -> Iterator[Document]:
+def _paginate(response: Document) -> Iterator[Document]:
     """Splits a listing into one or more pages. The last page lists the members that did not respond."""
     page: list[Document] = []
     size = 0
@@ -143,4 +144,5 @@ def _pages(response: Document) -> Iterator[Document]:
 
 
 def _fields(message: str, document: Document) -> Fields:
+    """Converts a JSON document to the fields of the named `weaveipam.v1` message."""
     return fields_of(f"weaveipam.v1.{message}", document)

@@ -122,24 +122,26 @@ class Keys:
         """
         common: dict[str, Any] = {"pool": pool, "network": self._network, "labels": labels, "wait": WAIT_S}
         if isinstance(wanted, str):
-            given = await self._daemon.claim(key, wanted, durable=True, cluster_key=True, **common)
+            allocation = await self._daemon.claim(key, wanted, durable=True, cluster_key=True, **common)
         else:
-            given = await self._daemon.allocate(key, family=wanted, durable=True, cluster_key=True, **common)
-        return str(given.addresses[0].address)
+            allocation = await self._daemon.allocate(
+                key, family=wanted, durable=True, cluster_key=True, **common
+            )
+        return str(allocation.addresses[0].address)
 
     async def release(self, entry: KeyEntry) -> None:
         """Releases an allocation on the daemon that stores it."""
         try:
             await self._daemon.release(entry.key, network=self._network, node=entry.node, wait=WAIT_S)
         except IncompleteError as error:
-            _require_all(error.unanswered)
+            _require_all_responded(error.unanswered)
 
     def _pool_with(self, addresses: str) -> str | None:
         family, wanted = parse_range(addresses)
         for pool in self._pools:
             texts = pool["ranges"] if pool["network"] == self._network else ()
             ranges = (parse_range(text) for text in texts if ":" in text)
-            if any(other is family and wanted.meet(own) for other, own in ranges):
+            if any(range_family is family and wanted.meet(pool_range) for range_family, pool_range in ranges):
                 return pool["name"]
         return None
 
@@ -149,11 +151,11 @@ def _first(listed: Listed, *, key: str | None = None, other_than: str = "") -> K
     for found in listed.allocations:
         if key in {None, found.key} and found.key != other_than:
             return KeyEntry(found.key, str(found.addresses[0].address), found.labels, found.node or "")
-    _require_all(listed.unanswered)
+    _require_all_responded(listed.unanswered)
     return None
 
 
-def _require_all(unanswered: Sequence[SilentMember]) -> None:
+def _require_all_responded(unanswered: Sequence[SilentMember]) -> None:
     if unanswered:
         raise RefusedError(
             Reason.NOT_READY,

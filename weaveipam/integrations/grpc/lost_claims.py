@@ -31,7 +31,7 @@ SWEEP_S = 30.0
 """Seconds between full checks of all claims, which find expired claims and manually released addresses."""
 
 
-class _Answered(NamedTuple):
+class _TrackedClaim(NamedTuple):
     holding: Holding
     header: Message
 
@@ -42,7 +42,7 @@ class LostClaims:
     def __init__(self, planner: Planner, *, expires: bool) -> None:
         self._planner = planner
         self._expires = expires
-        self._answered: dict[tuple[InstanceName, Owner], _Answered] = {}
+        self._tracked: dict[tuple[InstanceName, Owner], _TrackedClaim] = {}
         self._watchers: dict[asyncio.Queue[Message], Message] = {}
         """Maps each client's queue of lost claims' headers to the owner kind (`GVK`) that it watches."""
         self._revision, self._swept_at = "", -math.inf
@@ -55,17 +55,17 @@ class LostClaims:
         """Starts tracking a served claim. `header` is sent to the watchers if the claim is lost."""
         # Copy the header, because the original would keep its whole request in memory.
         copy = type(header).FromString(header.SerializeToString())
-        self._answered[holding.instance, holding.owner] = _Answered(holding, copy)
+        self._tracked[holding.instance, holding.owner] = _TrackedClaim(holding, copy)
 
     @contextmanager
     def deleting(self, instance: InstanceName, owner: Owner) -> Iterator[None]:
         """Stops tracking a claim that the `with` block deletes. Tracking resumes if the block raises."""
-        answered = self._answered.pop((instance, owner), None)
+        tracked = self._tracked.pop((instance, owner), None)
         try:
             yield
         except BaseException:
-            if answered is not None:
-                self._answered.setdefault((instance, owner), answered)
+            if tracked is not None:
+                self._tracked.setdefault((instance, owner), tracked)
             raise
 
     async def watch(self, kind: Message) -> AsyncGenerator[Fields, None]:
@@ -77,32 +77,32 @@ class LostClaims:
         Raises:
             RefusedError: the client has fallen too far behind.
         """
-        waiting: asyncio.Queue[Message] = asyncio.Queue(BEHIND_MAX)
-        self._watchers[waiting] = kind
+        queue: asyncio.Queue[Message] = asyncio.Queue(BEHIND_MAX)
+        self._watchers[queue] = kind
         try:
-            while waiting in self._watchers or not waiting.empty():
-                yield {"header": await waiting.get(), "statusCode": "Unknown"}
+            while queue in self._watchers or not queue.empty():
+                yield {"header": await queue.get(), "statusCode": "Unknown"}
         finally:
-            self._watchers.pop(waiting, None)
+            self._watchers.pop(queue, None)
         detail = f"this watch was {BEHIND_MAX} events behind. Watch again, and repeat all claims."
         raise RefusedError(Reason.OVERLOADED, detail)
 
     async def follow(self, report: Callable[[Report], None]) -> None:
         """Polls for lost claims until cancelled. A failed check is retried, and its error is logged once."""
-        complaint = ""
+        failure = ""
         while True:
             await asyncio.sleep(LOOK_S)
-            before, complaint = complaint, ""
+            previous_failure, failure = failure, ""
             try:
-                await self._look()
+                await self._check_claims()
             except (PlanError, DaemonError) as error:
-                complaint = str(error) if isinstance(error, PlanError) else error.detail
+                failure = str(error) if isinstance(error, PlanError) else error.detail
             except Exception:  # noqa: BLE001 - log the traceback; the next check may succeed
-                complaint = traceback.format_exc(limit=-2)
-            if complaint not in {"", before}:
-                report(Report.warning("grpc-claims-unchecked", detail=complaint))
+                failure = traceback.format_exc(limit=-2)
+            if failure not in {"", previous_failure}:
+                report(Report.warning("grpc-claims-unchecked", detail=failure))
 
-    async def _look(self) -> None:
+    async def _check_claims(self) -> None:
         now = time.monotonic()
         is_due = now - self._swept_at >= SWEEP_S
         if is_due and self._expires:
@@ -111,34 +111,34 @@ class LostClaims:
                 await self._planner.expire()
             except PlanError as error:
                 self._expiry_refusal = error
-        if self._answered:
+        if self._tracked:
             revision = await self._planner.revision()
             if is_due or revision != self._revision:
-                self._unchecked = {instance for instance, _ in self._answered}
+                self._unchecked = {instance for instance, _ in self._tracked}
                 self._revision = revision
         if is_due:
             self._swept_at = now
         refusal = self._expiry_refusal
         for instance in sorted(self._unchecked):
             try:
-                await self._tell_of_stale(instance)
+                await self._notify_stale(instance)
                 self._unchecked.discard(instance)
             except PlanError as error:  # an unreachable daemon must not block the other instances
                 refusal = refusal or error
         if refusal is not None:
             raise refusal.with_traceback(None)
 
-    async def _tell_of_stale(self, instance: InstanceName) -> None:
-        before = {names: answered for names, answered in self._answered.items() if names[0] == instance}
-        for holding in await self._planner.stale([answered.holding for answered in before.values()]):
-            names = (holding.instance, holding.owner)
-            if self._answered.get(names) is not before[names]:
+    async def _notify_stale(self, instance: InstanceName) -> None:
+        before = {key: tracked for key, tracked in self._tracked.items() if key[0] == instance}
+        for holding in await self._planner.stale([tracked.holding for tracked in before.values()]):
+            key = (holding.instance, holding.owner)
+            if self._tracked.get(key) is not before[key]:
                 continue  # the claim was repeated or deleted in the meantime
-            header = self._answered.pop(names).header
-            for waiting, kind in list(self._watchers.items()):
+            header = self._tracked.pop(key).header
+            for queue, kind in list(self._watchers.items()):
                 if kind.kind and kind != header.ownerGvk:
                     continue
-                if waiting.full():
-                    del self._watchers[waiting]
+                if queue.full():
+                    del self._watchers[queue]
                 else:
-                    waiting.put_nowait(header)
+                    queue.put_nowait(header)

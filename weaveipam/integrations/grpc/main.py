@@ -80,11 +80,11 @@ class _Servers:
         handlers = Handlers(self._limit, self._report, authenticate)
         # Health checks and reflection skip the `admit` check, because the kubelet is not a pod.
         guarded = replace(handlers, admit=admit)
-        made = [
+        service_handlers = [
             (guarded if served in services else handlers).of(served)
             for served in with_standard(services, self._readiness)
         ]
-        server = grpc.aio.server(handlers=made, options=OPTIONS)
+        server = grpc.aio.server(handlers=service_handlers, options=OPTIONS)
         listen(server)
         await server.start()
         self._started.append(server)
@@ -105,39 +105,39 @@ async def running(settings: ServerSettings, report: Callable[[Report], None]) ->
     async with AsyncExitStack() as stack:
         daemon = await stack.enter_async_context(aclosing(InternalClient(settings.daemon)))
         # Health checks and watches have their own connections, so they never queue behind other calls.
-        aside = await stack.enter_async_context(aclosing(InternalClient(settings.daemon)))
+        monitoring_client = await stack.enter_async_context(aclosing(InternalClient(settings.daemon)))
         planner, expires = Planner(daemon), settings.expire_claims
         lost = LostClaims(planner, expires=expires)
-        _beside(stack, lost.follow(report))
+        _run_in_background(stack, lost.follow(report))
         nokia = nephio.served(planner, lost, expires=expires)
-        services = [ipam.served(daemon, Watchers(aside)), purelb.served(daemon), nokia]
-        servers = _Servers(DaemonHealth(aside), CallLimit(settings.calls_max), report)
+        services = [ipam.served(daemon, Watchers(monitoring_client)), purelb.served(daemon), nokia]
+        servers = _Servers(DaemonHealth(monitoring_client), CallLimit(settings.calls_max), report)
         stack.push_async_callback(servers.aclose)
-        places = []
+        listeners = []
         if (port := settings.tcp) is not None:
             credentials = Credentials(port)
             tls = credentials.for_server()
             await servers.start(
-                services, lambda to: listen_tcp(to, port.endpoint, tls), credentials.authenticate
+                services, lambda server: listen_tcp(server, port.endpoint, tls), credentials.authenticate
             )
-            _beside(stack, credentials.follow(report))
-            places.append(str(port.endpoint))
+            _run_in_background(stack, credentials.follow(report))
+            listeners.append(str(port.endpoint))
         if (plain := settings.insecure_nephio) is not None:
             namespaces = settings.nephio_namespaces
             admit = Callers(daemon, namespaces).admit if namespaces else None
-            await servers.start([nokia], lambda to: listen_tcp(to, plain, None), admit=admit)
+            await servers.start([nokia], lambda server: listen_tcp(server, plain, None), admit=admit)
             if admit is None:
                 report(Report.warning("grpc-insecure", endpoint=str(plain)))
-            places.append(str(plain))
+            listeners.append(str(plain))
         if (path := settings.listen) is not None:
-            await servers.start(services, lambda to: listen_unix(to, path, settings.group))
-            places.append(str(path))
-        for place in places:
-            report(Report.info("grpc-listening", socket=place))
+            await servers.start(services, lambda server: listen_unix(server, path, settings.group))
+            listeners.append(str(path))
+        for listener in listeners:
+            report(Report.info("grpc-listening", socket=listener))
         yield
 
 
-def _beside(stack: AsyncExitStack, work: Coroutine[None, None, None]) -> None:
+def _run_in_background(stack: AsyncExitStack, work: Coroutine[None, None, None]) -> None:
     """Runs a coroutine as a background task, which is cancelled when the stack is closed."""
     stack.callback(asyncio.create_task(work).cancel)  # noqa: TID251 - the stack holds a reference
 

@@ -60,22 +60,24 @@ class _Calls:
 
     async def create_index(self, request: Message) -> Fields:
         # Ignore the instance's prefixes, because the client claims and deletes them individually.
-        await self._planner.create_instance(Instance(read_instance({**_object(request), "spec": {}}).name))
+        await self._planner.create_instance(
+            Instance(read_instance({**_parse_spec(request), "spec": {}}).name)
+        )
         return {}
 
     async def delete_index(self, request: Message) -> Fields:
-        await self._planner.delete_instance(read_instance({**_object(request), "spec": {}}).name)
+        await self._planner.delete_instance(read_instance({**_parse_spec(request), "spec": {}}).name)
         return {}
 
     async def claim(self, request: Message) -> Fields:
-        document = _object(request)
+        document = _parse_spec(request)
         ttl_s = _ttl_s(request.expiryTime) if self._expires else None
         holding = await self._planner.claim(read_claim(document), ttl_s=ttl_s)
         self._lost.note(holding, request.header)
         return _response(request, document, holding)
 
     async def get_claim(self, request: Message) -> Fields:
-        document = _object(request)
+        document = _parse_spec(request)
         query = read_query(document)
         holding = await self._planner.query(query)
         if holding.owner == query.owner:  # otherwise this header would replace the real owner's header
@@ -83,7 +85,7 @@ class _Calls:
         return _response(request, document, holding)
 
     async def delete_claim(self, request: Message) -> Fields:
-        names = read_names(_object(request))
+        names = read_names(_parse_spec(request))
         with self._lost.deleting(*names):
             await self._planner.delete_claim(*names)
         return {}
@@ -95,13 +97,13 @@ class _Calls:
 
 def _check_group(header: Message) -> None:
     """Rejects requests for other API groups, under which Nokia's server offers VLANs and more."""
-    named = f"{header.gvk.group}/{header.gvk.version}"
-    if named != f"{GROUP}/{VERSION}":
-        detail = f"header.gvk: this server has only {GROUP}/{VERSION}, not {named[:100]!r}."
+    api_version = f"{header.gvk.group}/{header.gvk.version}"
+    if api_version != f"{GROUP}/{VERSION}":
+        detail = f"header.gvk: this server has only {GROUP}/{VERSION}, not {api_version[:100]!r}."
         raise RefusedError(Reason.INVALID, detail)
 
 
-def _object(request: Message) -> Document:
+def _parse_spec(request: Message) -> Document:
     _check_group(request.header)
     try:
         return parse_body(request.spec.encode())

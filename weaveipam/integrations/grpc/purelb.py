@@ -36,24 +36,24 @@ def served(daemon: InternalClient) -> Served:
 class _Calls:
     def __init__(self, daemon: InternalClient) -> None:
         self._daemon = daemon
-        self._holdings = ServiceStore()
+        self._store = ServiceStore()
 
     async def allocate(self, request: Message) -> Fields:
-        service, wanted = _service(request.service), _wanted(request)
+        service, wanted = _parse_service(request.service), _parse_wanted(request)
         _check_sharing_key(request.sharing_key)
         holder = PoolService(await Keys.of(self._daemon, request.pool), *service)
         if not wanted:
             # No family was specified, so keep the Service's current families. A new Service gets IPv4 if the
             # pool has it.
-            usual = min(parse_range(text)[0] for text in holder.keys.ranges)
-            wanted = dict.fromkeys(await self._holdings.addresses(holder) or [usual])
-        addresses = await self._holdings.allocate(holder, wanted, request.sharing_key)
+            default_family = min(parse_range(text)[0] for text in holder.keys.ranges)
+            wanted = dict.fromkeys(await self._store.addresses(holder) or [default_family])
+        addresses = await self._store.allocate(holder, wanted, request.sharing_key)
         return {"ips": [{"ip": address} for address in addresses]}
 
     async def release(self, request: Message) -> Fields:
-        service = _service(request.service)
+        service = _parse_service(request.service)
         if request.HasField("ip"):
-            wanted = _exactly([request.ip])
+            wanted = _parse_addresses([request.ip])
         elif request.all:
             wanted = dict.fromkeys(Family)
         else:
@@ -66,7 +66,7 @@ class _Calls:
             # PureLB sends a release to every external group, and stops serving Services while any group
             # returns an error.
             return {}
-        await self._holdings.release(PoolService(keys, *service), wanted)
+        await self._store.release(PoolService(keys, *service), wanted)
         return {}
 
     async def stats(self, request: Message) -> Fields:
@@ -79,7 +79,7 @@ class _Calls:
         return fields
 
 
-def _service(text: str) -> tuple[str, str]:
+def _parse_service(text: str) -> tuple[str, str]:
     """Splits `NAMESPACE/NAME` into its two parts. Raises `RefusedError` if it is malformed."""
     found = _SERVICE.fullmatch(text)
     if found is None or not text.isprintable():
@@ -94,7 +94,7 @@ def _check_sharing_key(key: str) -> None:
         raise RefusedError(Reason.INVALID, detail)
 
 
-def _wanted(request: Message) -> dict[Family, str | None]:
+def _parse_wanted(request: Message) -> dict[Family, str | None]:
     """
     Maps each requested family to a specific address, or to None if any address will do.
 
@@ -103,12 +103,12 @@ def _wanted(request: Message) -> dict[Family, str | None]:
     if request.HasField("explicit"):
         if not request.explicit.ips:
             raise RefusedError(Reason.INVALID, "explicit: name an address, or ask for families")
-        return _exactly(request.explicit.ips)
-    asked = {Family.V4: request.families.want_ipv4, Family.V6: request.families.want_ipv6}
-    return {family: None for family in Family if asked[family]}
+        return _parse_addresses(request.explicit.ips)
+    requested = {Family.V4: request.families.want_ipv4, Family.V6: request.families.want_ipv6}
+    return {family: None for family in Family if requested[family]}
 
 
-def _exactly(texts: Iterable[str]) -> dict[Family, str | None]:
+def _parse_addresses(texts: Iterable[str]) -> dict[Family, str | None]:
     wanted: dict[Family, str | None] = {}
     for text in texts:
         try:

@@ -73,7 +73,7 @@ class ServiceStore:
             RefusedError: the allocation failed. The Service keeps its addresses, and gets no new ones.
         """
         async with self._lock("service", holder.keys.pool, holder.namespace, holder.name):
-            return await _to_its_end(self._allocate(holder, wanted, sharing_key))
+            return await _run_to_completion(self._allocate(holder, wanted, sharing_key))
 
     async def release(self, holder: PoolService, wanted: Mapping[Family, str | None]) -> None:
         """
@@ -82,7 +82,7 @@ class ServiceStore:
         A value of None in `wanted` matches any address of that family.
         """
         async with self._lock("service", holder.keys.pool, holder.namespace, holder.name):
-            await _to_its_end(self._release(holder, wanted))
+            await _run_to_completion(self._release(holder, wanted))
 
     async def addresses(self, holder: PoolService) -> dict[Family, str]:
         """Returns the Service's current address for each family. Raises `RefusedError`."""
@@ -99,21 +99,24 @@ class ServiceStore:
                     f"Service {holder.namespace}/{holder.name} has {address} already. "
                     f"Release it before you ask for {wanted[family]}.",
                 )
-        begun: dict[Family, None] = {}
+        attempted: dict[Family, None] = {}
         try:
             for family in [family for family in wanted if family not in held]:
-                begun[family] = None
-                held[family] = await self._take(holder, family, wanted[family], sharing_key)
+                attempted[family] = None
+                held[family] = await self._allocate_family(holder, family, wanted[family], sharing_key)
         except DaemonError:
             # If the rollback fails, the leftovers belong to the Service until its next call.
             with suppress(DaemonError):
-                await self._release(holder, begun)
+                await self._release(holder, attempted)
             raise
         return [held[family] for family in wanted]
 
-    async def _take(self, holder: PoolService, family: Family, address: str | None, sharing_key: str) -> str:
+    async def _allocate_family(
+        self, holder: PoolService, family: Family, address: str | None, sharing_key: str
+    ) -> str:
         keys = holder.keys
-        await self._drop(holder, family, None)  # A killed process may have left a share without an address.
+        # A killed process may have left a share without an address.
+        await self._release_family(holder, family, None)
         if not sharing_key:
             return await keys.allocate(holder.key(family), holder.labels, keys.pool, address or family)
         async with self._lock("sharing", keys.pool, sharing_key):
@@ -132,30 +135,30 @@ class ServiceStore:
         refusals: list[DaemonError] = []
         for family, address in wanted.items():
             try:
-                await self._drop(holder, family, address)
+                await self._release_family(holder, family, address)
             except DaemonError as error:
                 refusals.append(error)
         if refusals:
             raise refusals[0]
 
-    async def _drop(self, holder: PoolService, family: Family, address: str | None) -> None:
+    async def _release_family(self, holder: PoolService, family: Family, address: str | None) -> None:
         """Releases a Service's address or share. The last share also releases the shared address."""
         keys = holder.keys
-        own = await keys.find(holder.key(family))
-        if own is None:
+        entry = await keys.find(holder.key(family))
+        if entry is None:
             return
-        if SHARE_OF not in own.labels:
-            if address in {None, own.address}:
-                await keys.release(own)
+        if SHARE_OF not in entry.labels:
+            if address in {None, entry.address}:
+                await keys.release(entry)
             return
-        async with self._lock("sharing", keys.pool, own.labels[SHARING_LABEL]):
-            shared = await keys.find(own.labels[SHARE_OF])
+        async with self._lock("sharing", keys.pool, entry.labels[SHARING_LABEL]):
+            shared = await keys.find(entry.labels[SHARE_OF])
             if shared is not None:
                 if address not in {None, shared.address}:
                     return
-                if await keys.another(SHARE_OF, shared.key, than=own.key) is None:
+                if await keys.another(SHARE_OF, shared.key, than=entry.key) is None:
                     await keys.release(shared)
-            await keys.release(own)
+            await keys.release(entry)
 
     def _lock(self, *name: str) -> asyncio.Lock:
         return self._locks.setdefault(name, asyncio.Lock())
@@ -176,16 +179,16 @@ async def _shared_key(keys: Keys, family: Family, address: str | None, sharing_k
     One sharing key can have several addresses, if its Services request specific ones.
     """
     digest = hashlib.sha256(sharing_key.encode()).hexdigest()[:32]
-    usual = f"service/shared/grpc/{keys.pool}/ipv{family:d}-{digest}"
+    base_key = f"service/shared/grpc/{keys.pool}/ipv{family:d}-{digest}"
     if address is None:
-        return usual
+        return base_key
     holder = await keys.holder(address)
-    if holder is not None and holder.key.startswith(usual):
+    if holder is not None and holder.key.startswith(base_key):
         return holder.key
-    return usual if await keys.find(usual) is None else f"{usual}-{address}"
+    return base_key if await keys.find(base_key) is None else f"{base_key}-{address}"
 
 
-async def _to_its_end(work: Coroutine[object, object, T]) -> T:
+async def _run_to_completion(work: Coroutine[object, object, T]) -> T:
     """Runs a coroutine to completion even if the client cancels the call, so it is never left half done."""
     task = asyncio.ensure_future(work)
     try:

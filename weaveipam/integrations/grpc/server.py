@@ -31,20 +31,24 @@ def listen_unix(server: grpc.aio.Server, path: Path, group: int | None) -> None:
         ConfigError: the path is in use, or cannot be used.
     """
     if len(os.fsencode(path)) > PATH_BYTES_MAX:
-        raise _cannot(path, f"the path has more than {PATH_BYTES_MAX} bytes. Set a shorter one with --listen")
+        raise _listen_error(
+            path, f"the path has more than {PATH_BYTES_MAX} bytes. Set a shorter one with --listen"
+        )
     try:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o755)
-        with _alone_in(path.parent):
+        with _lock_directory(path.parent):
             if why := remove_stale_socket(path):  # grpcio would also remove a running server's socket
-                raise _cannot(path, f"{why}, or set --listen")
+                raise _listen_error(path, f"{why}, or set --listen")
             _bind(server, path)
     except OSError as error:
-        raise _cannot(path, f"{error.strerror}. Set another path with --listen") from None
+        raise _listen_error(path, f"{error.strerror}. Set another path with --listen") from None
     if group is not None:
         try:
             os.chown(path, -1, group)
         except OSError as error:
-            raise _cannot(path, f"{error.strerror} for --group {group}. Run as a member of it") from None
+            raise _listen_error(
+                path, f"{error.strerror} for --group {group}. Run as a member of it"
+            ) from None
         path.chmod(0o660)
 
 
@@ -67,7 +71,7 @@ def listen_tcp(server: grpc.aio.Server, endpoint: Endpoint, tls: grpc.ServerCred
 
 
 @contextmanager
-def _alone_in(directory: Path) -> Iterator[None]:
+def _lock_directory(directory: Path) -> Iterator[None]:
     """Locks a directory, so that if two servers start concurrently, the second finds the first's socket."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
@@ -78,14 +82,14 @@ def _alone_in(directory: Path) -> Iterator[None]:
 
 
 def _bind(server: grpc.aio.Server, path: Path) -> None:
-    before = os.umask(0o177)  # the socket must never be accessible to other users, even briefly
+    old_umask = os.umask(0o177)  # the socket must never be accessible to other users, even briefly
     try:
         server.add_insecure_port(f"unix:{quote(os.fsencode(path))}")
     except RuntimeError:
-        raise _cannot(path, "make its directory writable, or set --listen") from None
+        raise _listen_error(path, "make its directory writable, or set --listen") from None
     finally:
-        os.umask(before)
+        os.umask(old_umask)
 
 
-def _cannot(path: Path, why: str) -> ConfigError:
+def _listen_error(path: Path, why: str) -> ConfigError:
     return ConfigError(f"cannot listen on {path}: {why}")

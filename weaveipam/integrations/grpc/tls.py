@@ -70,7 +70,7 @@ class Credentials:
         """Returns server credentials that use the latest certificates for each new connection."""
         return grpc.dynamic_ssl_server_credentials(
             _configuration(self._contents),
-            self._renewed,  # type: ignore[arg-type]  # the stubs lack the documented None
+            self._fetch_new_configuration,  # type: ignore[arg-type]  # the stubs lack the documented None
             self._port.client_ca is not None,
         )
 
@@ -83,7 +83,7 @@ class Credentials:
 
     async def follow(self, report: Callable[[Report], None]) -> None:
         """Reloads changed files until cancelled. Invalid files are logged once and ignored."""
-        complaint = ""
+        last_error = ""
         while True:
             await asyncio.sleep(LOOK_S)
             try:
@@ -92,13 +92,13 @@ class Credentials:
                     self._check(contents)
                     self._contents = contents
                     report(Report.info("grpc-credentials-renewed"))
-                complaint = ""
+                last_error = ""
             except ConfigError as error:
-                if str(error) != complaint:
-                    complaint = str(error)
-                    report(Report.warning("grpc-credentials-unusable", detail=complaint))
+                if str(error) != last_error:
+                    last_error = str(error)
+                    report(Report.warning("grpc-credentials-unusable", detail=last_error))
 
-    def _renewed(self) -> grpc.ServerCertificateConfiguration | None:
+    def _fetch_new_configuration(self) -> grpc.ServerCertificateConfiguration | None:
         """
         Returns the new certificate configuration, or None if it is unchanged.
 
@@ -110,10 +110,10 @@ class Credentials:
     def _read(self) -> _Contents:
         port = self._port
         return _Contents(
-            _bytes_of(port.certificate, "--tls-cert"),
-            _bytes_of(port.key, "--tls-key"),
-            None if port.client_ca is None else _bytes_of(port.client_ca, "--client-ca"),
-            None if port.token is None else _token_of(port.token),
+            _read_file(port.certificate, "--tls-cert"),
+            _read_file(port.key, "--tls-key"),
+            None if port.client_ca is None else _read_file(port.client_ca, "--client-ca"),
+            None if port.token is None else _read_token(port.token),
         )
 
     def _check(self, contents: _Contents) -> None:
@@ -143,16 +143,16 @@ def _configuration(contents: _Contents) -> grpc.ServerCertificateConfiguration:
     return grpc.ssl_server_certificate_configuration([pair], contents.client_ca)
 
 
-def _bytes_of(path: Path, flag: str) -> bytes:
+def _read_file(path: Path, flag: str) -> bytes:
     try:
         return path.read_bytes()
     except OSError as error:
         raise ConfigError(f"cannot read {flag} {path}: {error.strerror}") from None
 
 
-def _token_of(path: Path) -> bytes:
+def _read_token(path: Path) -> bytes:
     try:
-        token = decode_text(_bytes_of(path, "--client-token")).strip()
+        token = decode_text(_read_file(path, "--client-token")).strip()
     except ValueError:
         token = ""
     if not (token and token.isascii() and token.isprintable()):

@@ -54,7 +54,7 @@ class _Watcher:
     def __init__(self, selection: Selection, behind_max: int) -> None:
         self._selection = selection
         self._behind_max = behind_max
-        self._waiting: deque[Event] = deque()
+        self._queue: deque[Event] = deque()
         self._arrived = asyncio.Event()
         self._error: Exception | None = None
 
@@ -63,12 +63,12 @@ class _Watcher:
         old, new = self._selection.of(old), self._selection.of(new)
         if old == new or self._error is not None:
             return
-        if len(self._waiting) >= self._behind_max:
-            self._waiting.clear()
+        if len(self._queue) >= self._behind_max:
+            self._queue.clear()
             detail = f"this watch is {self._behind_max} events behind. Watch again, and read faster."
             self.end(RefusedError(Reason.OVERLOADED, detail))
             return
-        self._waiting.append(("RELEASED", old) if new is None else ("CHANGED" if old else "ALLOCATED", new))
+        self._queue.append(("RELEASED", old) if new is None else ("CHANGED" if old else "ALLOCATED", new))
         self._arrived.set()
 
     def end(self, error: Exception) -> None:
@@ -76,12 +76,12 @@ class _Watcher:
         self._arrived.set()
 
     async def next(self) -> Event:
-        while not self._waiting:
+        while not self._queue:
             if self._error is not None:
                 raise self._error
             self._arrived.clear()
             await self._arrived.wait()
-        return self._waiting.popleft()
+        return self._queue.popleft()
 
 
 class _Mirror:
@@ -101,17 +101,17 @@ class _Mirror:
 
     async def _run(self) -> None:
         try:
-            position = await self._copy()
+            position = await self._load()
             self.settled.set()
             while True:
-                position = await self._follow(position, POLL_S)
+                position = await self._apply_changes(position, POLL_S)
         except Exception as error:  # noqa: BLE001 - re-raised in every watcher
             self.error = error
             self.settled.set()
             for watcher in self.watchers:
                 watcher.end(error)
 
-    async def _copy(self) -> str:
+    async def _load(self) -> str:
         """Lists all allocations, applies the changes made meanwhile, and returns the new feed position."""
         position = (await self._daemon.changes())["last"]
         status = await self._daemon.status()
@@ -122,9 +122,9 @@ class _Mirror:
             raise RefusedError(Reason.NOT_READY, listed["unanswered"][0]["why"])
         for allocation in listed["allocations"]:
             self._apply(allocation["network"], allocation["key"], allocation)
-        return await self._follow(position, 0.0)
+        return await self._apply_changes(position, 0.0)
 
-    async def _follow(self, position: str, wait_s: float) -> str:
+    async def _apply_changes(self, position: str, wait_s: float) -> str:
         """Applies all changes after a position in the change feed, and returns the new position."""
         while True:
             try:
@@ -172,10 +172,10 @@ class Watchers:
                 raise mirror.error
             # There is no await between these two lines, so each change is either in the snapshot or queued
             # for the watcher, but never both.
-            present = deque(filter(selection.of, mirror.allocations.values()))
+            snapshot = deque(filter(selection.of, mirror.allocations.values()))
             mirror.watchers.add(watcher)
-            while present:
-                yield "PRESENT", present.popleft()
+            while snapshot:
+                yield "PRESENT", snapshot.popleft()
             yield "SYNCED", None
             while True:
                 yield await watcher.next()

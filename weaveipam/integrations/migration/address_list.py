@@ -31,7 +31,7 @@ _OPEN_QUOTE = re.compile(r'(?:^|[,;\t]) *"(?:[^"]|"")*$')
 _WORDS = re.compile(r'"([^"]+)"(?!\S)|(\S+)')
 _SEPARATOR_LINE = re.compile(r'"?sep=.?"?\s*', re.IGNORECASE)
 """Matches the `sep=` line with which Excel declares the separator."""
-_BLANKS = re.compile(r"\s+(?!\s*ad?dr)|(?<![pP46\s])\s+", re.IGNORECASE)
+_HEADING_GAP = re.compile(r"\s+(?!\s*ad?dr)|(?<![pP46\s])\s+", re.IGNORECASE)
 """Matches the whitespace between column headings, but not the space within `IP address`."""
 _DOTTED = re.compile(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}(?:/[0-9]+)?")
 _COMMENT_OF_WORDS = re.compile(r'"[^"]*"|(?<!\S)#(?!\d)|#(?=\s)')
@@ -50,7 +50,7 @@ _SINGLE_CELL = re.compile(r'[\s,;]*+(?:"[^"]*"|[^\t,;]+)[\s,;]*')
 _NAME_COLUMNS = "name the columns in the first line, such as ipv4,ipv6,name"
 
 
-class _Heading(NamedTuple):
+class _Header(NamedTuple):
     """The header row of a table, and its location for messages."""
 
     where: str
@@ -94,7 +94,7 @@ def read_list(text: bytes, name: str) -> Findings:
     lines = iter(numbered)
     entries: list[SourceEntry] = []
     faults: list[Fault] = []
-    heading: _Heading | None = None
+    header: _Header | None = None
     for number, line in lines:
         where = f"{name}:{number}"
         if line.lstrip().startswith("#") or _SEPARATOR_LINE.fullmatch(line):
@@ -102,23 +102,23 @@ def read_list(text: bytes, name: str) -> Findings:
         try:
             if number in titles:
                 _check_title(line)
-            elif not entries and (found := _heading(where, line)):
-                heading = found
-            elif heading and heading.is_needed_for(line):
-                entries += _row(where, heading, line, (following for _, following in lines))
-            elif fields := _fields(line, heading.separator if heading else ""):
-                entries += _pair(where, fields, is_key_first=heading is not None and heading.is_key_first)
+            elif not entries and (found := _parse_header(where, line)):
+                header = found
+            elif header and header.is_needed_for(line):
+                entries += _parse_row(where, header, line, (following for _, following in lines))
+            elif fields := _split_fields(line, header.separator if header else ""):
+                entries += _parse_pair(where, fields, is_key_first=header is not None and header.is_key_first)
         except ValueError as error:
             faults.append(Fault(where, str(error)))
     # This may not be an address list at all, but for example JSON on a single line.
-    if heading and not entries and not faults:
+    if header and not entries and not faults:
         why = "no line below this one has an address; write ADDRESS KEY on each line"
-        faults.append(Fault(heading.where, why))
+        faults.append(Fault(header.where, why))
     facts = {
-        "ignored_columns": ", ".join(map(short, heading.columns.ignored)) if heading else "",
+        "ignored_columns": ", ".join(map(short, header.columns.ignored)) if header else "",
         "skipped_title_lines": ", ".join(map(str, sorted(titles))),
     }
-    return Findings(tuple(entries), tuple(faults), {fact: said for fact, said in facts.items() if said})
+    return Findings(tuple(entries), tuple(faults), {fact: value for fact, value in facts.items() if value})
 
 
 def _has_content(line: str) -> bool:
@@ -152,7 +152,7 @@ def _find_header(lines: Sequence[str]) -> int | None:
     """
     best, best_width, hosts = None, (False, 0), 0
     for index, line in enumerate(lines):
-        if found := _heading("", line):
+        if found := _parse_header("", line):
             if 2 * hosts > index:  # the lines above are a list without a header
                 break
             width = bool(found.separator), sum(map(bool, found.columns.names))
@@ -179,7 +179,7 @@ def _is_subnet(text: str) -> bool:
 def _check_title(line: str) -> None:
     """Raises ValueError if a title line could also be an address in use, which must not be lost silently."""
     try:
-        is_entry = _mentions_host(line) and bool(_pair("", _fields(line) or [""]))
+        is_entry = _mentions_host(line) and bool(_parse_pair("", _split_fields(line) or [""]))
     except ValueError:
         return
     if is_entry:
@@ -189,22 +189,24 @@ def _check_title(line: str) -> None:
         )
 
 
-def _heading(where: str, line: str) -> _Heading | None:
+def _parse_header(where: str, line: str) -> _Header | None:
     """Parses a line as a header. Returns None if it is not one."""
     separator = max("\t;,", key=line.count)
     if separator not in line.partition("#")[0].rstrip():
         separator = ""
     try:
         cells = (
-            _cells(iter([line]), separator) if separator else _BLANKS.split(line.partition("#")[0].strip())
+            _parse_cells(iter([line]), separator)
+            if separator
+            else _HEADING_GAP.split(line.partition("#")[0].strip())
         )
     except ValueError:
         return None
     columns = columns_of(cells)
-    return columns and _Heading(where, columns, separator)
+    return columns and _Header(where, columns, separator)
 
 
-def _cells(lines: Iterator[str], separator: str) -> list[str]:
+def _parse_cells(lines: Iterator[str], separator: str) -> list[str]:
     """Parses one CSV row. It consumes additional lines if a quoted cell spans several lines."""
     rows = csv.reader(
         (f"{line}\n" for line in lines), delimiter=separator, skipinitialspace=True, strict=True
@@ -216,20 +218,22 @@ def _cells(lines: Iterator[str], separator: str) -> list[str]:
         raise ValueError(f"{what} cannot be read: {error}. Check the quotes") from None
 
 
-def _row(where: str, heading: _Heading, line: str, following: Iterator[str]) -> list[SourceEntry]:
+def _parse_row(where: str, header: _Header, line: str, following: Iterator[str]) -> list[SourceEntry]:
     """Returns the entries for one row of a table that has a header."""
-    columns = heading.columns
-    cells = _cells(chain([line], following), heading.separator) if heading.separator else _fields(line)
+    columns = header.columns
+    cells = (
+        _parse_cells(chain([line], following), header.separator) if header.separator else _split_fields(line)
+    )
     if not any(cells):
         return []
-    if not heading.separator and len(cells) <= _FIELDS_MAX < len(columns.names):
+    if not header.separator and len(cells) <= _FIELDS_MAX < len(columns.names):
         # With whitespace as the separator, there is no way to tell which cells are empty, or which words of
         # the header belong together.
-        return _pair(where, cells)
+        return _parse_pair(where, cells)
     if not columns.addresses:
-        raise ValueError(f"several headings in {heading.where} mention an address; name the right one ip")
-    if any(cells[len(columns.names) :]) and (heading.separator or len(columns.names) - 1 in columns.used):
-        raise ValueError(f"the line has more cells than {heading.where} has headings; check the quotes")
+        raise ValueError(f"several headings in {header.where} mention an address; name the right one ip")
+    if any(cells[len(columns.names) :]) and (header.separator or len(columns.names) - 1 in columns.used):
+        raise ValueError(f"the line has more cells than {header.where} has headings; check the quotes")
     values: dict[int, str] = {}
     for index, cell in enumerate(cells):
         if index in columns.used:
@@ -245,7 +249,7 @@ def _row(where: str, heading: _Heading, line: str, following: Iterator[str]) -> 
     return _entries(where, texts, "" if columns.key is None else values.get(columns.key, ""))
 
 
-def _fields(line: str, separator: str = "") -> list[str]:
+def _split_fields(line: str, separator: str = "") -> list[str]:
     """
     Splits a line into cells or words, and drops its comment.
 
@@ -257,7 +261,7 @@ def _fields(line: str, separator: str = "") -> list[str]:
     if separator == "\t":
         tabbed = _without_comment(_TAB_COMMENT.sub("", line), _COMMENT_OF_CELLS)
         if "\t" in tabbed:
-            return list(filter(None, _cells(iter([tabbed]), "\t")))
+            return list(filter(None, _parse_cells(iter([tabbed]), "\t")))
     if separator not in {",", ";"} or separator not in text:
         words = _without_comment(line, _COMMENT_OF_WORDS)
         separator = _guess_separator(words)
@@ -301,7 +305,7 @@ def _is_address(text: str) -> bool:
     return True
 
 
-def _pair(where: str, fields: list[str], *, is_key_first: bool = False) -> list[SourceEntry]:
+def _parse_pair(where: str, fields: list[str], *, is_key_first: bool = False) -> list[SourceEntry]:
     """
     Returns the entries for a line that has an address and an optional key, in either order.
 
@@ -323,16 +327,16 @@ def _entries(where: str, texts: list[str], key: str) -> list[SourceEntry]:
     """Returns an entry for each address in `texts`. If `key` is empty, each gets `imported/ADDRESS`."""
     if any("\udc80" <= character <= "\udcff" for character in "".join([*texts, key])):
         raise ValueError("the line is not UTF-8; save the file as UTF-8")
-    addresses = [address for text in texts for address in _block(text)]
-    is_own = key in {text.partition("/")[0] for text in texts} or key in texts
-    if not is_own and (_is_address(key) or _DOTTED.fullmatch(key)):
+    addresses = [address for text in texts for address in _expand_block(text)]
+    is_same_address = key in {text.partition("/")[0] for text in texts} or key in texts
+    if not is_same_address and (_is_address(key) or _DOTTED.fullmatch(key)):
         raise ValueError(
             f"{short(key)} is a second address, and no key; give each address a line, or {_NAME_COLUMNS}"
         )
     return [SourceEntry(where, address, key or PREFIX + format_address(*address)) for address in addresses]
 
 
-def _block(text: str) -> list[Address]:
+def _expand_block(text: str) -> list[Address]:
     """
     Expands a CIDR without host bits to all of its addresses. Any other input yields a single address.
 

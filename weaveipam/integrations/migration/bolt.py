@@ -56,13 +56,13 @@ def read_bucket(content: bytes, name: bytes) -> dict[bytes, bytes]:
     Raises:
         FormatError: this is not a BoltDB file, it is incomplete or damaged, or the bucket does not exist.
     """
-    meta = _meta(content)
+    meta = _find_meta(content)
     pages = _Pages(content, meta.page_bytes)
-    value = next((page.value for page in pages.items(meta.root) if page.key == name and page.kind), None)
+    value = next((entry.value for entry in pages.items(meta.root) if entry.key == name and entry.kind), None)
     if value is None or len(value) < _BUCKET.size:
         raise FormatError(f"there is no bucket {name.decode(errors='backslashreplace')!r} in the file")
     root, _ = _BUCKET.unpack_from(value)
-    found = pages.items(root) if root else _leaf(value[_BUCKET.size :], "the bucket's own page")
+    found = pages.items(root) if root else _leaf_items(value[_BUCKET.size :], "the bucket's own page")
     return {item.key: item.value for item in found if not item.kind & _HOLDS_BUCKET}
 
 
@@ -80,71 +80,71 @@ class _Pages:
         start = number * self._page_bytes
         if start + _PAGE.size > len(self._content):
             raise FormatError(f"{where} is beyond the end of the file: the file is incomplete")
-        own_number, kind, count, further = _PAGE.unpack_from(self._content, start)
+        own_number, kind, count, overflow = _PAGE.unpack_from(self._content, start)
         if own_number != number:
             raise FormatError(
                 f"{where} has the number {own_number}. Copy the file again while Weave Net is stopped"
             )
-        page = self._content[start : start + (1 + further) * self._page_bytes]
+        page = self._content[start : start + (1 + overflow) * self._page_bytes]
         self._left_bytes -= len(page)
         if self._left_bytes < 0 or depth > DEPTH_MAX:
             raise FormatError(f"{where} is part of a tree that is larger than the file")
         if kind & _IS_LEAF:
-            yield from _leaf(page, where)
+            yield from _leaf_items(page, where)
             return
         if not kind & _IS_BRANCH:
             raise FormatError(f"{where} is of kind {kind:#x}, where a branch or a leaf was expected")
-        for at in _elements(page, _BRANCH, count, where):
-            _, _, child = _BRANCH.unpack_from(page, at)
+        for offset in _element_offsets(page, _BRANCH, count, where):
+            _, _, child = _BRANCH.unpack_from(page, offset)
             yield from self.items(child, depth + 1)
 
 
-def _leaf(page: bytes, where: str) -> Iterator[_Item]:
+def _leaf_items(page: bytes, where: str) -> Iterator[_Item]:
     if len(page) < _PAGE.size:
         raise FormatError(f"{where} is too short")
     _, kind, count, _ = _PAGE.unpack_from(page)
     left_bytes = len(page)
     if not kind & _IS_LEAF:
         raise FormatError(f"{where} is of kind {kind:#x}, where a leaf was expected")
-    for at in _elements(page, _LEAF, count, where):
-        holds, position, key_bytes, value_bytes = _LEAF.unpack_from(page, at)
-        start, middle = at + position, at + position + key_bytes
+    for offset in _element_offsets(page, _LEAF, count, where):
+        item_kind, position, key_bytes, value_bytes = _LEAF.unpack_from(page, offset)
+        start, middle = offset + position, offset + position + key_bytes
         left_bytes -= key_bytes + value_bytes
         if middle + value_bytes > len(page) or left_bytes < 0:
             raise FormatError(f"{where} has elements that are longer than the page")
-        yield _Item(holds, page[start:middle], page[middle : middle + value_bytes])
+        yield _Item(item_kind, page[start:middle], page[middle : middle + value_bytes])
 
 
-def _elements(page: bytes, form: struct.Struct, count: int, where: str) -> range:
+def _element_offsets(page: bytes, layout: struct.Struct, count: int, where: str) -> range:
     """Returns the byte offsets of a page's element headers."""
-    if _PAGE.size + count * form.size > len(page):
+    if _PAGE.size + count * layout.size > len(page):
         raise FormatError(f"{where} has {count} elements, more than fit")
-    return range(_PAGE.size, _PAGE.size + count * form.size, form.size)
+    return range(_PAGE.size, _PAGE.size + count * layout.size, layout.size)
 
 
-def _meta(content: bytes) -> _Meta:
+def _find_meta(content: bytes) -> _Meta:
     """
     Returns the valid meta page with the highest transaction ID.
 
     The first meta page may be damaged, so the second one is looked for at every possible page size.
     """
-    places = (0, *PAGE_SIZES)
-    found = [meta for meta in (_meta_at(content, place) for place in places) if meta is not None]
+    offsets = (0, *PAGE_SIZES)
+    found = [meta for meta in (_meta_at(content, offset) for offset in offsets) if meta is not None]
     if not found:
         raise FormatError("not a BoltDB file, or its first two pages are damaged")
     return max(found)
 
 
-def _meta_at(content: bytes, place: int) -> _Meta | None:
+def _meta_at(content: bytes, offset: int) -> _Meta | None:
     """Parses the meta page at a byte offset. Returns None if there is none, or its checksum is wrong."""
-    start = place + _PAGE.size
+    start = offset + _PAGE.size
     if start + _META.size + _CHECKSUM.size > len(content):
         return None
     magic, version, page_bytes, _, root, _, _, _, transaction = _META.unpack_from(content, start)
     (checksum,) = _CHECKSUM.unpack_from(content, start + _META.size)
     if (magic, version, checksum) != (MAGIC, VERSION, _fnv1a(content[start : start + _META.size])):
         return None
-    if place not in {0, page_bytes} or page_bytes not in PAGE_SIZES:
+    if offset not in {0, page_bytes} or page_bytes not in PAGE_SIZES:
         return None
     return _Meta(transaction, page_bytes, root)
 

@@ -74,14 +74,14 @@ KINDS = {
 BLOCK_LENGTHS = {Family.V4: 26, Family.V6: 122}
 """The default prefix length of a block, for pools that do not set `blockSize`."""
 
-_SANDBOX = re.compile(r".+(?<!\.vmi)\.([0-9a-f]{64})")
+_POD_HANDLE = re.compile(r".+(?<!\.vmi)\.([0-9a-f]{64})")
 """Matches a pod's IPAM handle, which consists of the CNI network's name and the container ID."""
 _HOST = "host:"
 _EDGES_MIN = 4
 """The size of the smallest pool that gets a gateway, and whose first and last addresses are reserved."""
 
 
-class _Use(NamedTuple):
+class _UsedAddress(NamedTuple):
     """An address that Calico has allocated."""
 
     where: str
@@ -111,15 +111,15 @@ def read_calico(objects: Iterable[Object]) -> SourceCluster:
     if not found["IPPool"] and not found["IPAMBlock"]:
         raise FormatError("there is no IPPool and no IPAMBlock of Calico")
     faults: list[Fault] = []
-    uses = [use for block in found["IPAMBlock"] for use in _uses(block, faults)]
-    kept = [(use.address[0], Range(use.address[1], use.address[1] + 1)) for use in uses if not use.node]
-    reserved = [*_reservations(found["IPReservation"], faults), *kept]
-    used = Ranges((family, Range(at, at + 1)) for family, at in (use.address for use in uses))
+    uses = [use for block in found["IPAMBlock"] for use in _used_addresses(block, faults)]
+    nodeless = [(use.address[0], Range(use.address[1], use.address[1] + 1)) for use in uses if not use.node]
+    reserved = [*_reservations(found["IPReservation"], faults), *nodeless]
+    used = Ranges((family, Range(start, start + 1)) for family, start in (use.address for use in uses))
     addresses = _Addresses(Ranges(reserved), Ranges(_blocks(found["IPAMBlock"])), used)
     pools = [pool for item in found["IPPool"] for pool in _pools(item, addresses, faults)]
     pools.sort(key=lambda pool: (pool.family, -pool.range.size, pool.range.start))
-    if kept:
-        facts["of no node"] = f"{len(kept)}, such as those of Services; reserved in their pools"
+    if nodeless:
+        facts["of no node"] = f"{len(nodeless)}, such as those of Services; reserved in their pools"
     return SourceCluster(tuple(pools), tuple(_entry(use) for use in uses if use.node), tuple(faults), facts)
 
 
@@ -133,11 +133,11 @@ def _reservations(found: Iterable[Object], faults: list[Fault]) -> Iterator[tupl
 
 def _blocks(found: Iterable[Object]) -> Iterator[tuple[Family, Range]]:
     for block in found:
-        with suppress(FormatError):  # `_uses` reports it
+        with suppress(FormatError):  # `_used_addresses` reports it
             yield subnet(table(block, "spec").get("cidr"))
 
 
-def _uses(block: Object, faults: list[Fault]) -> Iterator[_Use]:
+def _used_addresses(block: Object, faults: list[Fault]) -> Iterator[_UsedAddress]:
     """Yields the allocated addresses of an `IPAMBlock`, and appends its invalid entries to `faults`."""
     where = name_of(block)
     try:
@@ -157,7 +157,7 @@ def _uses(block: Object, faults: list[Fault]) -> Iterator[_Use]:
         try:
             attribute = _attribute(attributes, index)
             if not any(key.lower() == "releasedat" for key in attribute):  # skip addresses in cooldown
-                yield _Use(f"{where}, address {ordinal}", address, attribute, _node(attribute, host))
+                yield _UsedAddress(f"{where}, address {ordinal}", address, attribute, _node(attribute, host))
         except FormatError as error:
             faults.append(Fault(where, str(error), address))
 
@@ -177,11 +177,11 @@ def _node(attribute: Object, host: str) -> str:
     return "" if owner.get("service") else str(owner.get("node") or host)
 
 
-def _entry(use: _Use) -> SourceEntry:
+def _entry(use: _UsedAddress) -> SourceEntry:
     # Calico's own migration from host-local leaves carriage returns in handles.
     handle = str(use.attribute.get("handle_id") or "").split("\r")[0]
     owner = table(use.attribute, "secondary")
-    sandbox = _SANDBOX.fullmatch(handle)
+    sandbox = _POD_HANDLE.fullmatch(handle)
     holder = Attachment(sandbox[1]) if sandbox else PREFIX + (handle or format_address(*use.address))
     labels = tuple((key, str(owner[key])) for key in ("namespace", "pod") if owner.get(key))
     return SourceEntry(use.where, use.address, holder, labels, use.node)
@@ -191,36 +191,36 @@ def _pools(found: Object, known: _Addresses, faults: list[Fault]) -> Iterator[So
     """Yields the pool for an `IPPool`, or appends to `faults` if the resource is invalid."""
     try:
         spec = table(found, "spec")
-        family, whole = subnet(spec.get("cidr"))
-        reserved, busy = union(known.reserved.inside(family, whole)), known.blocks.inside(family, whole)
-        used = union(known.used.inside(family, whole))
+        family, cidr = subnet(spec.get("cidr"))
+        reserved, busy = union(known.reserved.inside(family, cidr)), known.blocks.inside(family, cidr)
+        used = union(known.used.inside(family, cidr))
         settings, notes = _settings(spec, in_use=bool(used))
         length = spec.get("blockSize") or BLOCK_LENGTHS[family]
-        if type(length) is int and 0 <= family.bits - length < whole.size.bit_length():
+        if type(length) is int and 0 <= family.bits - length < cidr.size.bit_length():
             settings["block_size"] = f"/{length}"
-        edges = (whole.start, whole.stop - 1) if whole.size >= _EDGES_MIN else ()
-        gateway = _free_gateway(whole, [*reserved, *used], busy) if edges else None
-        own = {
+        edges = (cidr.start, cidr.stop - 1) if cidr.size >= _EDGES_MIN else ()
+        gateway = _free_gateway(cidr, [*reserved, *used], busy) if edges else None
+        defaults = {
             # Existing Calico pods may have the first and last address, so these are only reserved. New pods
             # do not get them.
             "set_aside": False,
-            "reserve": texts(family, (Range(at, at + 1) for at in edges)),
+            "reserve": texts(family, (Range(start, start + 1) for start in edges)),
             "gateway": "none" if gateway is None else format_address(family, gateway),
         }
         name = str(table(found, "metadata").get("name"))
-        yield SourcePool(name, family, whole, {**own, **settings}, reserved, busy, tuple(notes))
+        yield SourcePool(name, family, cidr, {**defaults, **settings}, reserved, busy, tuple(notes))
     except FormatError as error:
         faults.append(Fault(name_of(found), str(error)))
 
 
-def _free_gateway(whole: Range, taken: Sequence[Range], busy: Sequence[Range]) -> int | None:
+def _free_gateway(cidr: Range, taken: Sequence[Range], busy: Sequence[Range]) -> int | None:
     """
     Chooses a gateway address, because Calico pools have none. Returns None if all addresses are taken.
 
     The result is the highest free address, excluding the pool's first and last. If possible, it lies outside
     Calico's blocks (`busy`), where Calico could still assign it to a pod.
     """
-    inner = [Range(whole.start + 1, whole.stop - 1)]
+    inner = [Range(cidr.start + 1, cidr.stop - 1)]
     free = subtract(inner, [*taken, *busy]) or subtract(inner, taken)
     return free[-1].stop - 1 if free else None
 
@@ -236,7 +236,7 @@ def _settings(spec: Object, *, in_use: bool) -> tuple[dict[str, Any], list[str]]
         raise FormatError(f"allowedUses has {short(misspelt[0])}. Did you mean Workload?")
     if spec.get("assignmentMode") == "Manual" or (uses and "Workload" not in uses):
         settings["manual"] = True
-    for key, ours in (("nodeSelector", "node_selector"), ("namespaceSelector", "namespace_selector")):
+    for key, setting in (("nodeSelector", "node_selector"), ("namespaceSelector", "namespace_selector")):
         text = str(spec.get(key) or "")
         try:
             selector = translate(text)
@@ -246,7 +246,7 @@ def _settings(spec: Object, *, in_use: bool) -> tuple[dict[str, Any], list[str]]
         if selector is None:
             settings["manual"] = True
         elif selector:
-            settings[ours] = selector
+            settings[setting] = selector
     _check_choice("natOutgoing", spec.get("natOutgoing"), (True, False))
     if not (spec.get("natOutgoing") or spec.get("nat-outgoing")):
         settings["masquerade"] = False

@@ -20,13 +20,13 @@ _TOKEN = re.compile(
              | (?P<word>[\w./-]+) | (?P<end>\Z) )""",
     re.ASCII | re.VERBOSE,
 )
-_TEXTUAL = {
+_SUBSTRING_OPERATORS = {
     "contains": "contains",
     **dict.fromkeys(("starts", "startswith"), "starts with"),
     **dict.fromkeys(("ends", "endswith"), "ends with"),
 }
 """Maps the keywords of Calico's substring operators to their names in error messages."""
-_NONE = "selectors of Kubernetes have no"
+_UNSUPPORTED = "selectors of Kubernetes have no"
 _OPPOSITE = {
     Operator.IN: Operator.NOT_IN,
     Operator.NOT_IN: Operator.IN,
@@ -64,44 +64,44 @@ def translate(text: str) -> str | None:
         ValueError: the selector is invalid, or has no Kubernetes equivalent. The message gives the reason.
     """
     parser = _Parser(text)
-    found = _all_of(parser.whole())
+    found = _to_requirements(parser.whole())
     if found is None:
         return None
     for condition in found:
         problems = [key_problem(condition.key), *map(value_problem, condition.values)]
-        if wrong := next(filter(None, problems), None):  # Calico allows arbitrary strings
-            raise ValueError(wrong)
+        if problem := next(filter(None, problems), None):  # Calico allows arbitrary strings
+            raise ValueError(problem)
     return str(Selector(tuple(sorted(set(found)))))
 
 
-def _all_of(expression: _Expression) -> tuple[Requirement, ...] | None:
+def _to_requirements(expression: _Expression) -> tuple[Requirement, ...] | None:
     """Converts an expression to requirements that must all hold. Returns None if it is never true."""
     if isinstance(expression, Requirement):
         if expression.operator in {Operator.IN, Operator.NOT_IN} and not expression.values:
             return None if expression.operator is Operator.IN else ()
         return (expression,)
-    parts = [_all_of(part) for part in expression.parts]
+    parts = [_to_requirements(part) for part in expression.parts]
     if expression.every:
         return None if None in parts else tuple(found for part in parts for found in part or ())
     possible = [part for part in parts if part is not None]
     if not possible or () in possible:
         return () if possible else None
-    return possible[0] if len(set(possible)) == 1 else (_either(possible),)
+    return possible[0] if len(set(possible)) == 1 else (_merge_alternatives(possible),)
 
 
-def _either(parts: Sequence[tuple[Requirement, ...]]) -> Requirement:
+def _merge_alternatives(parts: Sequence[tuple[Requirement, ...]]) -> Requirement:
     """Merges alternatives into one requirement, which is possible only for values of the same label."""
     single = [part[0] for part in parts if len(part) == 1 and part[0].operator is Operator.IN]
     if len(single) < len(parts) or len({found.key for found in single}) > 1:
-        raise ValueError(f"{_NONE} || between different conditions")
+        raise ValueError(f"{_UNSUPPORTED} || between different conditions")
     values = {value for found in single for value in found.values}
     return Requirement(single[0].key, Operator.IN, tuple(sorted(values)))
 
 
-def _negated(expression: _Expression) -> _Expression:
+def _negate(expression: _Expression) -> _Expression:
     if isinstance(expression, Requirement):
         return expression._replace(operator=_OPPOSITE[expression.operator])
-    return _Group(not expression.every, tuple(map(_negated, expression.parts)))
+    return _Group(not expression.every, tuple(map(_negate, expression.parts)))
 
 
 class _Parser:
@@ -112,6 +112,7 @@ class _Parser:
         self.at = 0
 
     def whole(self) -> _Expression:
+        """Parses the entire selector. An empty selector matches everything."""
         if self.take("end") is not None:
             return _ALWAYS
         found = self.group("||")
@@ -127,11 +128,13 @@ class _Parser:
         return parts[0] if len(parts) == 1 else _Group(sign == "&&", tuple(parts))
 
     def part(self, sign: str) -> _Expression:
+        """Parses one operand of the operator `sign`."""
         return self.group("&&") if sign == "||" else self.single()
 
     def single(self) -> _Expression:
+        """Parses a negation, a parenthesized expression, a function call or a comparison."""
         if self.sign("!"):
-            return _negated(self.single())
+            return _negate(self.single())
         if self.sign("("):
             found = self.group("||")
             self.expect(")")
@@ -145,7 +148,7 @@ class _Parser:
 
     def function(self, name: str) -> _Expression:
         if name == "global":
-            raise ValueError(f"{_NONE} global()")
+            raise ValueError(f"{_UNSUPPORTED} global()")
         found: _Expression = _ALWAYS
         if name == "has":
             label = self.take("word")
@@ -161,8 +164,8 @@ class _Parser:
             if self.sign(sign):
                 return Requirement(label, operator, (self.string(),))
         word = self.take("word")
-        if word in _TEXTUAL:
-            raise ValueError(f"{_NONE} {_TEXTUAL[word]!r}")
+        if word in _SUBSTRING_OPERATORS:
+            raise ValueError(f"{_UNSUPPORTED} {_SUBSTRING_OPERATORS[word]!r}")
         if word == "not" and self.take("word") == "in":
             word = "notin"
         if word not in {"in", "notin"}:

@@ -115,7 +115,7 @@ def sorted_by_kind(
     unknown: set[str] = set()
     for item in objects:
         with errors_of(item):
-            if _is_among(item, versions, kinds):
+            if _is_wanted(item, versions, kinds):
                 kind, spec = item["kind"], item.get("spec")
                 keys = unknown_keys(item, ("spec", "metadata"), ("apiVersion", "kind", "status"))
                 inner = unknown_keys(spec, *kinds[kind]) if isinstance(spec, Mapping) else ()
@@ -124,11 +124,11 @@ def sorted_by_kind(
     return found, {"ignored_keys": ", ".join(sorted(unknown))} if unknown else {}
 
 
-def _is_among(item: Object, versions: Sequence[str], kinds: Collection[str]) -> bool:
+def _is_wanted(item: Object, versions: Sequence[str], kinds: Collection[str]) -> bool:
     kind, version = str(item.get("kind")), str(item.get("apiVersion") or "")
     if version in versions:
-        if kind not in kinds and (meant := nearest(kind, kinds)):
-            raise FormatError(f"there is no kind {short(kind)}. Did you mean {meant}?")
+        if kind not in kinds and (suggestion := nearest(kind, kinds)):
+            raise FormatError(f"there is no kind {short(kind)}. Did you mean {suggestion}?")
     elif kind in kinds and (not version or nearest(version, versions)):
         raise FormatError(f"apiVersion is {short(version)}, and must be {' or '.join(versions)}")
     return version in versions and kind in kinds

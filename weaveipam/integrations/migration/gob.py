@@ -45,7 +45,7 @@ class _Struct(NamedTuple):
 _Type: TypeAlias = _Slice | _Map | _Struct
 
 # Type definitions are gob values themselves. These are their types, which a stream never defines.
-_KNOWN: Mapping[int, _Type] = {
+_PREDEFINED_TYPES: Mapping[int, _Type] = {
     _WIRE_TYPE: _Struct((("array", 17), ("slice", 19), ("struct", 20), ("map", 23))),
     17: _Struct((("common", 18), ("element", _INT), ("length", _INT))),
     18: _Struct((("name", _STRING), ("id", _INT))),
@@ -74,7 +74,7 @@ def decode(content: bytes) -> Value:
 class _Stream:
     content: bytes
     at: int = 0
-    types: dict[int, _Type] = field(default_factory=lambda: dict(_KNOWN))
+    types: dict[int, _Type] = field(default_factory=lambda: dict(_PREDEFINED_TYPES))
 
     def value(self) -> Value:
         while True:
@@ -86,30 +86,30 @@ class _Stream:
             if kind >= 0:
                 if not isinstance(self.types.get(kind), _Struct) and self.unsigned() != 0:
                     raise self.wrong("expected a zero before a value that is not a structure")
-                return self._of(kind)
+                return self._read_value(kind)
             if -kind < _FIRST_DEFINED:
                 raise self.wrong(f"type {-kind} cannot be defined in a stream")
-            self.types[-kind] = _type(self._of(_WIRE_TYPE), self)
+            self.types[-kind] = _parse_type(self._read_value(_WIRE_TYPE), self)
             if self.at != end:
                 raise self.wrong("a type's definition and its message differ in length")
 
-    def _of(self, kind: int, depth: int = 0) -> Value:
+    def _read_value(self, kind: int, depth: int = 0) -> Value:
         """Reads a value whose type has the ID `kind`."""
         if depth > DEPTH_MAX:
             raise self.wrong(f"values are nested more than {DEPTH_MAX} deep")
-        if kind in _BASIC:
-            return _BASIC[kind](self)
+        if kind in _BASIC_READERS:
+            return _BASIC_READERS[kind](self)
         match self.types.get(kind):
             case _Struct(fields):
-                return self._fields(fields, depth)
+                return self._read_fields(fields, depth)
             case _Slice(element):
-                return [self._of(element, depth + 1) for _ in range(self._count())]
-            case _Map(key, element) if key in _BASIC:
-                pairs = range(self._count())
-                return {_BASIC[key](self): self._of(element, depth + 1) for _ in pairs}
+                return [self._read_value(element, depth + 1) for _ in range(self._read_count())]
+            case _Map(key, element) if key in _BASIC_READERS:
+                pairs = range(self._read_count())
+                return {_BASIC_READERS[key](self): self._read_value(element, depth + 1) for _ in pairs}
         raise self.wrong(f"type {kind} is not defined, or not supported")
 
-    def _fields(self, fields: tuple[tuple[str, int], ...], depth: int) -> dict[str, Value]:
+    def _read_fields(self, fields: tuple[tuple[str, int], ...], depth: int) -> dict[str, Value]:
         found: dict[str, Value] = {}
         number = -1
         while step := self.unsigned():
@@ -117,13 +117,11 @@ class _Stream:
             if number >= len(fields):
                 raise self.wrong(f"a structure of {len(fields)} fields has no field {number}")
             name, kind = fields[number]
-            found[name] = self._of(kind, depth + 1)
+            found[name] = self._read_value(kind, depth + 1)
         return found
 
-    def _count(self) -> int:
-        """
-        Reads an element count, which cannot exceed the remaining bytes, as each element takes one or more.
-        """
+    def _read_count(self) -> int:
+        """Reads an element count, and checks that the remaining data has at least one byte per element."""
         count = self.unsigned()
         if count > len(self.content) - self.at:
             raise self.wrong(f"{count} elements do not fit into the data")
@@ -156,7 +154,7 @@ class _Stream:
         return FormatError(f"byte {self.at} of the value: {problem}")
 
 
-_BASIC: Mapping[int, Callable[[_Stream], Value]] = {
+_BASIC_READERS: Mapping[int, Callable[[_Stream], Value]] = {
     _BOOL: lambda stream: bool(stream.unsigned()),
     _INT: _Stream.signed,
     _UINT: _Stream.unsigned,
@@ -164,7 +162,7 @@ _BASIC: Mapping[int, Callable[[_Stream], Value]] = {
 }
 
 
-def _type(definition: Mapping[str, Any], stream: _Stream) -> _Type:
+def _parse_type(definition: Mapping[str, Any], stream: _Stream) -> _Type:
     """Converts a decoded type definition to a `_Type`."""
     match definition:
         case {"struct": dict(fields)}:

@@ -8,17 +8,19 @@ from typing import NamedTuple
 
 _IP = r"ip(?:v?[46])?"
 _ADDRESS = r"ad?dres\w*|addrs?"
-_OWN = re.compile(rf"(?:primary )?(?:{_IP}s?|(?:{_IP} ?)?(?:{_ADDRESS})|(?:{_ADDRESS}) {_IP})(?: ?[0-9])?")
+_PLAIN_ADDRESS_HEADING = re.compile(
+    rf"(?:primary )?(?:{_IP}s?|(?:{_IP} ?)?(?:{_ADDRESS})|(?:{_ADDRESS}) {_IP})(?: ?[0-9])?"
+)
 """Matches a heading that simply means "address", such as `IP` or `IPv4 address`."""
-_SOME = re.compile(rf"(?!.*\b(?:mac|hw|e?mail)\b).*\b(?:{_IP}s?|\w*?(?:{_ADDRESS}))\b.*")
+_MENTIONS_ADDRESS = re.compile(rf"(?!.*\b(?:mac|hw|e?mail)\b).*\b(?:{_IP}s?|\w*?(?:{_ADDRESS}))\b.*")
 """
 Matches a heading that mentions an address, such as `Management IP`.
 
 Such a column could also hold another machine's address, as `Gateway IP` does.
 """
-_DATA = re.compile(r"[0-9][.:,-]+[0-9]+[.:,-]|::|[a-z]-[0-9]", re.IGNORECASE)
+_LOOKS_LIKE_DATA = re.compile(r"[0-9][.:,-]+[0-9]+[.:,-]|::|[a-z]-[0-9]", re.IGNORECASE)
 """Matches part of an address (even a malformed one) or of a host name, which marks a row as data."""
-_KEYS = ("key", "name", "hostname", "host name", "host", "dns name", "fqdn")
+_KEY_HEADINGS = ("key", "name", "hostname", "host name", "host", "dns name", "fqdn")
 """The headings that identify the key column, in order of preference."""
 
 
@@ -46,16 +48,16 @@ def columns_of(cells: Sequence[str]) -> Columns | None:
 
     `addresses` is empty in the result if several columns might hold the addresses, and none clearly does.
     """
-    if any(map(_DATA.search, cells)):
+    if any(map(_LOOKS_LIKE_DATA.search, cells)):
         return None
     # Normalize the headings to lower-case words, splitting them at punctuation and in camelCase.
     names = [" ".join(re.findall(r"[^\W_]+", re.sub(r"(?<=[a-z])(?=[A-Z])", " ", c))).lower() for c in cells]
-    own = [index for index, name in enumerate(names) if _OWN.fullmatch(name)]
-    some = [index for index, name in enumerate(names) if _SOME.fullmatch(name)]
-    if not own and not some:
+    certain = [index for index, name in enumerate(names) if _PLAIN_ADDRESS_HEADING.fullmatch(name)]
+    possible = [index for index, name in enumerate(names) if _MENTIONS_ADDRESS.fullmatch(name)]
+    if not certain and not possible:
         return None
-    addresses = own or ([] if some[1:] else some)
+    addresses = certain or ([] if possible[1:] else possible)
     others = [index for index, name in enumerate(names) if name and index not in addresses]
-    named = [names.index(name) for name in _KEYS if name in names]
-    key = named[0] if named else others[0] if len(others) == len(addresses) == 1 else None
+    key_columns = [names.index(name) for name in _KEY_HEADINGS if name in names]
+    key = key_columns[0] if key_columns else others[0] if len(others) == len(addresses) == 1 else None
     return Columns(tuple(cells), tuple(addresses), key)

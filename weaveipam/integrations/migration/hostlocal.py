@@ -23,7 +23,7 @@ from weaveipam.integrations.migration.entries import Attachment, Fault, Findings
 FILE_BYTES_MAX = 4096
 """An upper bound for the size of a file with a container ID and an interface name."""
 
-_LINES = (1, 2)
+_LINE_COUNTS = (1, 2)
 _NAME = re.compile(r"[!-~]+")
 
 
@@ -49,15 +49,17 @@ def read_directory(files: Iterable[tuple[str, str, bytes]]) -> Findings:
         except ValueError:
             faults.append(Fault(where, f"the file name {short(name)} is not an address"))
             continue
-        entries.append(SourceEntry(where, address, _holder(content) or PREFIX + format_address(*address)))
+        entries.append(
+            SourceEntry(where, address, _parse_attachment(content) or PREFIX + format_address(*address))
+        )
     unnamed = sum(isinstance(entry.holder, str) for entry in entries)
     facts = {"no container": f"{unnamed}; only weaveipam release --key frees them"} if unnamed else {}
     return Findings(tuple(entries), tuple(faults), facts)
 
 
-def _holder(content: bytes) -> Attachment | None:
+def _parse_attachment(content: bytes) -> Attachment | None:
     """Parses a file's container ID and interface name. Returns None if the content is invalid."""
     if len(content) > FILE_BYTES_MAX:
         return None
     names = [line.strip() for line in content.decode("ascii", "replace").rstrip("\0 \t\r\n").split("\n")]
-    return Attachment(*names) if len(names) in _LINES and all(map(_NAME.fullmatch, names)) else None
+    return Attachment(*names) if len(names) in _LINE_COUNTS and all(map(_NAME.fullmatch, names)) else None

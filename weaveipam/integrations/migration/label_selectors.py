@@ -29,8 +29,8 @@ class LabelIndex:
         self._labels = labels
         self._names: dict[tuple[str, str | None], list[str]] = {}
         """Maps a label's key and value to the names of the objects that have it. None matches any value."""
-        for name, own in labels.items():
-            for key, value in own.items():
+        for name, object_labels in labels.items():
+            for key, value in object_labels.items():
                 self._names.setdefault((key, value), []).append(name)
                 self._names.setdefault((key, None), []).append(name)
 
@@ -51,7 +51,7 @@ class LabelIndex:
 def read_selectors(spec: Object, key: str) -> list[Selector]:
     """Parses the list of label selectors under a key. Raises FormatError."""
     try:
-        return [_selector(entry) for entry in items(spec, key)]
+        return [_parse_selector(entry) for entry in items(spec, key)]
     except FormatError as error:
         raise FormatError(f"{key}: {error}") from None
 
@@ -73,33 +73,33 @@ def joined(selectors: Sequence[Selector]) -> tuple[Selector, list[Selector]]:
     The merged selector matches only objects that at least one of the given selectors matches. If there are no
     selectors, it matches everything.
     """
-    found, *others = selectors or [Selector()]
+    merged, *others = selectors or [Selector()]
     while True:
-        left = []
+        unmerged = []
         for other in others:
-            if (both := _either(found, other)) is None:
-                left.append(other)
+            if (both := _merge_pair(merged, other)) is None:
+                unmerged.append(other)
             else:
-                found = both
-        if len(left) == len(others):
-            return found, left
-        others = left
+                merged = both
+        if len(unmerged) == len(others):
+            return merged, unmerged
+        others = unmerged
 
 
-def _either(first: Selector, second: Selector) -> Selector | None:
+def _merge_pair(first: Selector, second: Selector) -> Selector | None:
     """Returns a selector that is equivalent to `first OR second`, or None if they cannot be merged."""
-    ours, theirs = set(first.requirements), set(second.requirements)
-    if ours <= theirs or theirs <= ours:
-        return first if ours <= theirs else second
-    if len(ours - theirs) == len(theirs - ours) == 1:
-        (left,), (right,) = ours - theirs, theirs - ours
+    first_set, second_set = set(first.requirements), set(second.requirements)
+    if first_set <= second_set or second_set <= first_set:
+        return first if first_set <= second_set else second
+    if len(first_set - second_set) == len(second_set - first_set) == 1:
+        (left,), (right,) = first_set - second_set, second_set - first_set
         if left[:2] == right[:2] and left.operator is Operator.IN:
             both = left._replace(values=tuple(sorted({*left.values, *right.values})))
-            return Selector(tuple(sorted({*(ours & theirs), both})))
+            return Selector(tuple(sorted({*(first_set & second_set), both})))
     return None
 
 
-def _selector(entry: object) -> Selector:
+def _parse_selector(entry: object) -> Selector:
     if not isinstance(entry, Mapping) or entry.keys() - {"matchLabels", "matchExpressions"}:
         raise FormatError(f"expected matchLabels or matchExpressions, not {short(str(entry))}")
     found = {_requirement(key, Operator.IN, [value]) for key, value in table(entry, "matchLabels").items()}

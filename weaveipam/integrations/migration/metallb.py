@@ -40,8 +40,8 @@ from weaveipam.kube.service_classes import CLASSES, how_to_serve
 
 VERSIONS = ("metallb.io/v1beta2", "metallb.io/v1beta1")
 POOL, LAYER_2, BGP = "IPAddressPool", "L2Advertisement", "BGPAdvertisement"
-_OF_BOTH = ("ipAddressPools", "ipAddressPoolSelectors", "nodeSelectors", "serviceSelectors")
-_OF_ROUTES = {
+_ADVERTISEMENT_KEYS = ("ipAddressPools", "ipAddressPoolSelectors", "nodeSelectors", "serviceSelectors")
+_BGP_DEFAULTS = {
     "aggregationLength": 32,
     "aggregationLengthV6": 128,
     "localPref": 0,
@@ -51,18 +51,18 @@ _OF_ROUTES = {
 """The BGP-specific keys of a BGPAdvertisement, with their default values."""
 _KINDS = {
     POOL: SpecKeys(("addresses", "autoAssign", "avoidBuggyIPs", "serviceAllocation")),
-    LAYER_2: SpecKeys((*_OF_BOTH, "interfaces", "preferredNodeSelectors")),
-    BGP: SpecKeys((*_OF_BOTH, *_OF_ROUTES)),
+    LAYER_2: SpecKeys((*_ADVERTISEMENT_KEYS, "interfaces", "preferredNodeSelectors")),
+    BGP: SpecKeys((*_ADVERTISEMENT_KEYS, *_BGP_DEFAULTS)),
 }
-_OF_BGP = ("BGPPeer", "BFDProfile", "Community")
-KINDS = (*_KINDS, *_OF_BGP)
-_ALLOCATION = ("priority", "namespaces", "namespaceSelectors", "serviceSelectors")
+_BGP_KINDS = ("BGPPeer", "BFDProfile", "Community")
+KINDS = (*_KINDS, *_BGP_KINDS)
+_ALLOCATION_KEYS = ("priority", "namespaces", "namespaceSelectors", "serviceSelectors")
 
 BUGGY_BLOCKS_MAX = 4096
 """The most /24 blocks in a range with `avoidBuggyIPs`, because each block needs its own excluded range."""
 _BLOCK = 256
 _NAMESPACE_LABEL = "kubernetes.io/metadata.name"
-_TO_BGP = "weaveipam does not speak BGP. Set this in a BGP daemon on the nodes, such as BIRD"
+_BGP_ADVICE = "weaveipam does not speak BGP. Set this in a BGP daemon on the nodes, such as BIRD"
 
 
 class Gap(NamedTuple):
@@ -111,16 +111,20 @@ def read_metallb(objects: Sequence[Object]) -> Conversion:
     services = [item for item in objects if (item.get("apiVersion"), item.get("kind")) == ("v1", "Service")]
     if not services:
         facts["classes"] = "not checked. Import the output of `kubectl get services -A -o yaml` too"
-    gaps = [*_other_objects(objects), *_other_classes(services)]
+    gaps = [*_unsupported_objects(objects), *_unserved_classes(services)]
     advertisements = []
     for item in (*_by_name(found[LAYER_2]).values(), *_by_name(found[BGP]).values()):
         with errors_of(item):
             advertisements.append(_advertisement(item))
             gaps += _advertisement_gaps(item, pools)
-    tables, own = [], _by_pool(advertisements, pools)
+    tables, by_pool = [], _by_pool(advertisements, pools)
     for name, item in pools.items():
         with errors_of(item):
-            settings = {**_addresses(item), **_allocation(item, gaps), **_announcing(item, own[name], gaps)}
+            settings = {
+                **_address_settings(item),
+                **_allocation_settings(item, gaps),
+                **_announcement_settings(item, by_pool[name], gaps),
+            }
         tables.append({"name": name, **{key: value for key, value in settings.items() if value}})
     return Conversion(tables, list(dict.fromkeys(gaps)), facts)
 
@@ -163,23 +167,25 @@ def _by_name(objects: Iterable[Object]) -> dict[str, Object]:
     return dict(sorted(found.items()))
 
 
-def _other_objects(objects: Iterable[Object]) -> Iterator[Gap]:
+def _unsupported_objects(objects: Iterable[Object]) -> Iterator[Gap]:
     for item in objects:
         if str(item.get("apiVersion")).startswith("metallb.io/"):
-            if item.get("kind") in _OF_BGP:
-                yield Gap(name_of(item), "", _TO_BGP)
+            if item.get("kind") in _BGP_KINDS:
+                yield Gap(name_of(item), "", _BGP_ADVICE)
             elif item.get("kind") == "AddressPool":
                 yield Gap(name_of(item), "", f"this old kind is not read. Write it as an {POOL}")
 
 
-def _other_classes(services: Iterable[Object]) -> Iterator[Gap]:
+def _unserved_classes(services: Iterable[Object]) -> Iterator[Gap]:
     """Yields a gap for each `loadBalancerClass` that weaveipam does not serve by default."""
     users: dict[str, set[str]] = {}
     for item in services:
         with errors_of(item):
-            about, name = table(item, "metadata"), table(item, "spec").get("loadBalancerClass")
+            metadata, name = table(item, "metadata"), table(item, "spec").get("loadBalancerClass")
         if name and name not in CLASSES:
-            users.setdefault(str(name), set()).add(f"{about.get('namespace', 'default')}/{about.get('name')}")
+            users.setdefault(str(name), set()).add(
+                f"{metadata.get('namespace', 'default')}/{metadata.get('name')}"
+            )
     for name, names in sorted(users.items()):
         detail = f"the class {name} needs a setting. If it is MetalLB's, {how_to_serve(name)}"
         yield Gap(f"Service {listed(sorted(names))}", "loadBalancerClass", detail)
@@ -205,30 +211,35 @@ def _advertisement_gaps(item: Object, pools: Mapping[str, Object]) -> Iterator[G
         yield Gap(name, "serviceSelectors", "nodes announce all Services of its pools. Use separate pools")
     if spec.get("preferredNodeSelectors"):
         yield Gap(name, "preferredNodeSelectors", "nodes with a ready endpoint are preferred instead")
-    for key, default in _OF_ROUTES.items():
+    for key, default in _BGP_DEFAULTS.items():
         if spec.get(key) not in (None, default):
-            yield Gap(name, key, _TO_BGP)
+            yield Gap(name, key, _BGP_ADVICE)
 
 
-def _switch(spec: Object, key: str, *, default: bool) -> bool:
+def _read_bool(spec: Object, key: str, *, default: bool) -> bool:
     value = spec.get(key)
     if value is not None and not isinstance(value, bool):
         raise FormatError(f"{key} is {short(str(value))}, and must be true or false, without quotes")
     return default if value is None else value
 
 
-def _addresses(item: Object) -> dict[str, Any]:
+def _address_settings(item: Object) -> dict[str, Any]:
     """Returns a pool's `ranges` and `exclude` settings. Only `avoidBuggyIPs` excludes addresses."""
     spec = table(item, "spec")
-    ranges = [_range(str(text)) for text in items(spec, "addresses")]
+    ranges = [_parse_range(str(text)) for text in items(spec, "addresses")]
     if not ranges:
         raise FormatError("spec.addresses is empty")
-    avoids = _switch(spec, "avoidBuggyIPs", default=False)
-    buggy = [found for family, whole in ranges if avoids and family is Family.V4 for found in _buggy(whole)]
+    avoids = _read_bool(spec, "avoidBuggyIPs", default=False)
+    buggy = [
+        found
+        for family, addresses in ranges
+        if avoids and family is Family.V4
+        for found in _buggy_addresses(addresses)
+    ]
     return {"ranges": [format_range(*each) for each in ranges], "exclude": texts(Family.V4, buggy)}
 
 
-def _range(text: str) -> tuple[Family, Range]:
+def _parse_range(text: str) -> tuple[Family, Range]:
     """Parses a range or a CIDR. A CIDR with host bits stands for its whole subnet."""
     try:
         return parse_range(text) if "-" in text else subnet(text.strip())
@@ -236,50 +247,55 @@ def _range(text: str) -> tuple[Family, Range]:
         raise FormatError(f"addresses: {error}") from None
 
 
-def _buggy(whole: Range) -> list[Range]:
+def _buggy_addresses(addresses: Range) -> list[Range]:
     """Returns the addresses in a range that end in .255 or .0."""
-    if whole.size > BUGGY_BLOCKS_MAX * _BLOCK:
-        text = format_range(Family.V4, whole)
+    if addresses.size > BUGGY_BLOCKS_MAX * _BLOCK:
+        text = format_range(Family.V4, addresses)
         raise FormatError(f"{text} is too large for avoidBuggyIPs. Make it a /12 or smaller")
-    zeros = range(whole.start - whole.start % _BLOCK, whole.stop + 1, _BLOCK)
-    return [found for zero in zeros if (found := whole.meet(Range(max(zero - 1, 0), zero + 1)))]
+    zeros = range(addresses.start - addresses.start % _BLOCK, addresses.stop + 1, _BLOCK)
+    return [found for zero in zeros if (found := addresses.meet(Range(max(zero - 1, 0), zero + 1)))]
 
 
-def _allocation(item: Object, gaps: list[Gap]) -> dict[str, Any]:
+def _allocation_settings(item: Object, gaps: list[Gap]) -> dict[str, Any]:
     """Returns the pool settings that determine which Services the pool serves."""
     spec, name = table(item, "spec"), name_of(item)
     allocation = table(spec, "serviceAllocation")
-    unknown = unknown_keys(allocation, _ALLOCATION)
+    unknown = unknown_keys(allocation, _ALLOCATION_KEYS)
     gaps += [Gap(name, f"serviceAllocation.{key}", "this key is not known") for key in unknown]
     names = items(allocation, "namespaces")
     namespaces = [one_of(_NAMESPACE_LABEL, names)] if names else []
     namespaces += read_selectors(allocation, "namespaceSelectors")
     services = read_selectors(allocation, "serviceSelectors")
-    of_namespaces = _one(namespaces, name, "serviceAllocation.namespaceSelectors", gaps)
-    of_services = _one(services, name, "serviceAllocation.serviceSelectors", gaps)
-    settings = {"namespace_selector": of_namespaces, "restricted": bool(of_namespaces or of_services)}
-    if not _switch(spec, "autoAssign", default=True):
-        of_services = ",".join(filter(None, (of_services, BY_NAME_LABEL)))
+    namespace_selector = _merge_selectors(namespaces, name, "serviceAllocation.namespaceSelectors", gaps)
+    service_selector = _merge_selectors(services, name, "serviceAllocation.serviceSelectors", gaps)
+    settings = {
+        "namespace_selector": namespace_selector,
+        "restricted": bool(namespace_selector or service_selector),
+    }
+    if not _read_bool(spec, "autoAssign", default=True):
+        service_selector = ",".join(filter(None, (service_selector, BY_NAME_LABEL)))
     elif allocation.get("priority"):
         detail = "pools with selectors are tried first, and in the order of their names"
         gaps.append(Gap(name, "serviceAllocation.priority", detail))
-    return {**settings, "service_selector": of_services}
+    return {**settings, "service_selector": service_selector}
 
 
-def _announcing(item: Object, own: Sequence[_Advertisement], gaps: list[Gap]) -> dict[str, Any]:
+def _announcement_settings(
+    item: Object, advertisements: Sequence[_Advertisement], gaps: list[Gap]
+) -> dict[str, Any]:
     """Returns the pool settings for announcing (mode, nodes and interfaces), given its advertisements."""
-    if not own:
+    if not advertisements:
         return {"services": "none"}
     name = name_of(item)
-    layer_2 = [each for each in own if each.is_layer_2]
+    layer_2 = [each for each in advertisements if each.is_layer_2]
     gaps += [
         Gap(
             each.name, "", "nodes have its addresses on kube-lb0. Export them with a BGP daemon, such as BIRD"
         )
-        for each in own
+        for each in advertisements
         if not each.is_layer_2
     ]
-    mode = "local" if len(layer_2) == len(own) else "auto" if layer_2 else "remote"
+    mode = "local" if len(layer_2) == len(advertisements) else "auto" if layer_2 else "remote"
     if mode == "auto":
         detail = "it has both kinds of advertisement. Addresses in the nodes' networks get ARP, others BGP"
         gaps.append(Gap(name, "", detail))
@@ -288,15 +304,15 @@ def _announcing(item: Object, own: Sequence[_Advertisement], gaps: list[Gap]) ->
         detail = "its advertisements differ. Each of their nodes may now use the interfaces of all of them"
         gaps.append(Gap(name, "interfaces", detail))
     names = sorted(frozenset().union(*interfaces)) if all(interfaces) else []
-    nodes = [selector for each in own for selector in each.nodes]
+    nodes = [selector for each in advertisements for selector in each.nodes]
     return {
         "services": mode,
-        "announcer_selector": _one(nodes, name, "nodeSelectors", gaps),
+        "announcer_selector": _merge_selectors(nodes, name, "nodeSelectors", gaps),
         "announcer_interfaces": [re.escape(text).replace("\\-", "-") for text in names],
     }
 
 
-def _one(selectors: Sequence[Selector], name: str, setting: str, gaps: list[Gap]) -> str:
+def _merge_selectors(selectors: Sequence[Selector], name: str, setting: str, gaps: list[Gap]) -> str:
     """Merges alternative selectors into one string, and adds a gap for any that cannot be merged."""
     found, left_out = joined(selectors)
     if left_out:

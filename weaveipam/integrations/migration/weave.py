@@ -37,7 +37,7 @@ T = TypeVar("T")
 STORE_VERSION = 1
 """The supported format version, which is the first byte of the store's `version` value."""
 
-_NOUNS: Mapping[type, str] = {dict: "an object", list: "a list", str: "a text"}
+_TYPE_NAMES: Mapping[type, str] = {dict: "an object", list: "a list", str: "a text"}
 _OWNED, _RING, _PEER = b"ownedAddresses", b"ring", b"peername"
 _MAC = re.compile(r"[0-9a-f]{2}(?::[0-9a-f]{2}){5}", re.ASCII)
 _STATUS_LINE = re.compile(r"\d+ IPs \(\s*[\d.]+% of total\)")
@@ -112,7 +112,7 @@ def _read_json(text: str, name: str) -> Findings:
             raise FormatError(f"an entry of owned has no field addrs, only {short(', '.join(entry))}")
         where, holder = f"{name}: {short(ident)}", _holder(ident)
         found += [(where, holder, _text(text)) for text in _listed(entry.get("addrs"))]
-    return _read_texts(found)
+    return _parse_entries(found)
 
 
 def _report_facts(ipam: Mapping[Any, Any]) -> dict[str, str]:
@@ -144,10 +144,10 @@ def _read_lines(text: str, name: str) -> Findings:
                 "or use weave-netdata.db, or the answer of GET /ip"
             )
         found += [(f"{name}:{number}", PREFIX + fields[0], text) for text in fields[2:]]
-    return _read_texts(found)
+    return _parse_entries(found)
 
 
-def _read_texts(found: Iterable[tuple[str, Attachment | str, str]]) -> Findings:
+def _parse_entries(found: Iterable[tuple[str, Attachment | str, str]]) -> Findings:
     entries: list[SourceEntry] = []
     faults: list[Fault] = []
     for where, holder, text in found:
@@ -174,25 +174,26 @@ def _holder(ident: str) -> Attachment | str:
 
 
 def _fields(value: object) -> Mapping[Any, Any]:
-    return _checked(value, dict)
+    return _check_type(value, dict)
 
 
 def _listed(value: object) -> list[Any]:
-    return _checked(value, list)
+    return _check_type(value, list)
 
 
 def _text(value: object) -> str:
-    return _checked(value, str)
+    return _check_type(value, str)
 
 
-def _checked(value: object, kind: type[T]) -> T:
+def _check_type(value: object, kind: type[T]) -> T:
     """Returns the value after checking its type. None becomes the type's empty value."""
     if value is not None and not isinstance(value, kind):
-        raise FormatError(f"found {short(repr(value))} where {_NOUNS[kind]} was expected")
+        raise FormatError(f"found {short(repr(value))} where {_TYPE_NAMES[kind]} was expected")
     return kind() if value is None else value
 
 
 def _whole(value: object, stop: int) -> int:
+    """Returns the value after checking that it is an integer in `range(stop)`."""
     if type(value) is not int or not 0 <= value < stop:
         raise FormatError(f"{short(str(value))} where a number below {stop} was expected")
     return value

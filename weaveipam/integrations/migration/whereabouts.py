@@ -143,48 +143,48 @@ def read_whereabouts(objects: Sequence[Object], read_nad: NadReader) -> SourceCl
     """
     faults: list[Fault] = []
     found, facts = sorted_by_kind(objects, (_VERSION,), KINDS)
-    known = _build_index(objects, read_nad, faults)
-    if not (found["IPPool"] or known.subnets or faults):
+    index = _build_index(objects, read_nad, faults)
+    if not (found["IPPool"] or index.subnets or faults):
         raise FormatError("there is no IPPool of whereabouts, and no NetworkAttachmentDefinition of its type")
-    if not known.pods:
+    if not index.pods:
         raise FormatError("there is no Pod. whereabouts does not record nodes, so add the pods of this node")
-    slices = list(_read_slices(found["NodeSlicePool"], known))
+    slices = list(_read_slices(found["NodeSlicePool"], index))
     pools = list(slices)
     entries: list[SourceEntry] = []
     for item in found["IPPool"]:
         try:
             pool = _read_pool(item)
-            pools.append(replace(pool, network=_find_network(pool, known, slices)))
-            entries += _allocations(item, pools[-1], known, faults)
+            pools.append(replace(pool, network=_find_network(pool, index, slices)))
+            entries += _allocations(item, pools[-1], index, faults)
         except FormatError as error:
             faults.append(Fault(name_of(item), str(error)))
-    pools += map(_pool_for_subnet, known.subnets)
+    pools += map(_pool_for_subnet, index.subnets)
     used = {(entry.network, entry.address) for entry in entries}
     networks = sorted({pool.network for pool in pools if pool.network}, key=lambda name: (-len(name), name))
     for item in found["OverlappingRangeIPReservation"]:
-        reserved = _reservation(item, networks, known, faults)
+        reserved = _reservation(item, networks, index, faults)
         entries += [entry for entry in reserved if (entry.network, entry.address) not in used]
-    unrecorded = tuple(_compare_with_pods(entries, known, faults))
+    unrecorded = tuple(_compare_with_pods(entries, index, faults))
     selected = {
-        known.cni_networks[each.nad]: each.network_name for each in known.subnets if each.network_name
+        index.cni_networks[each.nad]: each.network_name for each in index.subnets if each.network_name
     }
-    merged = tuple(_merge_pools(pools, entries, known))
+    merged = tuple(_merge_pools(pools, entries, index))
     return SourceCluster(merged, tuple(entries), tuple(dict.fromkeys(faults)), facts, unrecorded, selected)
 
 
 def _build_index(objects: Iterable[Object], read_nad: NadReader, faults: list[Fault]) -> _Index:
-    known = _Index()
+    index = _Index()
     for item in objects:
-        kind, about = item.get("kind"), table(item, "metadata")
-        name = f"{about.get('namespace')}/{about.get('name')}"
+        kind, metadata = item.get("kind"), table(item, "metadata")
+        name = f"{metadata.get('namespace')}/{metadata.get('name')}"
         try:
             if kind == "Pod":
-                _note_pod(name, item, known)
+                _index_pod(name, item, index)
             elif kind == _NAD:
-                _note_nad(name, item, read_nad(item), known)
+                _index_nad(name, item, read_nad(item), index)
         except FormatError as error:
             faults.append(Fault(f"{kind} {name}", str(error)))
-    return known
+    return index
 
 
 def shortened(found: dict[str, Any]) -> dict[str, Any]:
@@ -193,43 +193,47 @@ def shortened(found: dict[str, Any]) -> dict[str, Any]:
 
     Other objects are returned unchanged.
     """
-    spec, about = found.get("spec") or {}, found.get("metadata") or {}
+    spec, metadata = found.get("spec") or {}, found.get("metadata") or {}
     if "containers" not in spec:
         return found
-    annotations = {STATUS: (about.get("annotations") or {}).get(STATUS)}
-    about = {"namespace": about.get("namespace"), "name": about.get("name"), "annotations": annotations}
+    annotations = {STATUS: (metadata.get("annotations") or {}).get(STATUS)}
+    metadata = {
+        "namespace": metadata.get("namespace"),
+        "name": metadata.get("name"),
+        "annotations": annotations,
+    }
     status = {"phase": (found.get("status") or {}).get("phase")}
-    return {"metadata": about, "spec": {"nodeName": spec.get("nodeName")}, "status": status}
+    return {"metadata": metadata, "spec": {"nodeName": spec.get("nodeName")}, "status": status}
 
 
-def _note_pod(name: str, found: Object, known: _Index) -> None:
+def _index_pod(name: str, found: Object, index: _Index) -> None:
     pod = _Pod(str(table(found, "spec").get("nodeName") or ""), str(table(found, "status").get("phase")))
-    known.pods[name] = pod  # keep the node even if the annotation turns out to be malformed
+    index.pods[name] = pod  # keep the node even if the annotation turns out to be malformed
     interfaces = []
-    for status in _decoded(table(table(found, "metadata"), "annotations").get(STATUS), list):
+    for status in _decode_json(table(table(found, "metadata"), "annotations").get(STATUS), list):
         if isinstance(status, dict):
             parsed = [subnet(str(text).partition("/")[0]) for text in items(status, "ips")]
             addresses = tuple((family, single.start) for family, single in parsed)
             interfaces.append(
                 _Interface(str(status.get("name")), str(status.get("interface") or ""), addresses)
             )
-    known.pods[name] = pod._replace(interfaces=tuple(interfaces))
+    index.pods[name] = pod._replace(interfaces=tuple(interfaces))
 
 
-def _note_nad(name: str, found: Object, parsed: Iterable[_ParsedIpam], known: _Index) -> None:
+def _index_nad(name: str, found: Object, parsed: Iterable[_ParsedIpam], index: _Index) -> None:
     """Indexes a NAD's ranges, and then raises FormatError if weaveipam's CNI plugin could not serve it."""
-    config = _decoded(table(found, "spec").get("config"), dict)
+    config = _decode_json(table(found, "spec").get("config"), dict)
     if not config:
         return  # the CNI configuration is in a file on each node
-    known.cni_networks[name] = str(config.get("name") or name.partition("/")[2])  # as Multus does
+    index.cni_networks[name] = str(config.get("name") or name.partition("/")[2])  # as Multus does
     blocks = [block for block in parsed if block.type == _TYPE]
     usable = Ranges(part for block in blocks for part in block.addresses)
     for ipam in _ipam_blocks(config):
         network_name, is_sliced = str(ipam.get("network_name") or ""), bool(ipam.get("node_slice_size"))
         for family, cidr in _cidrs(ipam):
             each = _Subnet(name, family, cidr, network_name, is_sliced, usable.inside(family, cidr))
-            known.subnets.append(each)
-            known.by_range.add(family, cidr, each)
+            index.subnets.append(each)
+            index.by_range.add(family, cidr, each)
     for block in blocks:
         if block.error:
             raise FormatError(f"weaveipam would reject its pods: {block.error}")
@@ -262,7 +266,7 @@ def _fold_case(value: object) -> Object:
     return {key.lower(): inner for key, inner in value.items()} if isinstance(value, Mapping) else {}
 
 
-def _decoded(text: object, kind: type[Any]) -> Any:
+def _decode_json(text: object, kind: type[Any]) -> Any:
     """Decodes a JSON string. Returns an empty `kind` if the value is missing or has another type."""
     try:
         value = json.loads(str(text or "null"))
@@ -276,9 +280,9 @@ def _read_pool(found: Object) -> SourcePool:
     return SourcePool(str(table(found, "metadata").get("name")), family, addresses, {})
 
 
-def _read_slices(found: Iterable[Object], known: _Index) -> Iterator[SourcePool]:
+def _read_slices(found: Iterable[Object], index: _Index) -> Iterator[SourcePool]:
     """Yields a pool for each NodeSlicePool. Its name is the `network_name`, or else the CNI network's."""
-    networks = {each.network_name for each in known.subnets}
+    networks = {each.network_name for each in index.subnets}
     for item in found:
         with suppress(FormatError):  # the IPPools of its slices still list the addresses
             pool = _read_pool(item)
@@ -295,7 +299,7 @@ def _name_of_range(family: Family, cidr: Range) -> str:
     return format_range(family, cidr).replace("/", "-").replace(":", "-")
 
 
-def _find_network(pool: SourcePool, known: _Index, slices: Iterable[SourcePool]) -> str:
+def _find_network(pool: SourcePool, index: _Index, slices: Iterable[SourcePool]) -> str:
     """
     Extracts the `network_name` from an IPPool's name.
 
@@ -305,7 +309,7 @@ def _find_network(pool: SourcePool, known: _Index, slices: Iterable[SourcePool])
     if not pool.name.endswith(suffix):
         return ""
     prefix = pool.name.removesuffix(suffix)
-    subnets = known.by_range.overlapping(pool.family, pool.range)
+    subnets = index.by_range.overlapping(pool.family, pool.range)
     if any(each.network_name == prefix for each in subnets):
         return prefix
     # `node_slice_size` can be in the defaults file, so any larger CIDR may be sliced.
@@ -318,54 +322,55 @@ def _find_network(pool: SourcePool, known: _Index, slices: Iterable[SourcePool])
 
 
 def _allocations(
-    found: Object, pool: SourcePool, known: _Index, faults: list[Fault]
+    found: Object, pool: SourcePool, index: _Index, faults: list[Fault]
 ) -> Iterator[SourceEntry]:
     """Yields the allocated addresses of an IPPool, and appends its invalid entries to `faults`."""
     where = name_of(found)
     for offset, allocation in table(table(found, "spec"), "allocations").items():
         try:
-            address = (pool.family, _position(offset, pool.range))
+            address = (pool.family, _address_at(offset, pool.range))
             holder = table({"": allocation}, "")
             unknown_keys(holder, ("id", "podref", "ifname"))
-            yield _entry(f"{where}, address {offset}", pool.network, address, holder, known)
+            yield _entry(f"{where}, address {offset}", pool.network, address, holder, index)
         except FormatError as error:
             faults.append(Fault(where, str(error)))
 
 
-def _position(offset: str, addresses: Range) -> int:
+def _address_at(offset: str, addresses: Range) -> int:
     if not offset.isdecimal() or int(offset) >= addresses.size:
         raise FormatError(f"{short(offset)} is no position among its {addresses.size} addresses")
     return addresses.start + int(offset)
 
 
 def _reservation(
-    found: Object, networks: Iterable[str], known: _Index, faults: list[Fault]
+    found: Object, networks: Iterable[str], index: _Index, faults: list[Fault]
 ) -> Iterator[SourceEntry]:
     """Yields the entry for an OverlappingRangeIPReservation, whose name is `[NETWORK-]ADDRESS`."""
     name = str(table(found, "metadata").get("name"))
-    readings = [(each, name.removeprefix(f"{each}-")) for each in networks if name.startswith(f"{each}-")]
-    for network, text in (*readings, ("", name), ("", name.rpartition("-")[2])):
+    candidates = [(each, name.removeprefix(f"{each}-")) for each in networks if name.startswith(f"{each}-")]
+    for network, text in (*candidates, ("", name), ("", name.rpartition("-")[2])):
         try:
             address = parse_address(text.replace("-", ":"))
         except ValueError:
             continue
         spec = table(found, "spec")
-        yield _entry(name_of(found), network, address, {**spec, "id": spec.get("containerid")}, known)
+        yield _entry(name_of(found), network, address, {**spec, "id": spec.get("containerid")}, index)
         return
     faults.append(Fault(name_of(found), "its name does not end with an address"))
 
 
-def _entry(where: str, network: str, address: Address, allocation: Object, known: _Index) -> SourceEntry:
+def _entry(where: str, network: str, address: Address, allocation: Object, index: _Index) -> SourceEntry:
+    """Builds the entry for one allocation, taking its node and CNI network from the pod and the NADs."""
     podref, ifname = str(allocation.get("podref") or ""), str(allocation.get("ifname") or "")
-    pod = known.pods.get(podref, _Pod())
-    nads = {each.nad for each in known.by_range.at(address) if each.network_name == network}
+    pod = index.pods.get(podref, _Pod())
+    nads = {each.nad for each in index.by_range.at(address) if each.network_name == network}
     if attached := [each for each in pod.interfaces if address in each.addresses]:
         # A pod can have the same address on two VLANs.
         interface = max(attached, key=lambda each: (each.name == ifname, each.nad in nads))
         ifname = ifname or interface.name
-        if interface.nad in known.cni_networks:
+        if interface.nad in index.cni_networks:
             nads = {interface.nad}
-    names = {known.cni_networks[nad] for nad in nads}
+    names = {index.cni_networks[nad] for nad in nads}
     holder = Attachment(str(allocation.get("id") or ""), ifname, names.pop() if len(names) == 1 else "")
     node = pod.node if pod.may_use(address) else ""
     return SourceEntry(where, address, holder, _labels(podref), node, network)
@@ -377,7 +382,7 @@ def _labels(podref: str) -> tuple[tuple[str, str], ...]:
 
 
 def _compare_with_pods(
-    entries: Iterable[SourceEntry], known: _Index, faults: list[Fault]
+    entries: Iterable[SourceEntry], index: _Index, faults: list[Fault]
 ) -> Iterator[SourceEntry]:
     """
     Yields the addresses that pods report, but that whereabouts has no record of.
@@ -387,10 +392,10 @@ def _compare_with_pods(
     recorded: dict[object, set[str]] = {}
     for entry in entries:
         recorded.setdefault((entry.labels, entry.address), set()).add(entry.network)
-    for podref, address, source in _addresses_of_pods(known):
+    for podref, address, source in _addresses_of_pods(index):
         networks = recorded.get((_labels(podref), address))
         if networks is None:
-            node = known.pods[podref].node
+            node = index.pods[podref].node
             yield SourceEntry(f"Pod {podref}", address, "", _labels(podref), node, source.network_name)
         elif source.network_name not in networks:
             detail = (
@@ -400,17 +405,17 @@ def _compare_with_pods(
             faults.append(Fault(f"{_NAD} {source.nad}", detail))
 
 
-def _addresses_of_pods(known: _Index) -> Iterator[tuple[str, Address, _Subnet]]:
-    for podref, pod in known.pods.items():
+def _addresses_of_pods(index: _Index) -> Iterator[tuple[str, Address, _Subnet]]:
+    for podref, pod in index.pods.items():
         for interface in pod.interfaces:
             for address in filter(pod.may_use, interface.addresses):
-                sources = [each for each in known.by_range.at(address) if each.nad == interface.nad]
+                sources = [each for each in index.by_range.at(address) if each.nad == interface.nad]
                 if sources:
                     yield podref, address, sources[0]
 
 
 def _merge_pools(
-    pools: Iterable[SourcePool], entries: Iterable[SourceEntry], known: _Index
+    pools: Iterable[SourcePool], entries: Iterable[SourceEntry], index: _Index
 ) -> Iterator[SourcePool]:
     """Yields one pool for each range that is not contained in a larger range of the same network."""
     used: RangeIndex[SourceEntry] = RangeIndex()
@@ -423,7 +428,7 @@ def _merge_pools(
         ends[pool.network, pool.family] = pool.range.stop
         inside = used.overlapping(pool.family, pool.range)
         busy = sorted({as_range(entry.address)[1] for entry in inside if entry.network == pool.network})
-        subnets = known.by_range.overlapping(pool.family, pool.range)
+        subnets = index.by_range.overlapping(pool.family, pool.range)
         subnets = [each for each in subnets if each.network_name == pool.network]
         assignable = union(part for each in subnets for part in each.usable)
         if subnets and not assignable and not busy:

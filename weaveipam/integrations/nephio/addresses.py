@@ -62,7 +62,7 @@ async def update(
     if stored == held.labels:
         return held
     if names.STATIC not in stored:
-        await _check_unreferred(store, plan, held)
+        await _check_unreferenced(store, plan, held)
     await store.release(plan.instance, [held])
     if held.is_reference:
         return await store.allocate(plan.instance, held.key, stored, ())
@@ -84,7 +84,7 @@ async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Map
                 raise
     sources = placement.sources(plan, claim)
     if not sources:
-        return await _refer(store, plan, claim, labels)
+        return await _create_reference(store, plan, claim, labels)
     if claim.index is not None:
         address = placement.indexed(sources[0], claim, claim.index)[0]
         return await _allocate_at(store, plan, claim, stored, address, placement.source_kinds(claim))
@@ -129,7 +129,9 @@ async def _allocate_at(
         raise PlanError(Reason.TAKEN, detail) from None
 
 
-async def _refer(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str]) -> Address:
+async def _create_reference(
+    store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str]
+) -> Address:
     """Creates a reference to the static address that a claim selects. Used if no prefix matches."""
     statics = await store.claims(plan.instance, label=f"{names.STATIC}=true")
     selected = placement.selected_addresses(plan, claim, statics.found)
@@ -150,15 +152,15 @@ async def note_gateway(store: PlanStore, plan: InstancePlan, held: Address, *, g
     around = plan.around(held.ip)
     if held.is_reference or not around or around[0].kind is not PrefixKind.NETWORK:
         return
-    host, noted = str(int(held.ip) - int(around[0].block[0])), around[0].labels.get(names.GATEWAY)
+    host, recorded = str(int(held.ip) - int(around[0].block[0])), around[0].labels.get(names.GATEWAY)
     is_gateway = held.labels.get(GATEWAY_LABEL) == "true" and not goes
-    if noted == (None if is_gateway else host):
+    if recorded == (None if is_gateway else host):
         await store.label(around[0], names.GATEWAY, host if is_gateway else None)
 
 
 async def delete(store: PlanStore, plan: InstancePlan, held: Address) -> None:
     """Releases an address. Raises PlanError if other claims refer to it."""
-    await _check_unreferred(store, plan, held)
+    await _check_unreferenced(store, plan, held)
     await note_gateway(store, plan, held, goes=True)
     await store.release(plan.instance, [held])
 
@@ -172,7 +174,7 @@ async def restore(store: PlanStore, plan: InstancePlan, held: Address) -> None:
         await note_gateway(store, await store.plan(plan.instance), held)
 
 
-async def _check_unreferred(store: PlanStore, plan: InstancePlan, held: Address) -> None:
+async def _check_unreferenced(store: PlanStore, plan: InstancePlan, held: Address) -> None:
     if names.STATIC not in held.labels:
         return
     listed = await store.claims(plan.instance, label=f"{names.REFERS}={held.ip}")

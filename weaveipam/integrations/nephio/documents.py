@@ -76,8 +76,8 @@ def kind_of(document: object) -> str | None:
 
 def read_instance(document: object) -> Instance:
     """Parses a NetworkInstance. Raises PlanError, whose message identifies the invalid field."""
-    top = _top(document)
-    name = InstanceName(*_name(top))
+    top = _read_top_level(document)
+    name = InstanceName(*_read_name(top))
     aggregates: dict[Interface, Claim] = {}
     for entry in top.part("spec").only("prefixes").parts("prefixes"):
         prefix = entry.only("prefix", "labels").prefix("prefix")
@@ -114,7 +114,7 @@ def read_names(document: object) -> tuple[InstanceName, Owner]:
     kind, *made_for = (labels[0].text(key) or labels[1].text(key) for key in OWNER_LABELS)
     if top.get("kind") == PREFIX:
         kind = PREFIX
-    owner = Owner.of(kind, *_name(top), *made_for)
+    owner = Owner.of(kind, *_read_name(top), *made_for)
     is_retired = spec.get("networkInstance") is None and _group(top.values) in RETIRED_GROUPS
     field = "networkInstanceRef" if is_retired else "networkInstance"
     if isinstance(spec.get(field), str):
@@ -138,16 +138,18 @@ def read_claim(document: object, owner: Owner | None = None) -> Claim:
     Raises:
         PlanError: the document is invalid. The message identifies the field.
     """
-    top = _top(document)
-    spec, is_first = _spec(top), _group(top.values) == FIRST_GROUP
-    instance, named = read_names(document)
-    owner = owner or named
+    top = _read_top_level(document)
+    spec, is_first_group = _spec(top), _group(top.values) == FIRST_GROUP
+    instance, document_owner = read_names(document)
+    owner = owner or document_owner
     kind, static = (
         PrefixKind(spec.choice("kind", list(PrefixKind)) or PrefixKind.NETWORK),
         spec.prefix("prefix"),
     )
     length = spec.number("prefixLength", _BITS[6])
-    creates = top.get("kind") == PREFIX or spec.switch("createPrefix") or (is_first and length is not None)
+    creates = (
+        top.get("kind") == PREFIX or spec.switch("createPrefix") or (is_first_group and length is not None)
+    )
     if static is None and top.get("kind") == PREFIX:
         raise spec.wrong("prefix", "is missing. Write a prefix such as 10.0.1.1/24")
     claim = Claim(
@@ -156,14 +158,14 @@ def read_claim(document: object, owner: Owner | None = None) -> Claim:
         kind=kind,
         is_prefix=creates,
         family=_FAMILIES.get(spec.choice("addressFamily", list(_FAMILIES))),
-        labels=_first_labels(top) if is_first else spec.labels("labels"),
+        labels=_first_group_labels(top) if is_first_group else spec.labels("labels"),
         hint=_hint(top),
-        may_be_outermost=kind is PrefixKind.AGGREGATE and (owner.kind == INSTANCE or is_first),
+        may_be_outermost=kind is PrefixKind.AGGREGATE and (owner.kind == INSTANCE or is_first_group),
     )
     if static is not None:
-        return _static(claim, static, length)
+        return _static_claim(claim, static, length)
     claim = replace(claim, index=spec.number("index", 1 << _BITS[6]), selector=spec.selector("selector"))
-    return _dynamic(claim, length)
+    return _dynamic_claim(claim, length)
 
 
 def is_query(document: object) -> bool:
@@ -174,7 +176,7 @@ def is_query(document: object) -> bool:
 
 def read_query(document: object) -> Query:
     """Parses an IPClaim that only does a lookup, and so needs no prefix length. Raises PlanError."""
-    spec = _spec(_top(document))
+    spec = _spec(_read_top_level(document))
     instance, owner = read_names(document)
     is_block = spec.choice("kind", list(PrefixKind)) in {PrefixKind.POOL, PrefixKind.AGGREGATE}
     return Query(
@@ -186,7 +188,7 @@ def read_query(document: object) -> Query:
     )
 
 
-def _top(document: object) -> DocumentFields:
+def _read_top_level(document: object) -> DocumentFields:
     top = DocumentFields(document).only("apiVersion", "kind", "metadata", "spec", "status")
     top.part("metadata").only(*_METADATA)
     return top
@@ -196,7 +198,7 @@ def _spec(top: DocumentFields) -> DocumentFields:
     return top.part("spec").only(*_SPEC, *(_RETIRED_SPEC if _group(top.values) in RETIRED_GROUPS else ()))
 
 
-def _static(claim: Claim, prefix: Interface, length: int | None) -> Claim:
+def _static_claim(claim: Claim, prefix: Interface, length: int | None) -> Claim:
     """Validates and completes a claim for a specific prefix or address."""
     _check_static(claim.kind, prefix, creates=claim.is_prefix)
     if claim.family not in {None, prefix.version}:
@@ -227,7 +229,7 @@ def _check_static(kind: PrefixKind, prefix: Interface, *, creates: bool) -> None
         )
 
 
-def _dynamic(claim: Claim, length: int | None) -> Claim:
+def _dynamic_claim(claim: Claim, length: int | None) -> Claim:
     """Validates and completes a claim that lets the planner choose the prefix or address."""
     if claim.kind is PrefixKind.AGGREGATE:
         raise invalid("An aggregate cannot be claimed dynamically. Set spec.prefix, or use another kind.")
@@ -251,18 +253,18 @@ def _dynamic(claim: Claim, length: int | None) -> Claim:
     return replace(claim, length=length, family=claim.family or (6 if family == 6 else None))  # noqa: PLR2004 - IPv6
 
 
-def _name(top: DocumentFields) -> tuple[str, str]:
-    about = top.part("metadata")
-    if not about.text("name"):
-        raise about.wrong("name", "is missing. Give the document a name")
-    return about.text("namespace") or DEFAULT_NAMESPACE, about.text("name")
+def _read_name(top: DocumentFields) -> tuple[str, str]:
+    metadata = top.part("metadata")
+    if not metadata.text("name"):
+        raise metadata.wrong("name", "is missing. Give the document a name")
+    return metadata.text("namespace") or DEFAULT_NAMESPACE, metadata.text("name")
 
 
 def _group(document: Mapping[str, Any]) -> str:
     return str(document.get("apiVersion")).partition("/")[0]
 
 
-def _first_labels(top: DocumentFields) -> dict[str, str]:
+def _first_group_labels(top: DocumentFields) -> dict[str, str]:
     spec = top.part("spec")
     network = {"nephio.org/network-name": spec.text("network")} if spec.text("network") else {}
     return network | top.part("metadata").labels("labels") | spec.labels("labels")
@@ -275,9 +277,9 @@ def _hint(top: DocumentFields) -> Interface | None:
     An invalid value is ignored, because the next status update replaces it. A misspelt field name is an
     error.
     """
-    written = top.get("status")
-    if isinstance(written, Mapping):
-        for key in written:  # other tools may add their own fields, so reject only likely typos
+    raw_status = top.get("status")
+    if isinstance(raw_status, Mapping):
+        for key in raw_status:  # other tools may add their own fields, so reject only likely typos
             if key not in _HINTS and did_you_mean(str(key), _HINTS):
                 DocumentFields({key: None}, "status").only(*_HINTS)
     with suppress(PlanError, ValueError):

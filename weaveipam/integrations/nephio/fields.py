@@ -91,7 +91,10 @@ class DocumentFields:
 
     def parts(self, key: str) -> list[DocumentFields]:
         """Returns a field that contains a list of mappings."""
-        return [DocumentFields(entry, f"{self._path}{key}[{at}]") for at, entry in enumerate(self._list(key))]
+        return [
+            DocumentFields(entry, f"{self._path}{key}[{index}]")
+            for index, entry in enumerate(self._list(key))
+        ]
 
     def text(self, key: str) -> str:
         """Returns a string field, without surrounding whitespace."""
@@ -141,8 +144,10 @@ class DocumentFields:
     def labels(self, key: str) -> dict[str, str]:
         """Returns a field that contains user labels, without those in `SYSTEM_LABELS`."""
         labels = self.pairs(key, SYSTEM_LABELS)
-        if own := next((name for name in labels if name.startswith(OWN_LABELS)), None):
-            raise self.wrong(key, f"has the label {own}. Use a name that does not begin with {OWN_LABELS}")
+        if reserved := next((name for name in labels if name.startswith(OWN_LABELS)), None):
+            raise self.wrong(
+                key, f"has the label {reserved}. Use a name that does not begin with {OWN_LABELS}"
+            )
         if len(labels) > LABELS_MAX:
             raise self.wrong(key, f"has {len(labels)} labels. Use at most {LABELS_MAX}")
         if len(free_texts(labels)) > FREE_TEXTS_CHARACTERS_MAX:

@@ -109,36 +109,36 @@ def timer_key_of(owner: Owner) -> str:
 
 def owner_labels(owner: Owner) -> dict[str, str]:
     """Encodes an owner as labels. `owner_in` decodes them."""
-    return _packed(dict(zip(_OWNER_LABELS, owner, strict=True)))
+    return _pack(dict(zip(_OWNER_LABELS, owner, strict=True)))
 
 
 def owner_in(labels: Mapping[str, str]) -> Owner | None:
     """Decodes the owner from a pool's or allocation's labels, or returns None if no planner created it."""
-    owner = Owner(*(_unpacked(labels, name) for name in _OWNER_LABELS))
+    owner = Owner(*(_unpack(labels, name) for name in _OWNER_LABELS))
     return owner if owner.kind else None
 
 
 def instance_labels(instance: InstanceName) -> dict[str, str]:
     """Encodes an instance name as labels. `instance_in` decodes them."""
-    return _packed(dict(zip(_INSTANCE_LABELS, instance, strict=True)))
+    return _pack(dict(zip(_INSTANCE_LABELS, instance, strict=True)))
 
 
 def instance_in(labels: Mapping[str, str]) -> InstanceName | None:
     """Returns the instance that a pool's labels mark as created, or None for any other pool."""
-    instance = InstanceName(*(_unpacked(labels, name) for name in _INSTANCE_LABELS))
+    instance = InstanceName(*(_unpack(labels, name) for name in _INSTANCE_LABELS))
     return instance if instance.name else None
 
 
 def stored_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """Encodes a document's labels in a form that the daemons accept. `users_labels` decodes them."""
     valid = {name: value for name, value in labels.items() if not value_problem(value)}
-    return valid | _packed({_TEXTS: free_texts(labels)})
+    return valid | _pack({_TEXTS: free_texts(labels)})
 
 
 def users_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """Recovers a document's original labels from the stored labels."""
     found = {name: value for name, value in labels.items() if not name.startswith(OWN_LABELS)}
-    if texts := _unpacked(labels, _TEXTS):
+    if texts := _unpack(labels, _TEXTS):
         with suppress(ValueError, TypeError):  # the labels were edited manually
             found.update(json.loads(texts))
     return found
@@ -178,22 +178,22 @@ def _named(text: str, *identity: object) -> str:
     return f"{readable}-{digest(*identity)}".lstrip("-")
 
 
-def _packed(texts: Mapping[str, str]) -> dict[str, str]:
+def _pack(texts: Mapping[str, str]) -> dict[str, str]:
     """Encodes arbitrary strings as labels. Invalid values are stored as base32, in numbered labels."""
     labels = {}
     for name, text in texts.items():
         if value_problem(text):
-            coded = base64.b32encode(text.encode()).decode().rstrip("=")
-            for number, start in enumerate(range(0, len(coded), NAME_CHARACTERS_MAX)):
-                labels[f"{name}.{number}"] = coded[start : start + NAME_CHARACTERS_MAX]
+            encoded = base64.b32encode(text.encode()).decode().rstrip("=")
+            for number, start in enumerate(range(0, len(encoded), NAME_CHARACTERS_MAX)):
+                labels[f"{name}.{number}"] = encoded[start : start + NAME_CHARACTERS_MAX]
         elif text:
             labels[name] = text
     return labels
 
 
-def _unpacked(labels: Mapping[str, str], name: str) -> str:
-    coded = "".join(takewhile(bool, (labels.get(f"{name}.{number}", "") for number in count())))
+def _unpack(labels: Mapping[str, str], name: str) -> str:
+    encoded = "".join(takewhile(bool, (labels.get(f"{name}.{number}", "") for number in count())))
     try:
-        return labels.get(name) or base64.b32decode(coded + "=" * (-len(coded) % 8)).decode()
+        return labels.get(name) or base64.b32decode(encoded + "=" * (-len(encoded) % 8)).decode()
     except ValueError:  # the labels were edited manually
         return ""

@@ -27,18 +27,18 @@ def check_prefix(plan: InstancePlan, claim: Claim, block: Block) -> None:
     if block.overlaps(names.OWN_RANGES):
         detail = f"The prefix {block} overlaps {names.OWN_RANGES}, which every instance uses itself."
         raise PlanError(Reason.INVALID, f"{detail} Choose another one.")
-    if same := plan.at(block):
-        detail = f"The prefix {block} exists already, as the {same}. Choose another prefix"
-        way = (
+    if existing := plan.at(block):
+        detail = f"The prefix {block} exists already, as the {existing}. Choose another prefix"
+        alternative = (
             ", or claim one address with an IPClaim without createPrefix"
-            if same.kind is PrefixKind.NETWORK
+            if existing.kind is PrefixKind.NETWORK
             else ""
         )
-        raise PlanError(Reason.TAKEN, f"{detail}{way}.")
+        raise PlanError(Reason.TAKEN, f"{detail}{alternative}.")
     if not claim.may_be_outermost or plan.around(block):
         _parent(plan, block, f"The {claim.kind} prefix {block}", PARENTS[claim.kind])
     if claim.kind is not PrefixKind.AGGREGATE and (inside := plan.inside(block)):
-        raise _in_the_way(claim.kind, block, inside[0])
+        raise _nesting_error(claim.kind, block, inside[0])
 
 
 def check_addresses_inside(new: PlanPrefix, addresses: Iterable[Address]) -> None:
@@ -48,7 +48,7 @@ def check_addresses_inside(new: PlanPrefix, addresses: Iterable[Address]) -> Non
             address.ip
         )
         if address.owner is None or not (is_host or new.kind is PrefixKind.AGGREGATE):
-            raise _in_the_way(new.kind, new.block, address)
+            raise _nesting_error(new.kind, new.block, address)
 
 
 def parent_of_address(
@@ -83,7 +83,7 @@ def _parent(plan: InstancePlan, block: Block, what: str, allowed: Sequence[Prefi
     return around[0]
 
 
-def _in_the_way(kind: PrefixKind, block: Block, child: PlanPrefix | Address) -> PlanError:
+def _nesting_error(kind: PrefixKind, block: Block, child: PlanPrefix | Address) -> PlanError:
     return PlanError(
         Reason.NESTING,
         f"The {kind} prefix {block} cannot be created around the {child}, which was claimed before. "
@@ -135,9 +135,9 @@ def hint_kinds(plan: InstancePlan, claim: Claim) -> Sequence[PrefixKind]:
     k8s-ipam also allocates network addresses from aggregates, so a hint with an aggregate's prefix allows
     that.
     """
-    named = plan.at(claim.hint.network) if claim.hint else None
+    hinted = plan.at(claim.hint.network) if claim.hint else None
     return (
-        ADDRESS_SOURCES[claim.kind] if named and named.kind is PrefixKind.AGGREGATE else source_kinds(claim)
+        ADDRESS_SOURCES[claim.kind] if hinted and hinted.kind is PrefixKind.AGGREGATE else source_kinds(claim)
     )
 
 
@@ -233,17 +233,17 @@ def _selected(plan: InstancePlan, claim: Claim | Query, addresses: Iterable[Addr
 
     An address inherits its parent's labels, but the selector must use at least one of the address's own.
     """
-    named = {requirement.key for requirement in claim.selector.requirements}
+    selector_keys = {requirement.key for requirement in claim.selector.requirements}
     gateways = [
         Address("", "", ip_network(prefix.own_gateway), _GATEWAY | names.owner_labels(prefix.owner))
-        for prefix in (plan.prefixes if GATEWAY_LABEL in named else ())
+        for prefix in (plan.prefixes if GATEWAY_LABEL in selector_keys else ())
         if prefix.own_gateway
     ]
     found = [
         address
         for address in (*addresses, *gateways)
         if claim.family in {None, address.ip.version}
-        and not named.isdisjoint([*names.users_labels(address.labels), NAME_LABEL])
+        and not selector_keys.isdisjoint([*names.users_labels(address.labels), NAME_LABEL])
         and (labels := plan.labels_of_address(address))
         and claim.selector.matches(labels)
     ]

@@ -136,7 +136,7 @@ class InstancePlan:
         self.instance = instance
         self.prefixes = sorted(prefixes, key=_place)
         self._by_pool = {prefix.pool: prefix for prefix in self.prefixes}
-        self._by_place = {order(prefix.block): prefix for prefix in self.prefixes}
+        self._by_block = {order(prefix.block): prefix for prefix in self.prefixes}
         self._lengths = sorted({prefix.block.prefixlen for prefix in self.prefixes}, reverse=True)
         self._matching: dict[Selector, list[PlanPrefix]] = {}
         self._gaps: dict[Block, tuple[Range, ...]] = {}
@@ -150,7 +150,7 @@ class InstancePlan:
         """
         plan = InstancePlan(self.instance, ())
         plan.prefixes = self.prefixes.copy()
-        plan._by_pool, plan._by_place = self._by_pool.copy(), self._by_place.copy()
+        plan._by_pool, plan._by_block = self._by_pool.copy(), self._by_block.copy()
         plan._lengths = sorted({*self._lengths, *(prefix.block.prefixlen for prefix in new)}, reverse=True)
         plan._gaps = {} if gone else dict(islice(self._gaps.items(), CARRIED_MAX))
         recent = islice(reversed(self._matching.items()), CARRIED_MAX)
@@ -162,14 +162,14 @@ class InstancePlan:
         return plan
 
     def _remove(self, prefix: PlanPrefix) -> None:
-        del self._by_pool[prefix.pool], self._by_place[_place(prefix)]
+        del self._by_pool[prefix.pool], self._by_block[_place(prefix)]
         for found in (self.prefixes, *self._matching.values()):
             index = bisect_left(found, _place(prefix), key=_place)
             if index < len(found) and found[index] is prefix:
                 del found[index]
 
     def _add(self, prefix: PlanPrefix) -> None:
-        self._by_pool[prefix.pool] = self._by_place[_place(prefix)] = prefix
+        self._by_pool[prefix.pool] = self._by_block[_place(prefix)] = prefix
         insort(self.prefixes, prefix, key=_place)
         for selector, found in self._matching.items():
             if selector.matches(self.labels_of(prefix)):
@@ -189,7 +189,7 @@ class InstancePlan:
 
     def at(self, block: Block) -> PlanPrefix | None:
         """Returns the prefix that is exactly this block, or None."""
-        return self._by_place.get(order(block))
+        return self._by_block.get(order(block))
 
     def around(self, place: Block | Ip) -> list[PlanPrefix]:
         """Returns the larger prefixes that contain a block or an address, starting with the direct parent."""

@@ -67,21 +67,21 @@ class Planner:
             instance: The result of `documents.read_instance`.
             prune: Whether to delete aggregates that the instance no longer lists, with everything in them.
         """
-        await self._in_turn(instance.name, partial(self._open, instance, prune=prune))
+        await self._run_locked(instance.name, partial(self._create_instance, instance, prune=prune))
         return [await self.claim(aggregate) for aggregate in instance.aggregates]
 
     async def instances(self) -> list[InstanceName]:
         """Returns the names of all instances."""
-        return list(await _repeated(self._store.plans))
+        return list(await _with_retries(self._store.plans))
 
     async def has_peers(self) -> bool:
         """Returns whether the daemon's cluster has any other members."""
-        await _repeated(self._store.plans)
-        return sum(not member["removed"] for member in await _repeated(self._daemon.members)) > 1
+        await _with_retries(self._store.plans)
+        return sum(not member["removed"] for member in await _with_retries(self._daemon.members)) > 1
 
     async def delete_instance(self, name: InstanceName) -> None:
         """Deletes an instance and everything in it. Does nothing if the instance does not exist."""
-        await self._in_turn(name, partial(self._store.close, name))
+        await self._run_locked(name, partial(self._store.close, name))
 
     async def claim(self, claim: Claim, *, ttl_s: int | None = None, is_known: bool = False) -> Holding:
         """
@@ -98,20 +98,20 @@ class Planner:
         """
         # Prefix claims in one instance compete for the same free block, so they are serialized. Address
         # claims only need a lock per owner, because the daemon chooses the address.
-        turn = claim.instance if claim.is_prefix else (claim.instance, claim.owner)
-        return await self._in_turn(turn, partial(self._claim, claim, ttl_s, is_known=is_known))
+        lock_key = claim.instance if claim.is_prefix else (claim.instance, claim.owner)
+        return await self._run_locked(lock_key, partial(self._claim, claim, ttl_s, is_known=is_known))
 
     async def check(self, claim: Claim) -> None:
         """Raises the error that `claim` would currently raise, without changing anything."""
-        await _repeated(partial(self._check, claim))
+        await _with_retries(partial(self._check, claim))
 
     async def kept(self, claim: Claim) -> Holding | None:
         """Returns the owner's allocation if `claim` would keep it, and otherwise None. Changes nothing."""
-        return await _repeated(partial(self._lookup, claim.instance, claim.owner, claim))
+        return await _with_retries(partial(self._lookup, claim.instance, claim.owner, claim))
 
     async def lookup(self, instance: InstanceName, owner: Owner) -> Holding | None:
         """Returns an owner's prefix or address, or None. Raises PlanError if the instance does not exist."""
-        return await _repeated(partial(self._lookup, instance, owner))
+        return await _with_retries(partial(self._lookup, instance, owner))
 
     async def query(self, query: Query) -> Holding:
         """
@@ -120,7 +120,7 @@ class Planner:
         If the selector matches nothing, the result is the owner's own allocation. This method changes
         nothing.
         """
-        return await _repeated(partial(self._query, query))
+        return await _with_retries(partial(self._query, query))
 
     async def delete_claim(self, instance: InstanceName, owner: Owner) -> None:
         """
@@ -128,7 +128,7 @@ class Planner:
 
         Releasing a static address fails with `REFERRED` while other claims refer to it.
         """
-        await self._in_turn((instance, owner), partial(self._delete, instance, owner))
+        await self._run_locked((instance, owner), partial(self._delete, instance, owner))
 
     async def revision(self, instance: InstanceName | None = None) -> str:
         """
@@ -137,12 +137,12 @@ class Planner:
         If `instance` is None, the result covers all instances.
         """
         if instance is None:
-            return await _repeated(self._store.revision)
+            return await _with_retries(self._store.revision)
         return (await self.revisions([instance]))[instance]
 
     async def revisions(self, instances: Iterable[InstanceName]) -> dict[InstanceName, str]:
         """Returns the `revision` of each given instance, using a single request."""
-        plans, epoch = await _repeated(self._store.plans), self._store.epoch
+        plans, epoch = await _with_retries(self._store.plans), self._store.epoch
         return {name: epoch + (plans[name].digest if name in plans else "") for name in instances}
 
     async def stale(self, holdings: Iterable[Holding]) -> list[Holding]:
@@ -153,10 +153,10 @@ class Planner:
         after `expire`.
         """
         earlier = list(holdings)
-        present: set[Holding] = set()
+        current: set[Holding] = set()
         for instance in {holding.instance for holding in earlier}:
-            present.update(await _repeated(partial(self._holdings, instance)))
-        return [holding for holding in earlier if holding not in present]
+            current.update(await _with_retries(partial(self._holdings, instance)))
+        return [holding for holding in earlier if holding not in current]
 
     async def expire(self) -> list[tuple[InstanceName, Owner]]:
         """
@@ -168,8 +168,8 @@ class Planner:
         deleted, refusals = [], []
         for instance in await self.instances():
             try:
-                for owner in await _repeated(partial(self._overdue, instance)):
-                    if await self._in_turn((instance, owner), partial(self._expire, instance, owner)):
+                for owner in await _with_retries(partial(self._find_expired, instance)):
+                    if await self._run_locked((instance, owner), partial(self._expire, instance, owner)):
                         deleted.append((instance, owner))  # noqa: PERF401 - every iteration awaits
             except PlanError as error:
                 refusals.append(error)
@@ -177,13 +177,13 @@ class Planner:
             raise refusals[0]
         return deleted
 
-    async def _in_turn(self, turn: Hashable, step: Callable[[], Awaitable[T]]) -> T:
+    async def _run_locked(self, lock_key: Hashable, step: Callable[[], Awaitable[T]]) -> T:
         """Runs an operation, with retries, while holding the local lock for the given key."""
-        lock = self._locks.setdefault(turn, asyncio.Lock())
+        lock = self._locks.setdefault(lock_key, asyncio.Lock())
         async with lock:
-            return await _repeated(step)
+            return await _with_retries(step)
 
-    async def _open(self, instance: Instance, *, prune: bool) -> None:
+    async def _create_instance(self, instance: Instance, *, prune: bool) -> None:
         if instance.name not in await self._store.plans():
             await self._store.open(instance.name)
         listed = {aggregate.owner for aggregate in instance.aggregates}
@@ -193,7 +193,7 @@ class Planner:
             if prefix.owner.kind == INSTANCE and prefix.owner not in listed:
                 await self._delete(instance.name, prefix.owner)
 
-    async def _held(
+    async def _find_held(
         self, plan: InstancePlan, owner: Owner, *, is_sure: bool = True
     ) -> PlanPrefix | Address | None:
         return plan.of(owner) or await self._store.held(plan.instance, owner, is_sure=is_sure)
@@ -207,14 +207,14 @@ class Planner:
         self, instance: InstanceName, owner: Owner, claim: Claim | None = None
     ) -> Holding | None:
         plan = await self._store.plan(instance)
-        held = await self._held(plan, owner)
+        held = await self._find_held(plan, owner)
         if held is None or (claim is not None and not await self._fits(plan, claim, held)):
             return None
         return plan.holding(owner, held)
 
     async def _query(self, query: Query) -> Holding:
         plan = await self._store.plan(query.instance)
-        own = await self._held(plan, query.owner)
+        own = await self._find_held(plan, query.owner)
         if own is None or not placement.is_selected(plan, query.selector, own):
             is_for_address = query.selector.requirements and not query.is_prefix
             listed = await self._store.claims(plan.instance) if is_for_address else Listed([], ())
@@ -230,7 +230,7 @@ class Planner:
         plan = await store.plan(claim.instance)
         # An uncertain lookup is safe: if an unreachable daemon has the key, the local daemon refuses to
         # allocate it again.
-        held = await self._held(plan, claim.owner, is_sure=is_known)
+        held = await self._find_held(plan, claim.owner, is_sure=is_known)
         labels = names.stored_labels(claim.labels) | names.owner_labels(claim.owner)
         if ttl_s is not None and (held is None or names.EXPIRES in held.labels):
             await store.start_timer(claim.instance, claim.owner, ttl_s)
@@ -238,13 +238,13 @@ class Planner:
         if held is not None and not await self._fits(plan, claim, held):
             if isinstance(held, PlanPrefix) or not await addresses.is_dangling(store, plan, held):
                 return await self._replace(plan, claim, labels, held)
-            await self._give_up(plan, held)
+            await self._release(plan, held)
             held = None
         return await self._store_claim(plan, claim, labels, held)
 
     async def _check(self, claim: Claim) -> None:
         plan = await self._store.plan(claim.instance)
-        held = await self._held(plan, claim.owner, is_sure=False)
+        held = await self._find_held(plan, claim.owner, is_sure=False)
         if held is None or not await self._fits(plan, claim, held):
             await self._preview(plan, claim, held)
 
@@ -258,7 +258,7 @@ class Planner:
     ) -> Holding:
         """Replaces an owner's prefix or address, previewing the new claim before releasing the old one."""
         await self._preview(plan, claim, held)
-        await self._give_up(plan, held)
+        await self._release(plan, held)
         try:
             return await self._store_claim(await self._store.plan(claim.instance), claim, labels, None)
         except (PlanError, DaemonError):  # another client won a race, or a daemon is unreachable
@@ -289,10 +289,10 @@ class Planner:
 
     async def _delete(self, instance: InstanceName, owner: Owner) -> None:
         plan = (await self._store.plans()).get(instance)
-        if plan is not None and (held := await self._held(plan, owner)):
-            await self._give_up(plan, held)
+        if plan is not None and (held := await self._find_held(plan, owner)):
+            await self._release(plan, held)
 
-    async def _give_up(self, plan: InstancePlan, held: PlanPrefix | Address) -> None:
+    async def _release(self, plan: InstancePlan, held: PlanPrefix | Address) -> None:
         if isinstance(held, PlanPrefix):
             await prefixes.delete(self._store, plan, held)
         else:
@@ -304,13 +304,13 @@ class Planner:
         if plan is None:
             return []
         found = (await self._store.claims(instance)).complete()
-        there = {address.ip for address in found if names.STATIC in address.labels}
-        there.update(prefix.own_gateway for prefix in plan.prefixes if prefix.own_gateway)
-        valid = [address for address in found if not address.is_reference or address.ip in there]
+        referable = {address.ip for address in found if names.STATIC in address.labels}
+        referable.update(prefix.own_gateway for prefix in plan.prefixes if prefix.own_gateway)
+        valid = [address for address in found if not address.is_reference or address.ip in referable]
         entries: list[PlanPrefix | Address] = [*plan.prefixes, *valid]
         return [plan.holding(held.owner, held) for held in entries if held.owner]
 
-    async def _overdue(self, instance: InstanceName) -> list[Owner]:
+    async def _find_expired(self, instance: InstanceName) -> list[Owner]:
         """Returns the owners of the claims that have a time to live, but no running timer."""
         plan = (await self._store.plans()).get(instance)
         if plan is None:
@@ -331,13 +331,13 @@ class Planner:
     async def _expire(self, instance: InstanceName, owner: Owner) -> bool:
         """Deletes an expired claim, unless it was renewed or others refer to it. Returns whether it did."""
         plan = (await self._store.plans()).get(instance)
-        held = await self._held(plan, owner) if plan else None
+        held = await self._find_held(plan, owner) if plan else None
         if plan is None or held is None or names.EXPIRES not in held.labels:
             return False
         if names.timer_key_of(owner) in await self._timers(instance):
             return False
         try:
-            await self._give_up(plan, held)
+            await self._release(plan, held)
         except PlanError as error:
             if error.reason is not Reason.REFERRED:
                 raise
@@ -345,7 +345,7 @@ class Planner:
         return True
 
 
-async def _repeated(step: Callable[[], Awaitable[T]]) -> T:
+async def _with_retries(step: Callable[[], Awaitable[T]]) -> T:
     """Runs an operation, and retries it if it loses a race. Converts daemon errors to PlanError."""
     tries = 0
     while True:

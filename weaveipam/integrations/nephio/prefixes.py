@@ -57,10 +57,12 @@ async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Map
         except PlanError as error:
             if error.reason is Reason.UNAVAILABLE:
                 raise
-    return await _create_at(store, plan, claim, wanted(claim, await _choose(store, plan, claim), labels))
+    return await _create_at(
+        store, plan, claim, wanted(claim, await _choose_block(store, plan, claim), labels)
+    )
 
 
-async def _choose(store: PlanStore, plan: InstancePlan, claim: Claim) -> Block:
+async def _choose_block(store: PlanStore, plan: InstancePlan, claim: Claim) -> Block:
     """Chooses a free block for a dynamic claim, avoiding addresses that unreachable daemons own."""
     assert claim.length is not None, "a dynamic prefix has a length"
     sources = placement.sources(plan, claim)
@@ -68,7 +70,7 @@ async def _choose(store: PlanStore, plan: InstancePlan, claim: Claim) -> Block:
         raise placement.no_source(plan, claim)
     if claim.index is not None:
         return placement.indexed(sources[0], claim, claim.index)
-    doubtful = []
+    incomplete = []
     for source in sources:
         listed = await store.addresses(plan.instance, source.block, pool=source.pool)
         used, gaps = [address.block for address in listed.found], plan.gaps(source.block)
@@ -76,8 +78,8 @@ async def _choose(store: PlanStore, plan: InstancePlan, claim: Claim) -> Block:
         if block := placement.best_fit(source.block, used, claim.length, avoided, gaps):
             return block
         if avoided and placement.best_fit(source.block, used, claim.length, among=gaps):
-            doubtful.append(listed)
-    for listed in doubtful:
+            incomplete.append(listed)
+    for listed in incomplete:
         listed.complete()  # raises, because an unreachable daemon may have room
     raise placement.no_room(claim, sources)
 

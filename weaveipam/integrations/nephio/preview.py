@@ -32,7 +32,7 @@ class Preview(PlanStore):
     async def addresses(self, instance: InstanceName, block: Block, **filters: str) -> Listed:
         """Lists the allocations in a block, omitting those that would have been released."""
         listed = await super().addresses(instance, block, **filters)
-        return listed._replace(found=[address for address in listed.found if not self._is_gone(address)])
+        return listed._replace(found=[address for address in listed.found if not self._is_released(address)])
 
     async def allocate(
         self,
@@ -57,7 +57,7 @@ class Preview(PlanStore):
     async def release(self, instance: InstanceName, addresses: Sequence[Address]) -> None:
         """Does nothing."""
 
-    def _is_gone(self, address: Address) -> bool:
+    def _is_released(self, address: Address) -> bool:
         return self._gone is not None and covers(self._gone.block, address.block)
 
     async def _has_room(self, parents: Sequence[PlanPrefix]) -> bool:

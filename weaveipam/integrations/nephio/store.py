@@ -31,7 +31,7 @@ from weaveipam.integrations.nephio.values import Block, InstanceName, Owner
 
 AT_ONCE = 16
 """The most allocations that are released concurrently."""
-_EVERYTHING = (ip_network("0.0.0.0/0"), ip_network("::/0"))
+_ALL_ADDRESSES = (ip_network("0.0.0.0/0"), ip_network("::/0"))
 
 
 class Listed(NamedTuple):
@@ -69,7 +69,7 @@ class PlanStore:
         self.epoch = ""
         """A hash that changes if a daemon is removed or the daemons lose their data. `plans` refreshes it."""
         self._daemon = daemon
-        self._reading = asyncio.Lock()
+        self._refresh_lock = asyncio.Lock()
         self._position = ALL_POOLS
         """The position in the daemon's feed of pool changes, from the last `PoolChanges.last`."""
         self._pools: dict[str, dict[str, _KnownPool]] = {}
@@ -86,8 +86,8 @@ class PlanStore:
 
         It includes the electors, so that it also changes if the cluster is replaced by a new one.
         """
-        roll_call = await self._daemon.decisions()
-        return names.digest(roll_call["decisions"], roll_call["electors"])
+        status = await self._daemon.decisions()
+        return names.digest(status["decisions"], status["electors"])
 
     async def plans(self) -> Mapping[InstanceName, InstancePlan]:
         """
@@ -95,7 +95,7 @@ class PlanStore:
 
         The result is the store's own cache, which later calls modify.
         """
-        async with self._reading:
+        async with self._refresh_lock:
             changes = await self._daemon.pool_changes(self._position)
             if changes["complete"] or changes["pools"] or changes["deleted"] or not changes["cluster_id"]:
                 if changes["state"] != "ready":  # the daemon may not know the pools yet
@@ -108,7 +108,9 @@ class PlanStore:
 
     async def _read_epoch(self) -> str:
         electors, members = (await self._daemon.decisions())["electors"], await self._daemon.members()
-        return names.digest(electors, [(it["name"], it["incarnation"], it["removed"]) for it in members])
+        return names.digest(
+            electors, [(member["name"], member["incarnation"], member["removed"]) for member in members]
+        )
 
     def _apply(self, changes: PoolChanges) -> None:
         """Caches the changed pools, and updates the plans of their networks."""
@@ -119,16 +121,16 @@ class PlanStore:
                 changed.setdefault(network, ([], []))[0].append(self._pools[network].pop(name))
         for pool in changes["pools"]:
             self._networks[pool["name"]] = network = pool["network"]
-            self._pools.setdefault(network, {})[pool["name"]] = known = _known(pool)
+            self._pools.setdefault(network, {})[pool["name"]] = known = _parse_pool(pool)
             changed.setdefault(network, ([], []))[1].append(known)
         for network, (old, new) in changed.items():
-            self._change_plan(network, old, new)
+            self._update_plan(network, old, new)
 
-    def _change_plan(self, network: str, old: Sequence[_KnownPool], new: Sequence[_KnownPool]) -> None:
+    def _update_plan(self, network: str, old: Sequence[_KnownPool], new: Sequence[_KnownPool]) -> None:
         """Updates a network's plan incrementally, or rebuilds it if the instance itself may have changed."""
         before = self._instances.get(network)
-        is_only = before is not None and names.network_of(before) == network and before in self._plans
-        if before is not None and is_only and not any(pool.instance for pool in (*old, *new)):
+        has_plan = before is not None and names.network_of(before) == network and before in self._plans
+        if before is not None and has_plan and not any(pool.instance for pool in (*old, *new)):
             self._plans[before] = self._plans[before].changed(_prefixes(old), _prefixes(new))
             return
         if before is not None:
@@ -159,7 +161,7 @@ class PlanStore:
             )
         await self._daemon.create_network(network)
         for pool, block, labels in names.own_pools_of(instance):
-            await self._daemon.create_pool(**_table(instance, pool, block, labels))
+            await self._daemon.create_pool(**_pool_definition(instance, pool, block, labels))
 
     async def close(self, instance: InstanceName) -> None:
         """Deletes an instance's network, with all of its pools and allocations."""
@@ -168,9 +170,9 @@ class PlanStore:
             return
         pools = dict(self._pools.get(network, {}))
         if pools:
-            found = [(await self.addresses(instance, block)).complete() for block in _EVERYTHING]
-            each_once = {(own.key, own.node): own for addresses in found for own in addresses}
-            await self.release(instance, list(each_once.values()))
+            found = [(await self.addresses(instance, block)).complete() for block in _ALL_ADDRESSES]
+            unique = {(address.key, address.node): address for addresses in found for address in addresses}
+            await self.release(instance, list(unique.values()))
         nested = sorted(_prefixes(pools.values()), key=lambda prefix: order(prefix.block), reverse=True)
         for name in [prefix.pool for prefix in nested] + sorted(
             name for name in pools if not pools[name].kind
@@ -185,7 +187,7 @@ class PlanStore:
 
     async def put(self, instance: InstanceName, prefix: PlanPrefix, *, exists: bool = False) -> None:
         """Creates the pool for a prefix, or replaces it if `exists` is set."""
-        table = _table(instance, prefix.pool, prefix.block, prefix.labels)
+        table = _pool_definition(instance, prefix.pool, prefix.block, prefix.labels)
         table |= {"kind": prefix.kind.value, "order": "sequential"}
         if prefix.own_gateway:
             table["gateway"] = str(prefix.own_gateway)
@@ -274,10 +276,10 @@ class PlanStore:
         network = names.network_of(instance)
         common: dict[str, Any] = {"pool": pools, "kind": kind, "network": network, "labels": labels}
         if address:
-            given = await self._daemon.claim(key, address, durable=True, cluster_key=True, **common)
+            allocation = await self._daemon.claim(key, address, durable=True, cluster_key=True, **common)
         else:
-            given = await self._daemon.allocate(key, durable=True, cluster_key=True, **common)
-        return _addresses([given])[0]
+            allocation = await self._daemon.allocate(key, durable=True, cluster_key=True, **common)
+        return _addresses([allocation])[0]
 
     async def start_timer(self, instance: InstanceName, owner: Owner, ttl_s: int) -> None:
         """
@@ -306,7 +308,9 @@ class PlanStore:
         return ()
 
 
-def _table(instance: InstanceName, pool: str, block: Block, labels: Mapping[str, str]) -> dict[str, Any]:
+def _pool_definition(
+    instance: InstanceName, pool: str, block: Block, labels: Mapping[str, str]
+) -> dict[str, Any]:
     return {
         "name": pool,
         "network": names.network_of(instance),
@@ -317,7 +321,7 @@ def _table(instance: InstanceName, pool: str, block: Block, labels: Mapping[str,
     }
 
 
-def _known(pool: Pool) -> _KnownPool:
+def _parse_pool(pool: Pool) -> _KnownPool:
     stored, kind = pool["definition"].get("labels") or {}, pool["kind"]
     labels = {name: value for name, value in stored.items() if (name, value) != names.MANAGED}
     prefix = None
@@ -333,9 +337,9 @@ def _prefixes(pools: Iterable[_KnownPool]) -> list[PlanPrefix]:
 
 def _addresses(allocations: Iterable[Allocation]) -> list[Address]:
     return [
-        Address(allocation.key, allocation.node or "", given.block, allocation.labels)
+        Address(allocation.key, allocation.node or "", assigned.block, allocation.labels)
         for allocation in allocations
-        for given in allocation.addresses
+        for assigned in allocation.addresses
     ]
 
 

@@ -64,9 +64,9 @@ class Owner(NamedTuple):
             owner_namespace: The namespace in `ownerNsn`. Defaults to the claim's namespace.
             owner_name: The name in `ownerNsn`. Defaults to the claim's name.
         """
-        short, _, rest = kind.partition(".")
+        short_kind, _, rest = kind.partition(".")
         if rest.partition(".")[2] in {"", GROUP, *RETIRED_GROUPS}:
-            kind = CLAIM if short in {"", RETIRED_CLAIM} else short
+            kind = CLAIM if short_kind in {"", RETIRED_CLAIM} else short_kind
         namespace = namespace or DEFAULT_NAMESPACE
         made_for = f"{owner_namespace or namespace}/{owner_name or name}"
         is_own = kind == INSTANCE or made_for == f"{namespace}/{name}"

@@ -43,7 +43,7 @@ def obstacle(source: Source, pool: Document) -> str:
         if settings.get(key):
             return f"pool {source.pool} has the setting {key}, so it cannot grow. Use another pool"
     for key in ("per_node", "block_size"):
-        if (_size_in(key, source, pool) or 0) > 1 << (source.prefix.max_prefixlen - source.block):
+        if (_block_size_setting(key, source, pool) or 0) > 1 << (source.prefix.max_prefixlen - source.block):
             return f"a block of /{source.block} is smaller than {key} of pool {source.pool}. Use larger ones"
     return ""
 
@@ -57,13 +57,17 @@ def is_low(source: Source, pool: Document, counts: Iterable[Document]) -> bool:
     family = Family(source.prefix.version)
     if pool["disabled"]:
         return False
-    node_block = _size_in("per_node", source, pool)
+    node_block = _block_size_setting("per_node", source, pool)
     if node_block is not None:  # a new node needs a whole block, however empty the other nodes' blocks are
-        given = ranges_in((text for texts in (pool["blocks"] or {}).values() for text in texts), family)
-        spare = subtract(ranges_in(pool["ranges"], family), given)
+        assigned = ranges_in((text for texts in (pool["blocks"] or {}).values() for text in texts), family)
+        spare = subtract(ranges_in(pool["ranges"], family), assigned)
         return sum(piece.size for piece in spare) < max(source.low, node_block)
-    own = [count for count in counts if (count["name"], count["family"]) == (source.pool, int(family))]
-    return bool(sum(count["free"] + count["cooling"] + count["unreachable"] for count in own) < source.low)
+    pool_counts = [
+        count for count in counts if (count["name"], count["family"]) == (source.pool, int(family))
+    ]
+    return bool(
+        sum(count["free"] + count["cooling"] + count["unreachable"] for count in pool_counts) < source.low
+    )
 
 
 def entries_for(
@@ -89,7 +93,7 @@ def entries_for(
     if not subtract((piece,), union(unusable)):
         return []
     entry = {
-        **_inherited(source, pool),
+        **_inherited_settings(source, pool),
         "range": format_range(family, piece),
         "prefix_length": length,
         "set_aside": source.subnet != "none",
@@ -115,7 +119,7 @@ def _subnet_length(source: Source) -> int:
     return {"block": source.block, "prefix": prefix.prefixlen, "none": prefix.max_prefixlen}[source.subnet]
 
 
-def _inherited(source: Source, pool: Document | None) -> Mapping[str, Any]:
+def _inherited_settings(source: Source, pool: Document | None) -> Mapping[str, Any]:
     """
     Returns the settings that a new range inherits from the pool's first range of the same family.
 
@@ -133,7 +137,7 @@ def _inherited(source: Source, pool: Document | None) -> Mapping[str, Any]:
     return {}
 
 
-def _size_in(key: str, source: Source, pool: Document) -> int | None:
+def _block_size_setting(key: str, source: Source, pool: Document) -> int | None:
     """Returns the block size, in addresses, of the setting `per_node` or `block_size`, or None if unset."""
     bits = source.prefix.max_prefixlen
     lengths = [int(text[1:]) for text in pool["definition"].get(key, ())]

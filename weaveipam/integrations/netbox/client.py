@@ -191,18 +191,21 @@ class NetBox:
 
     async def change_if_same(self, path: str, record: Record, changes: Record) -> bool:
         """Updates a record unless it was changed or deleted since it was read. Returns whether it did."""
-        place = f"{path}{record['id']}/"
+        record_path = f"{path}{record['id']}/"
         try:
-            current = await self.ask("GET", place)
+            current = await self.ask("GET", record_path)
             if current.body["last_updated"] != record["last_updated"]:
                 return False
             if etag := current.headers.get("ETag"):
-                await self.ask("PATCH", place, body=changes, headers={"If-Match": etag})
+                await self.ask("PATCH", record_path, body=changes, headers={"If-Match": etag})
             else:
                 # Older releases send no ETag. However, NetBox applies filters to single records too, and for
                 # addresses it does so while holding its lock.
-                same = {"status": record["status"]["value"], "last_updated": record["last_updated"] or ()}
-                await self.ask("PATCH", place, same, changes)
+                conditions = {
+                    "status": record["status"]["value"],
+                    "last_updated": record["last_updated"] or (),
+                }
+                await self.ask("PATCH", record_path, conditions, changes)
         except RejectedError as error:
             if error.status in {HTTPStatus.PRECONDITION_FAILED, HTTPStatus.NOT_FOUND}:
                 return False
@@ -223,8 +226,8 @@ class NetBox:
             failed = method == "GET" and response.status >= HTTPStatus.INTERNAL_SERVER_ERROR
             if pause_s is None or not (failed or response.status == HTTPStatus.TOO_MANY_REQUESTS):
                 break
-            asked = response.headers.get("Retry-After", "")
-            wait_s = max(pause_s, float(asked) if asked.isdecimal() else 0)
+            retry_after = response.headers.get("Retry-After", "")
+            wait_s = max(pause_s, float(retry_after) if retry_after.isdecimal() else 0)
             if wait_s > self._timeout_s:
                 break
             await asyncio.sleep(wait_s)
@@ -270,22 +273,22 @@ class NetBox:
                 f"NetBox at {self.url} redirects to {target!r}. If that is a login page, the token is wrong "
                 "or has expired. Otherwise correct the URL"
             )
-        said = f"NetBox answers {method} {path} with status {status}{_detail(response.body)}"
+        message = f"NetBox answers {method} {path} with status {status}{_detail(response.body)}"
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.TOO_MANY_REQUESTS:
-            raise AbsentError(said)
+            raise AbsentError(message)
         if status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
-            said += ". Check the token, its expiry and its permissions"
+            message += ". Check the token, its expiry and its permissions"
             if method == "GET" or status == HTTPStatus.UNAUTHORIZED:
-                raise DeniedError(said)
+                raise DeniedError(message)
         if status == HTTPStatus.NOT_FOUND and response.body is None:
             raise DeniedError(f"{self.url}{path} does not exist. Correct the URL of NetBox")
-        if status == HTTPStatus.BAD_REQUEST and "custom field" in said.lower() and RANGES not in path:
-            said += (
+        if status == HTTPStatus.BAD_REQUEST and "custom field" in message.lower() and RANGES not in path:
+            message += (
                 ". Check address_fields and prefix_fields in [netbox], or customFields of the service group"
             )
-        if status == HTTPStatus.BAD_REQUEST and "Related object not found" in said:
-            said += ". Create that object, or let the token view it"
-        raise RejectedError(status, said)
+        if status == HTTPStatus.BAD_REQUEST and "Related object not found" in message:
+            message += ". Create that object, or let the token view it"
+        raise RejectedError(status, message)
 
 
 def lacking_fields(record: Record, custom_fields: Mapping[str, Any]) -> Record:
@@ -296,8 +299,8 @@ def lacking_fields(record: Record, custom_fields: Mapping[str, Any]) -> Record:
     the record was created.
     """
     present = record.get("custom_fields") or {}
-    lacking = {name: value for name, value in custom_fields.items() if present.get(name) in (None, "", [])}
-    return {"custom_fields": lacking} if lacking else {}
+    missing = {name: value for name, value in custom_fields.items() if present.get(name) in (None, "", [])}
+    return {"custom_fields": missing} if missing else {}
 
 
 def new_fields(fields: Mapping[str, Any], tags: Sequence[str]) -> Record:

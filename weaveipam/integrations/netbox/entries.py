@@ -22,7 +22,7 @@ from weaveipam.integrations.netbox.marks import Mark, vrf_of
 
 FIELDS = {ADDRESSES: "address", PREFIXES: "prefix"}
 """For each kind of record, the field that holds its address. The field's filter has the same name."""
-_NO_HOSTS = ip_network("100::/63")
+_DUMMY_ADDRESSES = ip_network("100::/63")
 """The range of the internal pools for names and shares, whose dummy addresses belong to no host."""
 _USER = re.compile(r"\S+ (?:(?P<key>.+) on \S+(?: as (?P<name>.+)|.*)|(?P<whole>Services? .+|.+…))")
 """Parses a description that consists of a mark and the result of `_user_of`."""
@@ -105,10 +105,12 @@ def _entries(
     allocation: Allocation, pool: str | None, vrf: str, mark: Mark
 ) -> Iterator[tuple[RecordPlace, RecordContent]]:
     description = mark.describe(_user_of(allocation))
-    for given in allocation.addresses:
-        if pool in {None, given.pool} and given.address not in _NO_HOSTS:
-            cidr = str(given.block) if given.is_block else f"{given.address}/{given.prefix_length}"
-            place = RecordPlace.of(PREFIXES if given.is_block else ADDRESSES, vrf, cidr)
+    for assigned in allocation.addresses:
+        if pool in {None, assigned.pool} and assigned.address not in _DUMMY_ADDRESSES:
+            cidr = (
+                str(assigned.block) if assigned.is_block else f"{assigned.address}/{assigned.prefix_length}"
+            )
+            place = RecordPlace.of(PREFIXES if assigned.is_block else ADDRESSES, vrf, cidr)
             yield place, RecordContent(str(ip_interface(cidr)), description)
 
 

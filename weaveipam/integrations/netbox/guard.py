@@ -49,7 +49,7 @@ class Guard:
         self._daemon = daemon
         self._family = Family(self.source.prefix.version)
         self._mark = Mark.of(supply.cluster, "block")
-        self._mirrored = Mark.of(supply.cluster)
+        self._mirror_mark = Mark.of(supply.cluster)
 
     async def survey(self, pool: Document, kept: Iterable[Discrepancy]) -> Survey:
         """
@@ -60,20 +60,25 @@ class Guard:
         vrf = self._config.vrf_of(pool["network"])
         prefixes = await self._netbox.records(
             PREFIXES,
-            {"within": str(self.source.prefix), **self._mirrored.filters_of_others},
-            lambda record: vrf_of(record) == vrf and not self._mirrored.is_on(record),
+            {"within": str(self.source.prefix), **self._mirror_mark.filters_of_others},
+            lambda record: vrf_of(record) == vrf and not self._mirror_mark.is_on(record),
         )
-        held = list(filter(self._supply.is_block, prefixes))
-        blocks = [block for record in held for block in self._in([record])]
-        in_prefix = _common(self._parse(pool["ranges"]), [range_of(self.source.prefix)])
-        own, unknown = _common(union(blocks), in_prefix), subtract(in_prefix, union(blocks))
-        if not own:
+        block_records = list(filter(self._supply.is_block, prefixes))
+        blocks = [block for record in block_records for block in self._ranges_of([record])]
+        in_prefix = _intersect(self._parse(pool["ranges"]), [range_of(self.source.prefix)])
+        in_blocks, unknown = _intersect(union(blocks), in_prefix), subtract(in_prefix, union(blocks))
+        if not in_blocks:
             return Survey(vrf, unknown, Exposure(), (), ())
         reserved = self._parse(pool["reserved"])
         # A reserved gateway can be allocated, in which case the mirror is responsible for its record.
-        gateways = subtract(_common(self._parse(pool["gateways"]), [range_of(self.source.prefix)]), reserved)
-        outside = (f"{self._text(at)}/{self._family.bits}" for at in _singles(subtract(gateways, own)))
-        addresses = await self._addresses(vrf, [*map(addresses_of, held), *outside])
+        gateways = subtract(
+            _intersect(self._parse(pool["gateways"]), [range_of(self.source.prefix)]), reserved
+        )
+        outside = (
+            f"{self._text(address)}/{self._family.bits}"
+            for address in _single_addresses(subtract(gateways, in_blocks))
+        )
+        addresses = await self._recorded_addresses(vrf, [*map(addresses_of, block_records), *outside])
         ranges = await self._netbox.records(
             RANGES, {"family": int(self._family)}, lambda record: vrf_of(record) == vrf
         )
@@ -81,13 +86,13 @@ class Guard:
         children = (
             child
             for record in prefixes
-            for child in self._in([record])
+            for child in self._ranges_of([record])
             if any(block != child and block.covers(child) for block in blocks)
         )
         assigned = self._parse(found.address for found in kept if found.vrf == vrf)
-        recorded = union([*addresses, *self._in(others), *children, *assigned])
-        foreign = subtract(_common(recorded, own), self._parse(pool["excluded"]))
-        in_use = [block for block in blocks if meeting(own, block)]
+        recorded = union([*addresses, *self._ranges_of(others), *children, *assigned])
+        foreign = subtract(_intersect(recorded, in_blocks), self._parse(pool["excluded"]))
+        in_use = [block for block in blocks if meeting(in_blocks, block)]
         exposure = self._supply.protection.find_exposure(in_use, gateways, addresses, ranges)
         return Survey(vrf, unknown, exposure, foreign, unreserved=subtract(foreign, reserved))
 
@@ -96,7 +101,7 @@ class Guard:
         pool = await self._daemon.pool(self.source.pool)
         entries = [dict(entry) for entry in range_tables(pool.settings["ranges"])]
         for entry in entries:
-            if inside := _common(self._parse([entry["range"]]), survey.unreserved):
+            if inside := _intersect(self._parse([entry["range"]]), survey.unreserved):
                 entry["reserve"] = [*entry.get("reserve", ()), *map(self._text, inside)]
         await self._daemon.update_pool(self.source.pool, ranges=entries, wait=AGREE_S)
         return list(map(self._text, survey.unreserved))
@@ -112,9 +117,9 @@ class Guard:
         found = []
         async for allocation in self._daemon.allocations(pool=self.source.pool, partial=True):
             texts = (str(given.block if given.is_block else given.address) for given in allocation.addresses)
-            for both in _common(self._parse(texts), survey.foreign):
+            for overlap in _intersect(self._parse(texts), survey.foreign):
                 why = f"{allocation.key} on {allocation.node} has it; NetBox has it for another use"
-                found.append(Discrepancy("taken", self._text(both), survey.vrf, why))
+                found.append(Discrepancy("taken", self._text(overlap), survey.vrf, why))
         return found
 
     def unknown_blocks(self, survey: Survey) -> list[Discrepancy]:
@@ -125,7 +130,7 @@ class Guard:
     async def differences(self, survey: Survey) -> list[Discrepancy]:
         """Returns every discrepancy that a survey shows, without changing anything."""
         pool, exposure = f"pool {self.source.pool}", survey.exposure
-        offered = (*exposure.uncovered, *self._in(exposure.open_ranges))
+        offered = (*exposure.uncovered, *self._ranges_of(exposure.open_ranges))
         kinds = (
             ("unreserved", survey.unreserved, f"NetBox has it for another use, and {pool} may give it out"),
             ("unprotected", exposure.gateways, f"this gateway of {pool} has no record"),
@@ -141,16 +146,16 @@ class Guard:
             ]
         )
 
-    async def _addresses(self, vrf: str, cidrs: Sequence[str]) -> tuple[Range, ...]:
+    async def _recorded_addresses(self, vrf: str, cidrs: Sequence[str]) -> tuple[Range, ...]:
         """Returns the addresses in the given prefixes that have a record other than the mirror's."""
         records = []
         for start in range(0, len(cidrs), BATCH):
             records += await self._netbox.records(
                 ADDRESSES,
-                {"parent": cidrs[start : start + BATCH], **self._mirrored.filters_of_others},
-                lambda record: vrf_of(record) == vrf and not self._mirrored.is_on(record),
+                {"parent": cidrs[start : start + BATCH], **self._mirror_mark.filters_of_others},
+                lambda record: vrf_of(record) == vrf and not self._mirror_mark.is_on(record),
             )
-        return self._in(records)
+        return self._ranges_of(records)
 
     def _text(self, piece: Range) -> str:
         return format_range(self._family, piece)
@@ -158,14 +163,14 @@ class Guard:
     def _parse(self, texts: Iterable[str]) -> tuple[Range, ...]:
         return ranges_in(texts, self._family)
 
-    def _in(self, records: Iterable[Record]) -> tuple[Range, ...]:
+    def _ranges_of(self, records: Iterable[Record]) -> tuple[Range, ...]:
         return self._parse(map(addresses_of, records))
 
 
-def _common(first: Sequence[Range], second: Sequence[Range]) -> list[Range]:
+def _intersect(first: Sequence[Range], second: Sequence[Range]) -> list[Range]:
     """Returns the intersection of two lists of ranges. `second` must be sorted and disjoint."""
     return [both for piece in first for other in meeting(second, piece) if (both := piece.meet(other))]
 
 
-def _singles(ranges: Iterable[Range]) -> list[Range]:
-    return [Range(at, at + 1) for piece in ranges for at in range(piece.start, piece.stop)]
+def _single_addresses(ranges: Iterable[Range]) -> list[Range]:
+    return [Range(address, address + 1) for piece in ranges for address in range(piece.start, piece.stop)]

@@ -38,7 +38,7 @@ async def find_hidden(netbox: NetBox, block: Record, parent: Record, visible: Se
     free = await _available(netbox, block, PAGE)
     if not free and block.get("mark_utilized"):  # older releases then report no available addresses
         return Hidden((), is_complete=False)
-    hidden = subtract(_usable(block), union([*visible, *(Range(at, at + 1) for at in free)]))
+    hidden = subtract(_usable(block), union([*visible, *(Range(address, address + 1) for address in free)]))
     if not free or not hidden or hidden[-1].start < free[-1]:
         return Hidden(hidden, is_complete=True)
     # The list stops before the end of the block, either because the rest is hidden or because of

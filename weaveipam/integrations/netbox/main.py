@@ -58,10 +58,11 @@ class Synchroniser:
         self._daemon = daemon
         self._log = log
         self._identity = ""
+        """The cluster ID for which the sources, guards and mirror were created."""
         self._supplies: list[Supply] = []
         self._guards: list[Guard] = []
         self._listing_s = {"source": 0.0, "mirror": 0.0, "guard": 0.0}
-        self._changing = asyncio.Lock()
+        self._pool_lock = asyncio.Lock()
         """Held while a pool's ranges are read, modified and written back."""
         self.mirror = Mirror(config, netbox, daemon, "")
         self.added: list[str] = []
@@ -81,28 +82,28 @@ class Synchroniser:
     async def run(self) -> None:
         """Runs until cancelled. Each part has its own task, so a long mirror backlog cannot delay sources."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._keep_publishing())
+            tasks.create_task(self._publish_periodically())
             if self._config.source:
-                tasks.create_task(self._repeat("source", self._supply))
-                tasks.create_task(self._repeat("guard", self._guard))
+                tasks.create_task(self._repeat("source", self._run_sources))
+                tasks.create_task(self._repeat("guard", self._run_guards))
             if self._config.mirror:
-                tasks.create_task(self._repeat("mirror", self._reflect))
+                tasks.create_task(self._repeat("mirror", self._run_mirror))
 
     async def once(self) -> list[str]:
         """Runs one round, and returns its problems. Raises one of `FAILURES` if the daemon is not ready."""
-        await self._identify()
+        await self._check_cluster()
         if self._config.source:
-            await self._round("source", self._supply)
+            await self._run_round("source", self._run_sources)
         if self._config.mirror:
-            await self._round("mirror", self._reflect)
+            await self._run_round("mirror", self._run_mirror)
         if self._config.source:
-            await self._round("guard", self._guard)
+            await self._run_round("guard", self._run_guards)
         await self._publish(ONCE_REPORT_TTL_S)
         return list(dict.fromkeys(problem for part in self.problems.values() for problem in part))
 
     async def differences(self) -> list[Discrepancy]:
         """Compares NetBox with the cluster, without changing anything. Raises one of `FAILURES`."""
-        await self._identify()
+        await self._check_cluster()
         found: list[Discrepancy] = []
         pools = await read_pools(self._daemon)
         for supply in self._supplies:
@@ -121,7 +122,7 @@ class Synchroniser:
             found.append(Discrepancy("unanswered", "", "", f"{', '.join(pools.silent)} did not answer"))
         return found
 
-    async def _keep_publishing(self) -> None:
+    async def _publish_periodically(self) -> None:
         while True:
             await asyncio.sleep(min(self._config.interval, REPORT_INTERVAL_S))
             await self._publish(REPORT_TTL_S)
@@ -137,14 +138,14 @@ class Synchroniser:
         """Runs one part's rounds forever, with exponential backoff after failures."""
         pause_s = interval_s = self._config.interval
         while True:
-            is_done = await self._round(part, work)
+            is_done = await self._run_round(part, work)
             pause_s = interval_s if is_done else max(interval_s, min(2 * pause_s, PAUSE_S_MAX))
             await asyncio.sleep(max(pause_s, IDLE_RATIO * self._listing_s[part]))
 
-    async def _round(self, part: str, work: Callable[[], Awaitable[list[Problem]]]) -> bool:
+    async def _run_round(self, part: str, work: Callable[[], Awaitable[list[Problem]]]) -> bool:
         """Runs one round of a part, logs its problems, and returns whether the round ran to completion."""
         try:
-            await self._identify()
+            await self._check_cluster()
             problems, is_done = await work(), True
         except FAILURES as error:
             problems, is_done = [Problem(FAILED, str(error))], False
@@ -157,21 +158,21 @@ class Synchroniser:
         self._problems[part] = problems
         return is_done
 
-    async def _identify(self) -> None:
+    async def _check_cluster(self) -> None:
         """Creates the sources, guards and mirror, and recreates them if the daemon's cluster ID changes."""
         status = await self._daemon.status()
         if not status["ready"]:  # its view of the cluster may be incomplete
             raise RefusedError(Reason.NOT_READY, status["why_not_ready"])
-        identity = status["cluster_id"]
-        if identity != self._identity:
-            self._identity = identity
-            cluster = self._config.cluster or identity
+        cluster_id = status["cluster_id"]
+        if cluster_id != self._identity:
+            self._identity = cluster_id
+            cluster = self._config.cluster or cluster_id
             parts = (self._config, self._netbox, self._daemon)
             self._supplies = [Supply(source, *parts, cluster) for source in self._config.source]
             self._guards = [Guard(supply, *parts) for supply in self._supplies]
             self.mirror = Mirror(*parts, cluster)
 
-    async def _supply(self) -> list[Problem]:
+    async def _run_sources(self) -> list[Problem]:
         """Runs the sources in the configured order, so a pool uses a second prefix once the first is full."""
         problems: list[Problem] = []
         full: dict[tuple[str, int], str] = {}
@@ -181,7 +182,7 @@ class Synchroniser:
             full.pop((source.pool, source.prefix.version), None)
             try:
                 for _ in range(BLOCKS_MAX):
-                    async with self._changing:
+                    async with self._pool_lock:
                         added = await supply.step(pools)
                     if added is None:
                         break
@@ -196,24 +197,24 @@ class Synchroniser:
                 pools = await read_pools(self._daemon)  # the pool may have changed despite the error
         return [*dict.fromkeys(problems), *(Problem("low", why) for why in full.values())]
 
-    async def _guard(self) -> list[Problem]:
+    async def _run_guards(self) -> list[Problem]:
         problems: list[Problem] = []
         advice: list[str] = []
         unknown_blocks: list[Discrepancy] = []
         self.reserved, self._listing_s["guard"] = [], 0.0
         pools = {pool["name"]: pool for pool in await self._daemon.pool_documents()}
         for guard in (guard for guard in self._guards if guard.source.pool in pools):
-            name, began = guard.source.pool, time.monotonic()
+            name, started = guard.source.pool, time.monotonic()
             survey = await guard.survey(pools[name], self._assigned())
             if taken := await guard.taken(survey):
                 first = f"{taken[0].address} is taken: {taken[0].detail}"
                 why = f"{len(taken)} of the addresses of pool {name} may be in use twice. {first}"
                 problems.append(Problem("taken", why))
             unknown_blocks += guard.unknown_blocks(survey)
-            self._listing_s["guard"] += time.monotonic() - began
+            self._listing_s["guard"] += time.monotonic() - started
             try:
                 if survey.unreserved:
-                    async with self._changing:
+                    async with self._pool_lock:
                         for text in await guard.reserve(survey):
                             self.reserved.append(text)
                             self._log(Report.info("netbox-reserved", pool=name, range=text))
@@ -233,11 +234,11 @@ class Synchroniser:
         """Returns the mirror's records that cannot be deleted because they are assigned to an interface."""
         return [difference for difference in self.mirror.blocked() if difference.kind == "assigned"]
 
-    async def _reflect(self) -> list[Problem]:
+    async def _run_mirror(self) -> list[Problem]:
         mirror = self.mirror
-        began = time.monotonic()
+        started = time.monotonic()
         await mirror.read_cluster()  # first, so that the backlog is known while NetBox is down
-        self._listing_s["mirror"] = 0.0 if mirror.hold else time.monotonic() - began
+        self._listing_s["mirror"] = 0.0 if mirror.hold else time.monotonic() - started
         await mirror.read_netbox()
         before = dict(mirror.written)
         await mirror.write()

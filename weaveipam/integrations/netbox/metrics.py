@@ -25,8 +25,8 @@ class _Metrics(Collector):
             "weaveipam_netbox_blocked", "Records taken or refused.", len(mirror.blocked())
         )
         problems = GaugeMetricFamily("weaveipam_netbox_problems", "Of the last round.", labels=["part"])
-        for part, sentences in self._synchroniser.problems.items():
-            problems.add_metric([part], len(sentences))
+        for part, messages in self._synchroniser.problems.items():
+            problems.add_metric([part], len(messages))
         yield problems
         written = CounterMetricFamily("weaveipam_netbox_written", "Records written.", labels=["change"])
         for change, count in mirror.written.items():

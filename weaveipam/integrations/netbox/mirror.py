@@ -110,7 +110,7 @@ class Mirror:
     async def differences(self) -> list[Discrepancy]:
         """Returns all discrepancies, after rereading their records from NetBox. Changes nothing there."""
         for batch in _batches(self._writable()):
-            await self._read_again(batch)
+            await self._reread(batch)
         return [self._blocked.get(place) or self._difference(place) for place in sorted(self._differing())]
 
     async def write(self) -> None:
@@ -122,14 +122,14 @@ class Mirror:
             self._interrupted.update(batch)
             # Reread the batch first, because bulk writes cannot be conditional, and the response to an
             # earlier write may have been lost.
-            records = await self._read_again(batch)
+            records = await self._reread(batch)
             await self._write([place for place in batch if place not in self._blocked], records)
         self._interrupted.clear()
 
     def _writable(self) -> list[RecordPlace]:
         return [place for place in self.backlog() if place in self._wanted or not self.hold]
 
-    def _current(self, place: RecordPlace) -> int | None:
+    def _current_id(self, place: RecordPlace) -> int | None:
         """Returns the ID of the record for a place's current user, or None. All other records are stale."""
         wanted, stored = self._wanted.get(place), self._stored.get(place, {})
         return min((key for key in stored if wanted and stored[key].is_for_user_of(wanted)), default=None)
@@ -150,7 +150,7 @@ class Mirror:
             kind, detail = "changed", f"{' '.join(wanted)}; NetBox has {', '.join(map(' '.join, stored))}"
         return Discrepancy(kind, place.address, place.vrf, detail)
 
-    async def _read_again(self, batch: Sequence[RecordPlace]) -> dict[int, Record]:
+    async def _reread(self, batch: Sequence[RecordPlace]) -> dict[int, Record]:
         """Rereads the records at these places, updates the cache and `_blocked`, and returns them by ID."""
         path = batch[0].path
         records = await self._netbox.records(
@@ -160,7 +160,7 @@ class Mirror:
         )
         for place in batch:
             self._stored.pop(place, None)
-        self._keep(path, filter(self._mark.is_on, records))
+        self._cache(path, filter(self._mark.is_on, records))
         for record in records:
             place = RecordPlace.of_record(path, record)
             if place in self._wanted and place not in self._stored:
@@ -169,13 +169,13 @@ class Mirror:
             elif (
                 self._mark.is_on(record)
                 and record.get("assigned_object_id")
-                and record["id"] != self._current(place)
+                and record["id"] != self._current_id(place)
             ):
                 why = f"{record['description']} is released, but an interface has it. Unassign it in NetBox"
                 self._blocked[place] = Discrepancy("assigned", place.address, place.vrf, why)
         return {record["id"]: record for record in records}
 
-    def _keep(self, path: str, records: Iterable[Record]) -> None:
+    def _cache(self, path: str, records: Iterable[Record]) -> None:
         for record in records:
             place = RecordPlace.of_record(path, record)
             self._stored.setdefault(place, {})[record["id"]] = RecordContent.of_record(path, record)
@@ -184,17 +184,17 @@ class Mirror:
         requests: dict[str, list[tuple[RecordPlace, Record]]] = {"DELETE": [], "PATCH": [], "POST": []}
         for place in batch:
             wanted, stored = self._wanted.get(place), self._stored.get(place, {})
-            current = self._current(place)
-            requests["DELETE"] += [(place, {"id": number}) for number in stored if number != current]
+            current = self._current_id(place)
+            requests["DELETE"] += [(place, {"id": record_id}) for record_id in stored if record_id != current]
             if wanted is not None:
                 fields = {FIELDS[place.path]: wanted.cidr, "description": wanted.description}
                 if current is None:
                     requests["POST"].append((place, fields))
                 elif stored[current] != wanted:
-                    lacking = lacking_fields(
-                        records[current], self._extra(place.path).get("custom_fields", {})
+                    missing = lacking_fields(
+                        records[current], self._extra_fields(place.path).get("custom_fields", {})
                     )
-                    requests["PATCH"].append((place, {"id": current, **fields, **lacking}))
+                    requests["PATCH"].append((place, {"id": current, **fields, **missing}))
         for method, items in requests.items():
             if allowed := [item for item in items if item[0] not in self._blocked]:
                 await (self._create(allowed) if method == "POST" else self._send(method, allowed))
@@ -231,9 +231,9 @@ class Mirror:
         """Sends a bulk write. It is atomic, so a rejected one is bisected to isolate the bad records."""
         path, vrf, _ = items[0][0]
         try:
-            common = await self._fields_of_new(path, vrf) if method == "POST" else {}
+            common = await self._new_record_fields(path, vrf) if method == "POST" else {}
         except RejectedError as error:
-            self._refuse(items, error)
+            self._block(items, error)
             return
         bodies = [{**common, **fields} for _, fields in items]
         try:
@@ -243,17 +243,17 @@ class Mirror:
                 records = (await self._netbox.ask(method, path, body=bodies)).body or []
         except StagingError as error:
             self._staging_problem = str(error)
-            self._refuse(items, error, "unrecorded")
+            self._block(items, error, "unrecorded")
             return
         except RejectedError as error:
             if len(items) == 1:
-                self._refuse(items, error)
+                self._block(items, error)
             else:
                 await self._send(method, items[: len(items) // 2], staged=staged)
                 await self._send(method, items[len(items) // 2 :], staged=staged)
             return
         self.written[{"POST": "created", "PATCH": "changed", "DELETE": "deleted"}[method]] += len(items)
-        self._keep(path, records)
+        self._cache(path, records)
         if method != "DELETE":
             return
         for place, fields in items:
@@ -261,17 +261,17 @@ class Mirror:
             if not self._stored[place]:
                 del self._stored[place]
 
-    def _refuse(
+    def _block(
         self, items: Sequence[tuple[RecordPlace, Record]], error: RejectedError, kind: str = "refused"
     ) -> None:
         for place, _ in items:
             self._blocked[place] = Discrepancy(kind, place.address, place.vrf, str(error))
 
-    def _extra(self, kind: str) -> Mapping[str, Any]:
+    def _extra_fields(self, kind: str) -> Mapping[str, Any]:
         return self._config.address_fields if kind == ADDRESSES else self._config.prefix_fields
 
-    async def _fields_of_new(self, kind: str, vrf: str) -> Record:
-        fields = new_fields(self._extra(kind), self._config.tags)
+    async def _new_record_fields(self, kind: str, vrf: str) -> Record:
+        fields = new_fields(self._extra_fields(kind), self._config.tags)
         named = (("vrf", VRFS, "name", vrf), ("tenant", TENANTS, "slug", self._config.tenant))
         for field, path, key, value in named:
             if value:

@@ -32,14 +32,14 @@ async def publish(daemon: InternalClient, problems: Iterable[Problem], ttl_s: in
     by_kind: dict[str, list[str]] = {}
     for problem in dict.fromkeys(problems):
         by_kind.setdefault(problem.kind, []).append(problem.detail)
-    details = {kind: _detail(kind, sentences) for kind, sentences in by_kind.items()}
+    details = {kind: _detail(kind, messages) for kind, messages in by_kind.items()}
     # The sync rounds already report an unreachable daemon, and a 0.3.0 daemon lacks this endpoint.
     with suppress(DaemonError):
         await daemon.report_netbox(details, ttl_s)
 
 
-def _detail(kind: str, sentences: Iterable[str]) -> str:
+def _detail(kind: str, messages: Iterable[str]) -> str:
     """Joins messages into one printable line. They can quote arbitrary text that users entered in NetBox."""
-    text = "".join(character if character.isprintable() else "?" for character in "; ".join(sentences))
+    text = "".join(character if character.isprintable() else "?" for character in "; ".join(messages))
     text = text[:SUMMARY_CHARACTERS_MAX].rstrip(".") + "."
     return text if kind == FAILED else text + _ADVICE

@@ -77,7 +77,7 @@ class Protection:
         self._netbox = netbox
         self._mark = mark
         self._family = Family(source.prefix.version)
-        self._refused: dict[tuple[str, Range], tuple[float, str]] = {}
+        self._rejected: dict[tuple[str, Range], tuple[float, str]] = {}
         """
         For each rejected record, the monotonic time of the next attempt and the advice to show until then.
         """
@@ -110,7 +110,11 @@ class Protection:
         heads = [Range(block.start, min(block.stop, block.start + RANGE_SIZE_MAX)) for block in blocks]
         covered = self._addresses_of(ranges)  # NetBox rejects ranges that overlap
         return Exposure(
-            gateways=[Range(at, at + 1) for piece in unrecorded for at in range(piece.start, piece.stop)],
+            gateways=[
+                Range(address, address + 1)
+                for piece in unrecorded
+                for address in range(piece.start, piece.stop)
+            ],
             uncovered=[piece for head in heads for piece in subtract([head], covered)],
             open_ranges=[
                 record
@@ -138,15 +142,15 @@ class Protection:
         for record in exposure.open_ranges:
             work[RANGES, self._extent(record)] = partial(self._mark_populated, record, hidden)
         now = time.monotonic()
-        self._refused = {key: value for key, value in self._refused.items() if now < value[0]}
+        self._rejected = {key: value for key, value in self._rejected.items() if now < value[0]}
         for key, write in work.items():
-            if key in self._refused:
+            if key in self._rejected:
                 continue
             try:
                 await write()
             except RejectedError as error:
-                self._refused[key] = (now + self._config.verify_interval, self._advice(key[0], error))
-        return [advice for key, (_, advice) in self._refused.items() if key in work]
+                self._rejected[key] = (now + self._config.verify_interval, self._advice(key[0], error))
+        return [advice for key, (_, advice) in self._rejected.items() if key in work]
 
     async def wait_for_writers(self) -> None:
         """
@@ -159,7 +163,7 @@ class Protection:
             await self._netbox.ask("POST", ADDRESSES, body=[])
 
     async def _create_gateway(self, vrf: str, gateway: Range) -> None:
-        body = await self._fields(vrf, f"gateway of pool {self._source.pool}")
+        body = await self._new_record_fields(vrf, f"gateway of pool {self._source.pool}")
         body["address"] = self._cidr(gateway.start)
         if custom_fields := self._config.address_fields.get("custom_fields"):
             body["custom_fields"] = custom_fields
@@ -167,18 +171,18 @@ class Protection:
         self._unseen.add(gateway)
 
     async def _create_range(self, vrf: str, piece: Range, hidden: Sequence[Range]) -> None:
-        body = await self._fields(vrf, f"pool {self._source.pool}")
+        body = await self._new_record_fields(vrf, f"pool {self._source.pool}")
         body |= {"start_address": self._cidr(piece.start), "end_address": self._cidr(piece.stop - 1)}
-        body |= {"mark_populated": True, "comments": self._note(meeting(hidden, piece))}
+        body |= {"mark_populated": True, "comments": self._format_hidden(meeting(hidden, piece))}
         await self._netbox.ask("POST", RANGES, body=body)
 
     async def _mark_populated(self, record: Record, hidden: Sequence[Range]) -> None:
         body: Record = {"mark_populated": True}
-        if note := self._note(meeting(hidden, self._extent(record))):
+        if note := self._format_hidden(meeting(hidden, self._extent(record))):
             body["comments"] = f"{record['comments']}\n\n{note}"
         await self._netbox.ask("PATCH", f"{RANGES}{record['id']}/", body=body)
 
-    async def _fields(self, vrf: str, text: str) -> Record:
+    async def _new_record_fields(self, vrf: str, text: str) -> Record:
         fields = new_fields({"description": self._mark.describe(text)}, self._config.tags)
         if vrf:
             fields["vrf"] = await self._netbox.id_of(VRFS, "name", vrf)
@@ -186,7 +190,7 @@ class Protection:
             fields["tenant"] = await self._netbox.id_of(TENANTS, "slug", self._config.tenant)
         return fields
 
-    def _note(self, hidden: Sequence[Range]) -> str:
+    def _format_hidden(self, hidden: Sequence[Range]) -> str:
         if not hidden:
             return ""
         return _HIDDEN_NOTE + " ".join(format_range(self._family, piece) for piece in hidden)

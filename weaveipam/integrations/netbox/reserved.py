@@ -104,24 +104,24 @@ class ReservedAddresses(Manager):
 
         A request for an address family gets the lowest free address.
         """
-        choices: Sequence[str | Family] = [_normal(text) for text in wanted.addresses] or wanted.families
+        choices: Sequence[str | Family] = [_normalize(text) for text in wanted.addresses] or wanted.families
         async with self._lock:
             held = [
-                _host(record) for record in await self._held_by(wanted.service) if self._is_in_vrf(record)
+                _host(record) for record in await self._records_of(wanted.service) if self._is_in_vrf(record)
             ]
-            given: list[str] = []
+            allocated: list[str] = []
             try:
                 for choice in dict.fromkeys(choices):
                     kept = next((host for host in held if choice in {host, _family(host)}), None)
-                    given.append(kept or await self._take(choice, wanted))
+                    allocated.append(kept or await self._take(choice, wanted))
             except AbsentError:
                 raise  # the next attempt finds the addresses by their notes
             except ManagerError:
-                for host in set(given) - set(held):
+                for host in set(allocated) - set(held):
                     with contextlib.suppress(ManagerError):  # on failure, `holders` still lists the address
                         await self._release(wanted.service, host, unmarked=False)
                 raise
-            return given
+            return allocated
 
     async def release(self, service: str, address: str | None = None) -> None:
         """
@@ -131,15 +131,17 @@ class ReservedAddresses(Manager):
         """
         async with self._lock:
             if address is not None:
-                await self._release(service, _normal(address), unmarked=True)
+                await self._release(service, _normalize(address), unmarked=True)
                 return
-            for record in await self._held_by(service):
+            for record in await self._records_of(service):
                 await self._release(service, _host(record), unmarked=False)
 
     async def usage(self) -> Usage:
         """Returns the tenant's utilization, counting active addresses as used and reserved ones as free."""
         hosts = self._by_host(await self._records({}, "reserved", "active"))
-        used = Counter(_family(host) for host, same in hosts.items() if "active" in map(_status, same))
+        used = Counter(
+            _family(host) for host, duplicates in hosts.items() if "active" in map(_status, duplicates)
+        )
         sizes = Counter(map(_family, hosts))
         return Usage(used=dict(used), sizes=dict(sizes), ranges=(f"NetBox {self._name}",))
 
@@ -161,39 +163,40 @@ class ReservedAddresses(Manager):
             for record in await self._candidates(choice, wanted):
                 note = self._note(record)
                 if not note.services:
-                    note = _Note((), wanted.sharing_key, self._own_description(record))
+                    note = _Note((), wanted.sharing_key, self._original_description(record))
                 if await self._write(record, replace(note, services=[*note.services, wanted.service])):
                     return _host(record)
-        raise self._contested()
+        raise self._contention_error()
 
     async def _candidates(self, choice: str | Family, wanted: Wanted) -> list[Record]:
         """Returns the records that a Service may take, lowest first, or raises ManagerError if none exist."""
         if isinstance(choice, Family):
             hosts = self._by_host(await self._records({"family": int(choice)}, "reserved", "active"))
             free = [
-                same[0]
-                for host, same in hosts.items()
-                if _family(host) is choice and all(map(_is_free, same))
+                duplicates[0]
+                for host, duplicates in hosts.items()
+                if _family(host) is choice and all(map(_is_free, duplicates))
             ]
             if not free:
                 raise FullError(
                     f"{self._name} has no reserved IPv{int(choice)} address in NetBox. "
-                    f"Add addresses with this tenant and the status reserved{self._advice(hosts.values())}"
+                    f"Add addresses with this tenant and the status reserved{self._vrf_hint(hosts.values())}"
                 )
             return sorted(free, key=lambda record: int(ip_address(_host(record))))
-        same = self._by_host(await self._at(choice)).get(choice)
-        if not same:
+        duplicates = self._by_host(await self._records_at(choice)).get(choice)
+        if not duplicates:
             raise ManagerError(
                 f"{choice} is no reserved address of {self._name} in NetBox. Add it, or use another"
             )
-        used = [record for record in same if not _is_free(record)]
+        used = [record for record in duplicates if not _is_free(record)]
         key = wanted.sharing_key
         if others := [record for record in used if not key or self._note(record).sharing_key != key]:
             users = ", ".join(self._note(others[0]).services)
             raise ManagerError(
-                f"{choice} is in use{f' by {users}' if users else ''}, as NetBox says{self._advice([same])}"
+                f"{choice} is in use{f' by {users}' if users else ''}, as NetBox says"
+                f"{self._vrf_hint([duplicates])}"
             )
-        return (used or same)[:1]
+        return (used or duplicates)[:1]
 
     def _is_in_vrf(self, record: Record) -> bool:
         return self._vrf in {None, vrf_of(record)}
@@ -206,30 +209,30 @@ class ReservedAddresses(Manager):
         return hosts
 
     @staticmethod
-    def _advice(hosts: Iterable[Sequence[Record]]) -> str:
+    def _vrf_hint(hosts: Iterable[Sequence[Record]]) -> str:
         """Returns a hint for an error message if an address is free in one VRF, but in use in another."""
-        for same in hosts:
-            used = {vrf_of(record) for record in same if not _is_free(record)}
-            if used and any(vrf_of(record) not in used for record in same):
-                return f". {_host(same[0])} is in several VRFs: if these are separate networks, set vrf"
+        for duplicates in hosts:
+            used = {vrf_of(record) for record in duplicates if not _is_free(record)}
+            if used and any(vrf_of(record) not in used for record in duplicates):
+                return f". {_host(duplicates[0])} is in several VRFs: if these are separate networks, set vrf"
         return ""
 
     async def _release(self, service: str, host: str, *, unmarked: bool) -> None:
         """Removes a Service from an address. With `unmarked`, PureLB's own addresses can be freed too."""
         for _ in range(ATTEMPTS):
-            active = [record for record in await self._at(host) if _status(record) == "active"]
-            near = list(filter(self._is_in_vrf, active))
+            active = [record for record in await self._records_at(host) if _status(record) == "active"]
+            in_vrf = list(filter(self._is_in_vrf, active))
             # Search all VRFs, because the `vrf` setting may have changed since the Service got the address.
             if own := [record for record in active if service in self._note(record).services]:
                 done = [await self._write(record, self._note(record).without(service)) for record in own]
-            elif unmarked and len(near) == 1 and _may_be_of_purelb(near[0]):
-                done = [await self._change(near[0], {"status": "reserved"})]
+            elif unmarked and len(in_vrf) == 1 and _may_belong_to_purelb(in_vrf[0]):
+                done = [await self._change(in_vrf[0], {"status": "reserved"})]
             else:
                 return
             if all(done):
                 return
             unmarked = unmarked and not own
-        raise self._contested()
+        raise self._contention_error()
 
     async def _write(self, record: Record, note: _Note) -> bool:
         """
@@ -250,23 +253,23 @@ class ReservedAddresses(Manager):
         return await self._change(record, changes)
 
     async def _change(self, record: Record, changes: Record) -> bool:
-        lacking = lacking_fields(record, self._custom_fields)
-        return await self._netbox.change_if_same(ADDRESSES, record, changes | lacking)
+        missing = lacking_fields(record, self._custom_fields)
+        return await self._netbox.change_if_same(ADDRESSES, record, changes | missing)
 
     def _note(self, record: Record) -> _Note:
         """Returns the note of a record that this cluster has activated, or an empty note for any other."""
-        return _note_in(record) if self._mark.is_on(record) and _status(record) == "active" else _Note()
+        return _parse_note(record) if self._mark.is_on(record) and _status(record) == "active" else _Note()
 
     @staticmethod
-    def _own_description(record: Record) -> str:
+    def _original_description(record: Record) -> str:
         """Returns a record's original description. A mark remains if a user has reset only the status."""
-        return _note_in(record).description if has_any_mark(record) else str(record["description"])
+        return _parse_note(record).description if has_any_mark(record) else str(record["description"])
 
-    async def _held_by(self, service: str) -> list[Record]:
+    async def _records_of(self, service: str) -> list[Record]:
         records = await self._records(self._mark.filters, "active")
         return [record for record in records if service in self._note(record).services]
 
-    async def _at(self, host: str) -> list[Record]:
+    async def _records_at(self, host: str) -> list[Record]:
         records = await self._records({"address": host}, "reserved", "active")
         return [record for record in records if _host(record) == host]
 
@@ -280,14 +283,14 @@ class ReservedAddresses(Manager):
         except RejectedError as error:
             raise ManagerError(f"{error}. Check that {self._tenant!r} is the slug of a tenant") from None
 
-    def _contested(self) -> ManagerError:
+    def _contention_error(self) -> ManagerError:
         return ManagerError(
             f"cannot change the addresses of tenant {self._tenant} in NetBox: other clients change them at "
             "the same time, or the token may only view them"
         )
 
 
-def _note_in(record: Record) -> _Note:
+def _parse_note(record: Record) -> _Note:
     found = _NOTE.search(record["comments"])
     try:
         return _Note(**json.loads(found[1])) if found else _Note()
@@ -299,7 +302,7 @@ def _is_free(record: Record) -> bool:
     return _status(record) == "reserved" and not record.get("assigned_object_id")
 
 
-def _may_be_of_purelb(record: Record) -> bool:
+def _may_belong_to_purelb(record: Record) -> bool:
     """Returns whether PureLB may have activated a record, since it neither marks nor assigns addresses."""
     return not has_any_mark(record) and not record.get("assigned_object_id")
 
@@ -316,7 +319,7 @@ def _family(host: str) -> Family:
     return Family.V6 if ":" in host else Family.V4
 
 
-def _normal(text: str) -> str:
+def _normalize(text: str) -> str:
     try:
         return str(ip_address(text.strip()))
     except ValueError:

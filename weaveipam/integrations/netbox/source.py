@@ -86,13 +86,13 @@ class Supply:
         self._daemon = daemon
         self._family = Family(source.prefix.version)
         self._mark = Mark.of(cluster, "block")
-        self._mirrored = Mark.of(cluster)
+        self._mirror_mark = Mark.of(cluster)
         self.protection = Protection(source, config, netbox, self._mark)
         self._description = self._mark.describe(f"pool {source.pool}")
         self._settled: list[str] | None = None
         """The pool's ranges at the last check that found no missing block, or None if a check is needed."""
         self._settled_until = 0.0
-        self._taken: Record | None = None
+        self._unconfirmed_block: Record | None = None
         """The most recently taken block, until a listing confirms that the token can view it."""
 
     async def step(self, pools: PoolSnapshot) -> list[str] | None:
@@ -113,12 +113,12 @@ class Supply:
         self._settled = None
         if pool and (why := blocks.obstacle(self.source, pool)):
             raise ManagerError(why)
-        entries = await self._lacking(await self._held(pools), pools, protect=True)
+        entries = await self._missing_entries(await self._held(pools), pools, protect=True)
         if not entries and not is_low:
             self._settled = pool["ranges"] if pool else None
             self._settled_until = time.monotonic() + self._config.verify_interval
             return None
-        entries = entries or await self._lacking([await self._take(pools)], pools, protect=True)
+        entries = entries or await self._missing_entries([await self._take_block(pools)], pools, protect=True)
         if entries:
             await self._add(entries)
         return [entry["range"] for entry in entries]
@@ -126,11 +126,11 @@ class Supply:
     async def differences(self, pools: PoolSnapshot) -> list[Discrepancy]:
         """Compares the pool with its blocks in NetBox, without changing anything."""
         name, vrf = self.source.pool, self._vrf(pools)
-        await self._parent(vrf)
-        held = await self._held(pools)
+        await self._find_parent(vrf)
+        block_records = await self._held(pools)
         found = [
             Discrepancy("unused-block", entry["range"], vrf, f"NetBox has it for pool {name}, which lacks it")
-            for entry in await self._lacking(held, pools, protect=False)
+            for entry in await self._missing_entries(block_records, pools, protect=False)
         ]
         pool = pools.by_name.get(name)
         if not found and self._is_low(pools):
@@ -166,12 +166,14 @@ class Supply:
             {"within": str(self.source.prefix), **self._mark.filters},
             lambda record: self.is_block(record) and vrf_of(record) == vrf,
         )
-        if self._taken and any(record["id"] == self._taken["id"] for record in records):
-            self._taken = None
+        if self._unconfirmed_block and any(
+            record["id"] == self._unconfirmed_block["id"] for record in records
+        ):
+            self._unconfirmed_block = None
         return records
 
     def _outside_pools(
-        self, held: list[Record], pools: PoolSnapshot
+        self, block_records: list[Record], pools: PoolSnapshot
     ) -> list[tuple[Record, tuple[Range, ...]]]:
         """Returns each block that the pools do not fully cover, together with its uncovered parts."""
         network = self._network(pools)
@@ -179,9 +181,11 @@ class Supply:
             text for pool in pools.by_name.values() if pool["network"] == network for text in pool["ranges"]
         )
         present = blocks.ranges_in(texts, self._family)
-        return [(block, pieces) for block in held if (pieces := subtract((_range(block),), present))]
+        return [(block, pieces) for block in block_records if (pieces := subtract((_range(block),), present))]
 
-    async def _lacking(self, held: list[Record], pools: PoolSnapshot, *, protect: bool) -> list[Record]:
+    async def _missing_entries(
+        self, block_records: list[Record], pools: PoolSnapshot, *, protect: bool
+    ) -> list[Record]:
         """
         Returns entries for the pool's `ranges`, covering the parts of these blocks that are in no pool.
 
@@ -190,7 +194,7 @@ class Supply:
         """
         pool, vrf = pools.by_name.get(self.source.pool), self._vrf(pools)
         entries = []
-        for block, pieces in self._outside_pools(held, pools):
+        for block, pieces in self._outside_pools(block_records, pools):
             contents = await self._read_block(block, vrf)
             if protect and self._entries(pieces, contents, pool):
                 await self._protect(block, vrf, contents)
@@ -231,28 +235,28 @@ class Supply:
         own_ranges = list(filter(self._mark.is_on, ranges))
         others = [record for record in ranges if not self._mark.is_on(record)]
         populated = [record for record in own_ranges if not is_open(record)]
-        detected = await self._hidden(block, vrf, extent_of([*addresses, *others, *populated]))
+        detected = await self._detect_hidden(block, vrf, extent_of([*addresses, *others, *populated]))
         hidden = union(
-            [*detected, *(at for record in own_ranges for at in noted_hidden(record, self._family))]
+            [*detected, *(piece for record in own_ranges for piece in noted_hidden(record, self._family))]
         )
         others += (
             record
             for record in addresses
-            if not self._mirrored.is_on(record)
+            if not self._mirror_mark.is_on(record)
             and not (self._mark.is_on(record) and extent_of([record]) == self._gateways(block))
         )
         return BlockContents(
             union([*extent_of(addresses), *hidden]), ranges, hidden, union([*extent_of(others), *hidden])
         )
 
-    async def _hidden(self, block: Record, vrf: str, visible: tuple[Range, ...]) -> tuple[Range, ...]:
-        parent = await self._parent(vrf)
+    async def _detect_hidden(self, block: Record, vrf: str, visible: tuple[Range, ...]) -> tuple[Range, ...]:
+        parent = await self._find_parent(vrf)
         try:
             hidden = await find_hidden(self._netbox, block, parent, visible)
         except RejectedError as error:
             if error.status != HTTPStatus.NOT_FOUND:
                 raise
-            raise _invisible(block) from None
+            raise _invisible_block_error(block) from None
         if hidden.addresses and not hidden.is_complete:
             first = format_range(self._family, hidden.addresses[0])
             raise ManagerError(
@@ -261,7 +265,7 @@ class Supply:
             )
         return hidden.addresses
 
-    async def _parent(self, vrf: str) -> Record:
+    async def _find_parent(self, vrf: str) -> Record:
         prefix = self.source.prefix
         found = await self._netbox.records(
             PREFIXES,
@@ -273,11 +277,11 @@ class Supply:
             raise ManagerError(f"NetBox has no prefix {prefix} in {table}. Create it, or correct vrfs")
         return found[0]
 
-    async def _take(self, pools: PoolSnapshot) -> Record:
+    async def _take_block(self, pools: PoolSnapshot) -> Record:
         """Creates a marked block in the source's prefix, and returns its record."""
-        parent = await self._parent(self._vrf(pools))
-        if self._taken is not None:  # without this check, each round would take another block
-            raise _invisible(self._taken)
+        parent = await self._find_parent(self._vrf(pools))
+        if self._unconfirmed_block is not None:  # without this check, each round would take another block
+            raise _invisible_block_error(self._unconfirmed_block)
         body = new_fields(self._config.prefix_fields, self._config.tags)
         body |= {"prefix_length": self.source.block, "description": self._description}
         # Unless each block is its own subnet, the pool also allocates its first and last addresses. `is_pool`
@@ -296,8 +300,8 @@ class Supply:
                 f"prefix {self.source.prefix} has no free /{self.source.block} for pool {self.source.pool}. "
                 "Add another source, or set smaller blocks"
             ) from None
-        self._taken = dict(response.body)
-        return self._taken
+        self._unconfirmed_block = dict(response.body)
+        return self._unconfirmed_block
 
     async def _add(self, entries: list[Record]) -> None:
         # Reread the pool, because NetBox may have been slow, and a user may have changed the ranges since.
@@ -313,7 +317,7 @@ class Supply:
             )
 
 
-def _invisible(block: Record) -> ManagerError:
+def _invisible_block_error(block: Record) -> ManagerError:
     return ManagerError(
         f"the token cannot view the new block {block['prefix']}. Widen the constraints of its permission. "
         "If you have deleted the block, start this command again"

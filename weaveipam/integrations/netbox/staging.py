@@ -72,13 +72,13 @@ async def create_staged(netbox: NetBox, bodies: Sequence[Record]) -> list[Record
 
 async def _move(netbox: NetBox, addresses: dict[int, str]) -> list[Record]:
     """Sets each record, given by ID, to its real address. Deletes the records if NetBox rejects that."""
-    changes = [{"id": number, "address": address} for number, address in addresses.items()]
+    changes = [{"id": record_id, "address": address} for record_id, address in addresses.items()]
     try:
         moved: list[Record] = (await netbox.ask("PATCH", ADDRESSES, body=changes)).body
         # Before 4.7, NetBox silently skips records that the token may not change.
         if len(moved) < len(changes):
             raise RejectedError(HTTPStatus.FORBIDDEN, "NetBox did not update a new IP address")  # noqa: TRY301 - the same cleanup applies
     except RejectedError:
-        await netbox.ask("DELETE", ADDRESSES, body=[{"id": number} for number in addresses])
+        await netbox.ask("DELETE", ADDRESSES, body=[{"id": record_id} for record_id in addresses])
         raise
     return moved

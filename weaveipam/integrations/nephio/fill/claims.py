@@ -43,7 +43,7 @@ class Filler:
         instances: dict[Resource, Instance] = {}
         claims: dict[Resource, Claim] = {}
         for resource in checkout.resources:
-            with _refusals(resource):
+            with _recording_errors(resource):
                 if resource.kind == INSTANCE:
                     instances[resource] = read_instance(resource.document)
                 elif is_query(resource.document):
@@ -51,22 +51,22 @@ class Filler:
                 else:
                     claims[resource] = read_claim(resource.document)
         self._instances = _without_duplicates(instances)
-        self._claims = dict(sorted(_without_duplicates(claims).items(), key=lambda pair: _order(pair[1])))
+        self._claims = dict(sorted(_without_duplicates(claims).items(), key=lambda pair: _sort_key(pair[1])))
 
     async def allocate(self) -> None:
         """Creates the instances and prefixes, allocates each claim's address, and then runs the lookups."""
         waiting = await self._own(list(self._claims))
         for resource, instance in self._instances.items():
-            with _refusals(resource):
+            with _recording_errors(resource):
                 await self._planner.create_instance(instance)
                 resource.outcome = "allocated"
         while waiting:
             # A static claim can lie inside a dynamic prefix that is created later, so retry for as long as
             # there is progress.
-            again = [resource for resource in waiting if await self._claim(resource)]
-            waiting = again if len(again) < len(waiting) else []
+            retry = [resource for resource in waiting if await self._claim(resource)]
+            waiting = retry if len(retry) < len(waiting) else []
         for resource, query in self._queries.items():
-            with _refusals(resource):
+            with _recording_errors(resource):
                 resource.outcome, resource.fields = "found", (await self._planner.query(query)).status
 
     async def release(self, *, everything: bool) -> None:
@@ -77,14 +77,14 @@ class Filler:
         chosen = [resource for resource in self._claims if everything or resource.is_claim]
         for resource in reversed(await self._own(chosen)):
             claim = self._claims[resource]
-            with _refusals(resource):
+            with _recording_errors(resource):
                 await self._planner.delete_claim(claim.instance, claim.owner)
                 resource.outcome, resource.fields = "released", {}
         # Deleting an instance would also delete any claim whose release was just rejected.
         refused = {self._claims[resource].instance for resource in chosen if resource.problem}
         for resource, instance in self._instances.items():
             if everything and instance.name not in refused:
-                with _refusals(resource):
+                with _recording_errors(resource):
                     await self._planner.delete_instance(instance.name)
                     resource.outcome = "released"
 
@@ -98,26 +98,26 @@ class Filler:
         for resource in resources:
             claim = self._claims[resource]
             try:
-                had = await self._planner.lookup(claim.instance, claim.owner)
+                previous = await self._planner.lookup(claim.instance, claim.owner)
             except PlanError as error:
                 if error.reason is Reason.UNAVAILABLE:
                     raise
-                had = None
-            self._before[resource] = had
-            if had is None or self._adopt or not resource.is_claim:
+                previous = None
+            self._before[resource] = previous
+            if previous is None or self._adopt or not resource.is_claim:
                 continue
-            if claim.hint is not None and claim.hint.ip == ip_interface(had.prefix).ip:
+            if claim.hint is not None and claim.hint.ip == ip_interface(previous.prefix).ip:
                 continue
-            found = f"A claim of this name has {had.prefix} already, and this status does not show it."
+            found = f"A claim of this name has {previous.prefix} already, and this status does not show it."
             if resource.file.path is None:  # a tool that writes to the pipe rarely knows the status
                 self._notes.append(f"{resource.where}: {claim.owner}: {found} It counts as the same claim.")
             else:
-                resource.fail(f"{found} If that is this claim, add --adopt. Otherwise, {_RENAME}.")
+                resource.fail(f"{found} If that is this claim, add --adopt. Otherwise, {_RENAME_ADVICE}.")
         return [resource for resource in resources if resource.problem is None]
 
     async def _claim(self, resource: Resource) -> bool:
         """Submits one claim, and returns whether it failed for a reason that other resources may resolve."""
-        claim, had = self._claims[resource], self._before[resource]
+        claim, previous = self._claims[resource], self._before[resource]
         try:
             holding = await self._planner.claim(claim)
         except UnknownError:
@@ -128,18 +128,18 @@ class Filler:
             resource.fail(str(error))
             return error.reason in {Reason.NO_PARENT, Reason.NESTING, Reason.TAKEN}
         else:
-            old = had.prefix if had else claim.hint and str(claim.hint)
+            old = previous.prefix if previous else claim.hint and str(claim.hint)
             moved = old is not None and old != holding.prefix
-            resource.outcome = "changed" if moved else "kept" if had else "allocated"
+            resource.outcome = "changed" if moved else "kept" if previous else "allocated"
             resource.problem, resource.fields = None, holding.status
         return False
 
 
-_RENAME = "give it another name or namespace"
+_RENAME_ADVICE = "give it another name or namespace"
 
 
 @contextmanager
-def _refusals(resource: Resource) -> Iterator[None]:
+def _recording_errors(resource: Resource) -> Iterator[None]:
     """Records an error from the `with` block in the resource, unless a daemon is unavailable."""
     try:
         yield
@@ -151,7 +151,7 @@ def _refusals(resource: Resource) -> Iterator[None]:
         resource.fail(str(error))
 
 
-def _order(claim: Claim) -> tuple[bool, bool, int, bool]:
+def _sort_key(claim: Claim) -> tuple[bool, bool, int, bool]:
     """Returns a claim's sort key: static before dynamic, outer before inner, and existing before new."""
     length = claim.static.network.prefixlen if claim.static else claim.length
     return claim.static is None, not claim.is_prefix, (length or 0) * claim.is_prefix, claim.hint is None
@@ -161,21 +161,21 @@ def _identity(value: Claim | Instance) -> Hashable:
     return value.name if isinstance(value, Instance) else (value.instance, value.owner)
 
 
-def _without_duplicates(read: Mapping[Resource, T]) -> dict[Resource, T]:
+def _without_duplicates(parsed: Mapping[Resource, T]) -> dict[Resource, T]:
     """
     Fails resources that share a name, and returns the rest.
 
     Identical prefixes and instances may be repeated, in which case only the first is returned.
     """
-    named: dict[Hashable, list[Resource]] = defaultdict(list)
-    for resource, value in read.items():
-        named[_identity(value)].append(resource)
-    single = {}
-    for first, *others in named.values():
-        if all(not other.is_claim and read[other] == read[first] for other in others):
-            single[first] = read[first]
+    by_name: dict[Hashable, list[Resource]] = defaultdict(list)
+    for resource, value in parsed.items():
+        by_name[_identity(value)].append(resource)
+    unique = {}
+    for first, *others in by_name.values():
+        if all(not other.is_claim and parsed[other] == parsed[first] for other in others):
+            unique[first] = parsed[first]
             continue
         for resource in (first, *others):
             another = others[0] if resource is first else first
-            resource.fail(f"{another.where} has the same name. Remove one of them, or {_RENAME}.")
-    return single
+            resource.fail(f"{another.where} has the same name. Remove one of them, or {_RENAME_ADVICE}.")
+    return unique

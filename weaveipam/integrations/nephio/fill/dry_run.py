@@ -34,7 +34,7 @@ class DryRun:
         """Wraps a planner. Closing `undo` deletes all trials."""
         self._planner = planner
         self._undo = undo
-        self._mark = f"dry-run-{secrets.token_hex(4)}"
+        self._trial_prefix = f"dry-run-{secrets.token_hex(4)}"
         self._trials: dict[InstanceName, InstanceName] = {}
         """Maps the real name of each new instance to its temporary name."""
         self._uncertain: set[InstanceName] = set()
@@ -52,17 +52,17 @@ class DryRun:
             for aggregate in instance.aggregates:
                 await self.claim(aggregate)
             return
-        name = InstanceName(f"{self._mark}-{len(self._trials)}", instance.name.name)
+        name = InstanceName(f"{self._trial_prefix}-{len(self._trials)}", instance.name.name)
         self._trials[instance.name] = name
         self._undo.push_async_callback(self._planner.delete_instance, name)
         aggregates = tuple(replace(aggregate, instance=name) for aggregate in instance.aggregates)
-        with self._named(instance.name):
+        with self._with_real_name(instance.name):
             await self._planner.create_instance(Instance(name, aggregates))
 
     async def claim(self, claim: Claim) -> Holding:
         """Simulates `Planner.claim`. Raises UnknownError if the result is unpredictable."""
         if claim.instance in self._trials:
-            with self._named(claim.instance):
+            with self._with_real_name(claim.instance):
                 return await self._planner.claim(replace(claim, instance=self._trials[claim.instance]))
         if (kept := await self._planner.kept(claim)) is not None:
             return kept
@@ -71,14 +71,14 @@ class DryRun:
         if claim.instance in self._uncertain:
             raise UnknownError
         self._tried.add(claim.instance)
-        owner = claim.owner._replace(namespace=f"{self._mark}-{claim.owner.namespace}")
+        owner = claim.owner._replace(namespace=f"{self._trial_prefix}-{claim.owner.namespace}")
         self._undo.push_async_callback(self._planner.delete_claim, claim.instance, owner)
         return await self._planner.claim(replace(claim, owner=owner, labels={}))
 
     async def query(self, query: Query) -> Holding:
         """Simulates `Planner.query`. Raises UnknownError if the result is unpredictable."""
         if query.instance in self._trials:
-            with self._named(query.instance):
+            with self._with_real_name(query.instance):
                 return await self._planner.query(replace(query, instance=self._trials[query.instance]))
         if query.instance in self._uncertain | self._tried:
             raise UnknownError
@@ -92,7 +92,7 @@ class DryRun:
 
     async def _exists(self, name: InstanceName) -> bool:
         try:
-            await self._planner.lookup(name, Owner.of("", self._mark, self._mark))
+            await self._planner.lookup(name, Owner.of("", self._trial_prefix, self._trial_prefix))
         except PlanError as error:
             if error.reason is not Reason.NO_INSTANCE:
                 raise
@@ -100,7 +100,7 @@ class DryRun:
         return True
 
     @contextmanager
-    def _named(self, real: InstanceName) -> Iterator[None]:
+    def _with_real_name(self, real: InstanceName) -> Iterator[None]:
         """Replaces an instance's temporary name with its real name in errors from the `with` block."""
         try:
             yield

@@ -16,7 +16,11 @@ from weaveipam.system import files
 
 KPTFILE = "Kptfile"
 SUFFIXES = (".yaml", ".yml", ".json")
-_MARKS = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
+_BOM_ENCODINGS = {
+    codecs.BOM_UTF8: "utf-8",
+    codecs.BOM_UTF16_LE: "utf-16-le",
+    codecs.BOM_UTF16_BE: "utf-16-be",
+}
 
 
 @dataclass(eq=False, slots=True)
@@ -38,8 +42,8 @@ class File:
         Raises:
             UnicodeDecodeError: the file is neither UTF-8, nor UTF-16 with a byte order mark.
         """
-        mark, encoding = self._encoding()
-        self.text = self.content[len(mark) :].decode(encoding)
+        bom, encoding = self._encoding()
+        self.text = self.content[len(bom) :].decode(encoding)
 
     @property
     def is_binary(self) -> bool:
@@ -52,12 +56,14 @@ class File:
 
     def encoded(self) -> bytes:
         """Returns the file's new content, in its original encoding."""
-        mark, encoding = self._encoding()
-        return mark + self.text.encode(encoding) if self.text else self.content
+        bom, encoding = self._encoding()
+        return bom + self.text.encode(encoding) if self.text else self.content
 
     def _encoding(self) -> tuple[bytes, str]:
         """Returns the file's byte order mark, which may be empty, and the name of its encoding."""
-        return next((pair for pair in _MARKS.items() if self.content.startswith(pair[0])), (b"", "utf-8"))
+        return next(
+            (pair for pair in _BOM_ENCODINGS.items() if self.content.startswith(pair[0])), (b"", "utf-8")
+        )
 
     def save(self) -> None:
         """

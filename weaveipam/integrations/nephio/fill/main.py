@@ -34,31 +34,31 @@ async def run(checkout: Checkout, socket: str, settings: FillSettings) -> None:
 
     If a signal or an unavailable daemon interrupts the run, the addresses allocated so far are still written.
     """
-    work = asyncio.current_task()
-    assert work is not None
-    on_stop(work.cancel)
+    task = asyncio.current_task()
+    assert task is not None
+    on_stop(task.cancel)
     saves = not (settings.dry_run or settings.from_k8s_ipam)
-    again = "Repeat the command" + (", and add --adopt if it asks for that" if saves else "")
+    retry_advice = "Repeat the command" + (", and add --adopt if it asks for that" if saves else "")
     try:
-        await _work(checkout, socket, settings)
+        await _process(checkout, socket, settings)
     except PlanError as error:
-        checkout.problems.append(f"stopped: {str(error).removesuffix('.')}. {again}")
+        checkout.problems.append(f"stopped: {str(error).removesuffix('.')}. {retry_advice}")
     except asyncio.CancelledError:
-        checkout.problems.append(f"stopped by a signal. {again}")
+        checkout.problems.append(f"stopped by a signal. {retry_advice}")
     finally:
         if not settings.from_k8s_ipam:
             write(checkout, save=saves)
 
 
-async def _work(checkout: Checkout, socket: str, settings: FillSettings) -> None:
+async def _process(checkout: Checkout, socket: str, settings: FillSettings) -> None:
     async with AsyncExitStack() as stack:
         planner = Planner(await stack.enter_async_context(aclosing(InternalClient(socket))))
         if settings.from_k8s_ipam:
             await take_over(checkout, planner)
             return
-        chosen = DryRun(planner, stack) if settings.dry_run else planner
-        claiming = Filler(checkout, chosen, adopt=settings.adopt)
+        backend = DryRun(planner, stack) if settings.dry_run else planner
+        filler = Filler(checkout, backend, adopt=settings.adopt)
         if settings.release or settings.release_all:
-            await claiming.release(everything=settings.release_all)
+            await filler.release(everything=settings.release_all)
         else:
-            await claiming.allocate()
+            await filler.allocate()

@@ -86,12 +86,12 @@ class Checkout:
                     self.piped = File("stdin", None, read_pipe())
                     self._add(self.piped, named=True)
             elif Path(name).is_dir():
-                for path in files_below(Path(name), self._unreadable):
+                for path in files_below(Path(name), self._report_unreadable):
                     self._read_file(path, named=False)
             else:
                 self._read_file(Path(name), named=True)
 
-    def _unreadable(self, error: OSError) -> None:
+    def _report_unreadable(self, error: OSError) -> None:
         self.problems.append(f"{error.filename}: cannot read it: {error.strerror}")
 
     def _read_file(self, path: Path, *, named: bool) -> None:
@@ -105,7 +105,7 @@ class Checkout:
             else:
                 self.problems.append(f"{path}: this is no regular file. Use - to read from a pipe")
         except OSError as error:
-            self._unreadable(error)
+            self._report_unreadable(error)
 
     def _add(self, file: File, *, named: bool) -> None:
         """Parses a file and collects its resources. `named` means that the user specified the file itself."""
@@ -113,45 +113,53 @@ class Checkout:
         if not (named or is_kptfile) and (file.is_binary or not file.mentions(GROUP, *RETIRED_GROUPS)):
             return
         try:
-            documents = parse(_decoded(file))
+            documents = parse(_decode(file))
         except TextError as error:
             if _TEMPLATE.search(file.text):
-                self._template(f"{file.name}:{error.line}", named=named)
+                self._report_template(f"{file.name}:{error.line}", named=named)
             else:
                 self.problems.append(f"{file.name}:{error.line}: {error}")
             return
         self.documents[file] = documents
         for node in (node for document in documents for node in listed(document)):
             if (kind := kind_of(node.value)) is None:
-                self._check_other(file, node)
+                self._check_for_typos(file, node)
             elif _is_template(file.text, node):
-                self._template(f"{file.name}:{node.line}", named=named)
+                self._report_template(f"{file.name}:{node.line}", named=named)
             elif node.form == "mapping":  # an alias only repeats a resource that is defined elsewhere
-                self.resources.append(Resource(file, node, kind, self._in_namespace(node.value)))
+                self.resources.append(Resource(file, node, kind, self._with_namespace(node.value)))
 
-    def _check_other(self, file: File, node: TextNode) -> None:
+    def _check_for_typos(self, file: File, node: TextNode) -> None:
         """Reports a typo in the kind or in the key `apiVersion`, which would otherwise hide a claim."""
-        naming = [key for key in node.entries if str(node.value.get(key)).strip().lower().startswith(GROUP)]
-        if naming and "apiVersion" not in node.value and (meant := did_you_mean(naming[0], ["apiVersion"])):
-            self.problems.append(f"{file.name}:{node.line}: The field {naming[0]} is unknown.{meant}")
+        group_keys = [
+            key for key in node.entries if str(node.value.get(key)).strip().lower().startswith(GROUP)
+        ]
+        if (
+            group_keys
+            and "apiVersion" not in node.value
+            and (suggestion := did_you_mean(group_keys[0], ["apiVersion"]))
+        ):
+            self.problems.append(
+                f"{file.name}:{node.line}: The field {group_keys[0]} is unknown.{suggestion}"
+            )
         elif node.entries and str(node.value.get("apiVersion")).strip().lower().startswith(GROUP):
             self.problems.append(
                 f"{file.name}:{node.line}: there is no kind {node.value.get('kind')!r} in "
                 f"{node.value['apiVersion']!r}. Use NetworkInstance, IPPrefix or IPClaim of {GROUP}"
             )
 
-    def _template(self, where: str, *, named: bool) -> None:
+    def _report_template(self, where: str, *, named: bool) -> None:
         advice = "Render it first: helm template CHART | weaveipam fill -"
         (self.problems if named else self.notes).append(f"{where}: this template is skipped. {advice}")
 
-    def _in_namespace(self, document: dict[str, Any]) -> dict[str, Any]:
-        about = document.get("metadata")
-        if isinstance(about, dict) and not about.get("namespace"):
-            return document | {"metadata": about | {"namespace": self.namespace}}
+    def _with_namespace(self, document: dict[str, Any]) -> dict[str, Any]:
+        metadata = document.get("metadata")
+        if isinstance(metadata, dict) and not metadata.get("namespace"):
+            return document | {"metadata": metadata | {"namespace": self.namespace}}
         return document
 
 
-def _decoded(file: File) -> str:
+def _decode(file: File) -> str:
     try:
         file.decode()
     except UnicodeDecodeError as error:
@@ -178,6 +186,6 @@ def _is_template(text: str, resource: TextNode) -> bool:
 
     Annotations are not checked, because they can contain templates that are meant for other tools.
     """
-    about = resource.get("metadata") or resource
-    parts = (about.get("name"), about.get("namespace"), about.get("labels"), resource.get("spec"))
+    metadata = resource.get("metadata") or resource
+    parts = (metadata.get("name"), metadata.get("namespace"), metadata.get("labels"), resource.get("spec"))
     return any(part is not None and _TEMPLATE.search(text[part.start : part.end]) for part in parts)

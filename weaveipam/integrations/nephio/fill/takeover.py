@@ -29,7 +29,7 @@ from weaveipam.integrations.nephio.values import CLAIM, GROUP, NAME_LABEL, VERSI
 
 NAME_START = "ipam-"
 _NAMESPACE_LABEL = "nephio.org/nsn-namespace"
-_STORED = "route"
+_CIDR_FIELD = "route"
 """The status field in which a generated claim carries its CIDR from the ConfigMap."""
 
 Routes = Mapping[Block, Mapping[str, Any]]
@@ -66,24 +66,24 @@ async def take_over(checkout: Checkout, planner: Planner) -> None:
     Raises:
         PlanError: a daemon is unavailable.
     """
-    opened = set()
+    created = set()
     for resource in checkout.resources:
         try:
             claim = read_claim(resource.document)
-            if claim.instance not in opened:
+            if claim.instance not in created:
                 await planner.create_instance(Instance(claim.instance))
-                opened.add(claim.instance)
-            had = await planner.lookup(claim.instance, claim.owner)
-            holding = had or await planner.claim(claim)
+                created.add(claim.instance)
+            existing = await planner.lookup(claim.instance, claim.owner)
+            holding = existing or await planner.claim(claim)
         except PlanError as error:
             if error.reason is Reason.UNAVAILABLE:
                 raise
             resource.fail(str(error))
             continue
-        given = ip_interface(holding.prefix)
-        stored = resource.document["status"][_STORED]
-        if ip_network(stored) == (given.network if claim.is_prefix else ip_network(given.ip)):
-            resource.outcome, resource.fields = "kept" if had else "allocated", holding.status
+        allocated = ip_interface(holding.prefix)
+        stored = resource.document["status"][_CIDR_FIELD]
+        if ip_network(stored) == (allocated.network if claim.is_prefix else ip_network(allocated.ip)):
+            resource.outcome, resource.fields = "kept" if existing else "allocated", holding.status
         else:
             resource.fail(
                 f"It has {holding.prefix} already, but k8s-ipam gave it {stored}. If its client has claimed "
@@ -92,12 +92,12 @@ async def take_over(checkout: Checkout, planner: Planner) -> None:
 
 
 def _claims(config_map: DocumentFields, namespace: str) -> Iterator[dict[str, Any]]:
-    about, text = config_map.part("metadata"), config_map.part("data").get("data")
-    if not about.text("name").startswith(NAME_START) or not isinstance(text, str) or GROUP not in text:
+    metadata, text = config_map.part("metadata"), config_map.part("data").get("data")
+    if not metadata.text("name").startswith(NAME_START) or not isinstance(text, str) or GROUP not in text:
         return
     instance = {
-        "namespace": about.text("namespace") or namespace,
-        "name": about.text("name").removeprefix(NAME_START),
+        "namespace": metadata.text("namespace") or namespace,
+        "name": metadata.text("name").removeprefix(NAME_START),
     }
     tables = [DocumentFields(document.value, "data.data") for document in parse(text)]
     routes = {ip_network(cidr): table.part(cidr).values for table in tables for cidr in table.values}
@@ -112,7 +112,7 @@ def _claims(config_map: DocumentFields, namespace: str) -> Iterator[dict[str, An
                 "kind": CLAIM,
                 "metadata": {"namespace": owner_namespace, "name": name},
                 "spec": {"networkInstance": instance, "kind": routes[block].get(KIND_LABEL), **spec},
-                "status": {_STORED: str(block)},
+                "status": {_CIDR_FIELD: str(block)},
             }
 
 
@@ -130,12 +130,12 @@ def _specs(routes: Routes, blocks: list[Block]) -> Iterator[tuple[Block, dict[st
     if first.num_addresses > 1:
         yield first, {"prefix": f"{host[0]}/{first.prefixlen}", "createPrefix": True, "labels": routes[host]}
     else:
-        yield first, _address(routes, first) | {"labels": routes[first]}
+        yield first, _address_spec(routes, first) | {"labels": routes[first]}
     if rest := [block for block in others if block not in inner]:
         yield from _specs(routes, rest)
 
 
-def _address(routes: Routes, address: Block) -> dict[str, Any]:
+def _address_spec(routes: Routes, address: Block) -> dict[str, Any]:
     """
     Returns the claim spec for a single address.
 

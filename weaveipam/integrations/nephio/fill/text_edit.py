@@ -93,14 +93,14 @@ class _Splicer:
     def __init__(self, text: str, resource: TextNode) -> None:
         self._text = text
         found = BREAK.search(text, resource.start) or BREAK.search(text)
-        self._break = found[0] if found and found[0][0] in "\r\n" else "\n"
+        self._newline = found[0] if found and found[0][0] in "\r\n" else "\n"
         first, _ = next(iter(resource.entries.values()))
-        self._json = bool(resource.style) and first.style == '"'
-        self._step = "  "
+        self._is_json = bool(resource.style) and first.style == '"'
+        self._indent_step = "  "
         for key, value in resource.entries.values():
             inner = next(iter(value.entries.values()), (key,))[0]
             if inner.line > key.line and inner.column > key.column:
-                self._step = self._indentation(inner)[key.column :]
+                self._indent_step = self._indentation(inner)[key.column :]
                 break
 
     def entries(self, node: TextNode, wanted: dict[str, Any], names: Sequence[str]) -> Iterator[_Edit]:
@@ -132,13 +132,13 @@ class _Splicer:
         """Yields the edits that replace a node as a whole, keeping its anchor."""
         anchor = f"&{node.anchor} " if node.anchor else ""
         if flow or key is node or not wanted or not isinstance(wanted, dict | list):
-            written = self._flow(wanted, self._indentation(key) if self._begins_line(key) else None)
+            written = self._format_flow(wanted, self._indentation(key) if self._begins_line(key) else None)
             if isinstance(wanted, str) and not flow:
-                written = _scalar(wanted, node.style)
+                written = _format_scalar(wanted, node.style)
             # A list can be indented no further than its key, and an empty value has no space after the colon.
             # The replacement needs extra whitespace in both cases.
             gap = (
-                self._step
+                self._indent_step
                 if node.column == key.column and node is not key
                 else " " * (node.start == node.end)
             )
@@ -148,7 +148,7 @@ class _Splicer:
         start = self._text.index(":", key.end) + 1 if node.line == key.line else self._line_end(key.end)
         yield _Edit(start, node.end, f" {anchor}".rstrip() if node.line == key.line else "")
         end = self._line_end(node.end)
-        yield _Edit(end, end, self._lines(wanted, " " * key.column + self._step))
+        yield _Edit(end, end, self._format_block(wanted, " " * key.column + self._indent_step))
 
     def _addition(self, node: TextNode, added: dict[str, Any] | list[Any]) -> _Edit:
         """Returns the edit that appends entries to a mapping, or items to a list."""
@@ -156,8 +156,10 @@ class _Splicer:
         key, last = pairs[-1]
         if node.style:
             indentation = self._indentation(key) if self._begins_line(key) else None
-            gap = " " if indentation is None else self._break + indentation
-            return _Edit(last.end, last.end, "".join(f",{gap}{e}" for e in self._parts(added, indentation)))
+            gap = " " if indentation is None else self._newline + indentation
+            return _Edit(
+                last.end, last.end, "".join(f",{gap}{e}" for e in self._format_flow_items(added, indentation))
+            )
         column = key.column
         if node.items:
             column = self._text.rindex("-", 0, key.start)
@@ -167,9 +169,9 @@ class _Splicer:
             end = comment.end()  # the comment belongs to the preceding value
         if end == len(self._text) and _ends_in_block(last) and node.entries:
             # A line break after this block scalar would change its value, so insert before its entry instead.
-            lines = self._lines(added, " " * column).lstrip()
-            return _Edit(key.start, key.start, lines + self._break + " " * column)
-        return _Edit(end, end, self._lines(added, " " * column))
+            lines = self._format_block(added, " " * column).lstrip()
+            return _Edit(key.start, key.start, lines + self._newline + " " * column)
+        return _Edit(end, end, self._format_block(added, " " * column))
 
     def _removal(self, node: TextNode, name: str, gone: Sequence[str]) -> _Edit:
         """Returns the edit that removes the key `name`. `gone` lists all keys that the mapping loses."""
@@ -179,29 +181,31 @@ class _Splicer:
             start -= 2 if self._text.endswith("\r\n", 0, start) else 1
             return _Edit(start, self._line_end(value.end), "")
         names = list(node.entries)
-        place = names.index(name)
-        if node.style and set(names[:place]) - set(gone):
-            return _Edit(node.entries[names[place - 1]][1].end, value.end, "")
-        return _Edit(key.start, node.entries[names[place + 1]][0].start, "")
+        position = names.index(name)
+        if node.style and set(names[:position]) - set(gone):
+            return _Edit(node.entries[names[position - 1]][1].end, value.end, "")
+        return _Edit(key.start, node.entries[names[position + 1]][0].start, "")
 
-    def _lines(self, value: dict[str, Any] | list[Any], indentation: str) -> str:
+    def _format_block(self, value: dict[str, Any] | list[Any], indentation: str) -> str:
         """Formats a collection in block style. Each line is preceded by its line break."""
-        start = self._break + indentation
+        start = self._newline + indentation
         if isinstance(value, list):
-            return "".join(f"{start}-{self._below(item, indentation + '  ', item=True)}" for item in value)
+            return "".join(
+                f"{start}-{self._format_child(item, indentation + '  ', item=True)}" for item in value
+            )
         return "".join(
-            f"{start}{_scalar(name)}:{self._below(inner, indentation + self._step)}"
+            f"{start}{_format_scalar(name)}:{self._format_child(inner, indentation + self._indent_step)}"
             for name, inner in value.items()
         )
 
-    def _below(self, value: Any, indentation: str, *, item: bool = False) -> str:
+    def _format_child(self, value: Any, indentation: str, *, item: bool = False) -> str:
         """Formats the value that follows a key's colon, or a list item's dash, in block style."""
         if value and isinstance(value, dict | list):
-            lines = self._lines(value, indentation)
+            lines = self._format_block(value, indentation)
             return f" {lines.lstrip()}" if item else lines
-        return " " + (_scalar(value) if isinstance(value, str) else json.dumps(value))
+        return " " + (_format_scalar(value) if isinstance(value, str) else json.dumps(value))
 
-    def _flow(self, value: Any, indentation: str | None) -> str:
+    def _format_flow(self, value: Any, indentation: str | None) -> str:
         """
         Formats a value in flow style.
 
@@ -212,16 +216,19 @@ class _Splicer:
             return json.dumps(value)
         opening, closing = "{}" if isinstance(value, dict) else "[]"
         if indentation is None:
-            return opening + ", ".join(self._parts(value, None)) + closing
-        inner = indentation + self._step
-        lines = ",".join(self._break + inner + part for part in self._parts(value, inner))
-        return opening + lines + self._break + indentation + closing
+            return opening + ", ".join(self._format_flow_items(value, None)) + closing
+        inner = indentation + self._indent_step
+        lines = ",".join(self._newline + inner + part for part in self._format_flow_items(value, inner))
+        return opening + lines + self._newline + indentation + closing
 
-    def _parts(self, value: dict[str, Any] | list[Any], indentation: str | None) -> list[str]:
+    def _format_flow_items(self, value: dict[str, Any] | list[Any], indentation: str | None) -> list[str]:
         if isinstance(value, list):
-            return [self._flow(item, indentation) for item in value]
-        quote = '"' if self._json else ""
-        return [f"{_scalar(name, quote)}: {self._flow(inner, indentation)}" for name, inner in value.items()]
+            return [self._format_flow(item, indentation) for item in value]
+        quote = '"' if self._is_json else ""
+        return [
+            f"{_format_scalar(name, quote)}: {self._format_flow(inner, indentation)}"
+            for name, inner in value.items()
+        ]
 
     def _line_start(self, offset: int) -> int:
         start = self._text.rfind("\n", 0, offset) + 1
@@ -244,7 +251,7 @@ def _ends_in_block(node: TextNode) -> bool:
     return _ends_in_block(children[-1]) if children and not node.style else node.style in {"|", ">"}
 
 
-def _scalar(text: str, quote: str = "") -> str:
+def _format_scalar(text: str, quote: str = "") -> str:
     """Formats a YAML string with the preferred `quote` if possible, or without quotes if that is safe."""
     if quote == "'" and text.isprintable():
         return "'" + text.replace("'", "''") + "'"

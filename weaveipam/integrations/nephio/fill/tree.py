@@ -64,7 +64,7 @@ class _Builder:
         self._text = text
         self._events = stream
         self._anchors: dict[str, TextNode] = {}
-        self._lines = [0, *(found.end() for found in BREAK.finditer(text)), len(text)]
+        self._line_offsets = [0, *(found.end() for found in BREAK.finditer(text)), len(text)]
 
     def node(self, event: Any) -> TextNode:
         """Builds the node that starts with this parser event, and consumes the events of its children."""
@@ -86,7 +86,7 @@ class _Builder:
 
     def _offset(self, mark: Any) -> int:
         # PyYAML's two parsers agree on lines and columns, but not on `index`.
-        return int(self._lines[mark.line] + mark.column)
+        return int(self._line_offsets[mark.line] + mark.column)
 
     def _scalar(self, node: TextNode, event: yaml.ScalarEvent) -> None:
         node.style, node.value = event.style or "", event.value

@@ -68,7 +68,10 @@ class _Watcher:
             detail = f"this watch is {self._behind_max} events behind. Watch again, and read faster."
             self.end(RefusedError(Reason.OVERLOADED, detail))
             return
-        self._queue.append(("RELEASED", old) if new is None else ("CHANGED" if old else "ALLOCATED", new))
+        if new is None:
+            self._queue.append(("RELEASED", old))
+        else:
+            self._queue.append(("CHANGED" if old else "ALLOCATED", new))
         self._arrived.set()
 
     def end(self, error: Exception) -> None:

@@ -106,8 +106,11 @@ def read_list(text: bytes, name: str) -> Findings:
                 header = found
             elif header and header.is_needed_for(line):
                 entries += _parse_row(where, header, line, (following for _, following in lines))
-            elif fields := _split_fields(line, header.separator if header else ""):
-                entries += _parse_pair(where, fields, is_key_first=header is not None and header.is_key_first)
+            else:
+                fields = _split_fields(line, header.separator if header else "")
+                if fields:
+                    is_key_first = header is not None and header.is_key_first
+                    entries += _parse_pair(where, fields, is_key_first=is_key_first)
         except ValueError as error:
             faults.append(Fault(where, str(error)))
     # This may not be an address list at all, but for example JSON on a single line.

@@ -59,5 +59,9 @@ def columns_of(cells: Sequence[str]) -> Columns | None:
     addresses = certain or ([] if possible[1:] else possible)
     others = [index for index, name in enumerate(names) if name and index not in addresses]
     key_columns = [names.index(name) for name in _KEY_HEADINGS if name in names]
-    key = key_columns[0] if key_columns else others[0] if len(others) == len(addresses) == 1 else None
+    key: int | None = None
+    if key_columns:
+        key = key_columns[0]
+    elif len(others) == len(addresses) == 1:  # the only other column must be the key, whatever its heading
+        key = others[0]
     return Columns(tuple(cells), tuple(addresses), key)

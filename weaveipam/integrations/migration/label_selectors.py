@@ -63,7 +63,9 @@ def one_of(key: str, values: Sequence[object]) -> Selector:
 
 def label_text(value: object) -> str:
     """Returns a label value as a string, even if YAML has parsed it as a number, a boolean or null."""
-    return "" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
+    if value is None:
+        return ""
+    return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def joined(selectors: Sequence[Selector]) -> tuple[Selector, list[Selector]]:

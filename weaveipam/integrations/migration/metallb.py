@@ -295,8 +295,12 @@ def _announcement_settings(
         for each in advertisements
         if not each.is_layer_2
     ]
-    mode = "local" if len(layer_2) == len(advertisements) else "auto" if layer_2 else "remote"
-    if mode == "auto":
+    if len(layer_2) == len(advertisements):
+        mode = "local"
+    elif not layer_2:
+        mode = "remote"
+    else:
+        mode = "auto"
         detail = "it has both kinds of advertisement. Addresses in the nodes' networks get ARP, others BGP"
         gaps.append(Gap(name, "", detail))
     interfaces = {each.interfaces for each in layer_2}

@@ -93,7 +93,12 @@ class ReservedAddresses(Manager):
             raise ManagerError("the tenant is empty. Name the slug of a tenant in NetBox")
         self._vrf = vrf
         self._custom_fields = custom_fields or {}
-        table = f" in VRF {vrf!r}" if vrf else "" if vrf is None else " in the global table"
+        if vrf is None:
+            table = ""
+        elif vrf:
+            table = f" in VRF {vrf!r}"
+        else:
+            table = " in the global table"
         self._name = f"tenant {self._tenant}{table}"
         self._mark = Mark.of(cluster, "service")
         self._lock = asyncio.Lock()

@@ -129,8 +129,10 @@ class Filler:
             return error.reason in {Reason.NO_PARENT, Reason.NESTING, Reason.TAKEN}
         else:
             old = previous.prefix if previous else claim.hint and str(claim.hint)
-            moved = old is not None and old != holding.prefix
-            resource.outcome = "changed" if moved else "kept" if previous else "allocated"
+            if old is not None and old != holding.prefix:
+                resource.outcome = "changed"
+            else:
+                resource.outcome = "kept" if previous else "allocated"
             resource.problem, resource.fields = None, holding.status
         return False
 

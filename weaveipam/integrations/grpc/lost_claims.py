@@ -44,7 +44,7 @@ class LostClaims:
         self._expires = expires
         self._tracked: dict[tuple[InstanceName, Owner], _TrackedClaim] = {}
         self._watchers: dict[asyncio.Queue[Message], Message] = {}
-        """Maps each client's queue of lost claims' headers to the owner kind (`GVK`) that it watches."""
+        """Maps each client's notification queue to the owner kind (`GVK`) that the client watches."""
         self._revision, self._swept_at = "", -math.inf
         self._unchecked: set[InstanceName] = set()
         """The network instances whose check is due or has failed."""

@@ -58,7 +58,7 @@ class SourceCluster:
     """The pools and allocated addresses of the source IPAM, across all nodes."""
 
     pools: tuple[SourcePool, ...]
-    """The pools, with larger ones first."""
+    """The pools. A pool comes before any smaller pool that it contains."""
     entries: tuple[SourceEntry, ...]
     """The addresses in use, each with its node."""
     faults: tuple[Fault, ...] = ()

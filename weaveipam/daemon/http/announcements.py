@@ -1,4 +1,9 @@
-"""The HTTP route that says which node announces each address of a Service. It can wait for changes."""
+"""
+The `/v1/announcements` routes, which show the node that announces each Service address.
+
+`weaveipam routes` long-polls the GET route to learn which addresses its node must announce, and uses the POST
+route to report the node's profile. The election itself runs in `daemon/kubernetes/services`.
+"""
 
 from __future__ import annotations
 
@@ -20,26 +25,27 @@ from weaveipam.errors import RequestError
 
 
 class EncodedResponse(NamedTuple):
-    """An answer as text."""
+    """A serialized response, with the version that identifies its content."""
 
     version: str
     body: bytes
     outages: Sequence[responses.Announcement] | None = None
-    """The addresses for which `is_outage` holds. None: they are not known."""
+    """The Service addresses for which `is_outage` is true, or None if the addresses are unknown."""
 
 
 PollAnnouncements: TypeAlias = Callable[[NodeProfile | None, str | None, float], Awaitable[EncodedResponse]]
 """
-Takes a report of `weaveipam routes` (None: the last one counts), a version and seconds.
+A function that long-polls the announcements.
 
-Returns when the answer has another version, or the time is over.
+It takes the node profile from `weaveipam routes` (None keeps the previous profile), the version that the
+client already has, and a timeout in seconds. It returns when the version differs or the timeout expires.
 """
 ANNOUNCEMENTS: web.AppKey[PollAnnouncements] = web.AppKey("announcements")
-"""Key in an application. Without it, there are no Services."""
+"""The application key for the source of announcements. If it is unset, the daemon reports no Services."""
 
 
 def routes() -> list[web.RouteDef]:
-    """The route `/v1/announcements`."""
+    """Returns the GET and POST routes for `/v1/announcements`."""
     return routes_of(get_announcements=_announcements, report_node=_report)
 
 
@@ -52,7 +58,7 @@ def encoded_response(
     watched: Sequence[responses.WatchedLink] = (),
     calico: Sequence[responses.CalicoDetection] = (),
 ) -> EncodedResponse:
-    """The answer with these fields. `addresses` is None if they are not known."""
+    """Serializes a response with these fields. `addresses` is None if the addresses are not known yet."""
     document: responses.Announcements = {
         "version": "",
         "name": name,
@@ -92,7 +98,7 @@ async def _reply(
 async def without_kubernetes(
     _report: NodeProfile | None, after: str | None, wait_s: float
 ) -> EncodedResponse:
-    """The `PollAnnouncements` of a daemon that knows no Services."""
+    """Reports no Services. This is the `PollAnnouncements` of a daemon that runs outside Kubernetes."""
     response = encoded_response("", [], why="this daemon runs without --kubernetes, so it knows no Services")
     if after == response.version:
         await asyncio.sleep(wait_s)

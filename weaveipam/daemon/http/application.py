@@ -1,7 +1,8 @@
 """
-The HTTP API as an aiohttp application. It passes requests to the node, and returns its answers as JSON.
+The HTTP API as an aiohttp application, which passes requests to the node and returns its responses as JSON.
 
-Every error is a problem document (RFC 9457).  If a client closes its connection, its request is cancelled.
+Every error is returned as a problem document (RFC 9457). If a client closes its connection, its request is
+cancelled.
 """
 
 from __future__ import annotations
@@ -62,17 +63,19 @@ from weaveipam.errors import RequestError
 T = TypeVar("T")
 
 Metrics: TypeAlias = Callable[[], Awaitable[bytes]]
-"""Returns all metrics in Prometheus's text format."""
+"""A function that returns all metrics in the Prometheus text format."""
 
 BODY_BYTES_MAX = 1 << 20
-"""Most bytes of a request body. The largest allocation with all its labels takes a tenth of this."""
+"""
+The maximum size of a request body. The largest allocation request, with all labels, needs a tenth of it.
+"""
 BACKLOG = 128
-"""Connections that wait in the kernel until they are accepted."""
+"""The listen backlog, which is the number of connections that can wait in the kernel to be accepted."""
 SHUTDOWN_S = 2.0
-"""Seconds for running requests to finish when the daemon stops."""
+"""Seconds that requests in progress may take to finish when the daemon stops."""
 
-TOKEN_HINT = "Use a token of `weaveipam token create`, or the file http.token in the daemon's data directory."  # noqa: S105 - no token
-"""The sign-in form shows this sentence."""
+TOKEN_HINT = "Use a token of `weaveipam token create`, or the file http.token in the daemon's data directory."  # noqa: S105 - not a secret
+"""The hint that the web UI's sign-in form shows."""
 
 _PUBLIC = tuple(operation.path for operation in OPERATIONS.values() if operation.is_public)
 _QUESTIONS: Mapping[str, Request] = {
@@ -88,7 +91,7 @@ _QUESTIONS: Mapping[str, Request] = {
 QUESTIONS: Mapping[str, Request] = {
     OPERATIONS[name].path: question for name, question in {**_QUESTIONS, "check": GetCheck()}.items()
 }
-"""The node's request for each route without parameters."""
+"""The node request that each parameterless GET route makes, by URL path."""
 
 
 def application(
@@ -102,18 +105,19 @@ def application(
     public: Callable[[], bool] = lambda: False,
 ) -> web.Application:
     """
-    Creates the API. `serve` starts it.
+    Creates the API application. Use `serve` to start it.
 
     Args:
         ask: Sends requests to the node.
-        metrics: Returns the answer to `GET /metrics`.
-        editor: Changes keys. None: there are no routes for this, because keys must not be sent over a network
-            unencrypted.
-        reloader: Has the configuration. None: there are no routes for it.
-        token: Required in each request, as `Authorization: Bearer TOKEN`, or once in the form of the page.
-            None: no token is needed, and there is no page.
-        tokens: With `token`, these work too, within their scopes. Without, there are routes to change them.
-        public: Whether health and metrics need no token.
+        metrics: Returns the body for `GET /metrics`.
+        editor: Changes the encryption keys. If it is None, the routes that change keys are omitted, because
+            keys must not cross a network unencrypted.
+        reloader: Holds the configuration. If it is None, the configuration routes are omitted.
+        token: The token that each request must send as `Authorization: Bearer TOKEN`, or that a browser
+            enters once in the sign-in form. If it is None, there is no authentication and no web UI.
+        tokens: The named tokens. If `token` is set, they are also accepted, within their scopes. Otherwise
+            the application gets the routes that manage them.
+        public: Returns whether the health and metrics routes can be used without a token.
     """
     ask = ask if token is None else guarded(ask)
     login = None if token is None else Login(token, TOKEN_HINT, tokens=tokens)
@@ -171,7 +175,7 @@ def _common_routes(ask: Ask, metrics: Metrics) -> list[web.RouteDef]:
 
 
 async def _openapi(_request: web.Request, _query: Fields) -> web.Response:
-    """Answers with the file that `make generate` has written. It is not kept in memory."""
+    """Serves the OpenAPI document that `make generate` writes. It is read on demand to save memory."""
     content = await asyncio.to_thread(files("weaveipam.daemon.http").joinpath("openapi.json").read_bytes)
     return web.Response(body=content, content_type="application/json")
 
@@ -219,20 +223,20 @@ async def serve(
 
 @dataclass(frozen=True, slots=True)
 class Serving:
-    """A running API."""
+    """A running API server."""
 
     runner: web.AppRunner
     servers: Sequence[asyncio.Server | TlsServer]
 
     async def cleanup(self) -> None:
-        """Closes the sockets, waits a while for running requests, and closes all connections."""
+        """Stops listening, waits briefly for requests in progress, and closes all connections."""
         for server in self.servers:
             server.close()
         await self.runner.cleanup()
 
 
 class _Complaints(logging.Handler):
-    """Passes aiohttp's messages to the daemon's log, except errors of clients, which were answered."""
+    """Forwards aiohttp's log messages to the daemon's log, except for client errors that got a response."""
 
     def emit(self, record: logging.LogRecord) -> None:
         error = record.exc_info[1] if record.exc_info else None
@@ -242,14 +246,14 @@ class _Complaints(logging.Handler):
 
 
 def _logger() -> logging.Logger:
-    """A logger for aiohttp. The global one would write stack traces between the lines of the daemon's log."""
-    logger = logging.Logger("weaveipam.http", logging.WARNING)  # noqa: LOG001 - must not be found by its name
+    """Returns a private logger for aiohttp. The global one would mix raw stack traces into the log."""
+    logger = logging.Logger("weaveipam.http", logging.WARNING)  # noqa: LOG001 - must not be registered globally
     logger.addHandler(_Complaints())
     return logger
 
 
 def _answering(ask: Callable[[], Awaitable[Response]]) -> Handler:
-    """Returns the handler of a route without parameters and body."""
+    """Returns a handler for a route that has neither parameters nor a body."""
 
     async def handle(_request: web.Request, _query: Fields) -> web.Response:
         return await reply(await ask())
@@ -258,7 +262,7 @@ def _answering(ask: Callable[[], Awaitable[Response]]) -> Handler:
 
 
 def _taking(read: Callable[[dict[str, Any]], T], ask: Callable[[T], Awaitable[Response]]) -> Handler:
-    """Returns the handler of a route with a body. `read` converts its JSON to the argument of `ask`."""
+    """Returns a handler for a route with a JSON body, which `read` converts to the argument of `ask`."""
 
     async def handle(request: web.Request, _query: Fields) -> web.Response:
         return await reply(await ask(read(parse_body(await request.read()))))
@@ -268,13 +272,13 @@ def _taking(read: Callable[[dict[str, Any]], T], ask: Callable[[T], Awaitable[Re
 
 @dataclass(frozen=True, slots=True)
 class _Handlers:
-    """The handlers of all other routes."""
+    """The handlers for the routes that need custom logic but have no module of their own."""
 
     ask: Ask
     exposition: Metrics
 
     async def ring(self, _request: web.Request, query: Fields) -> web.Response:
-        """Answers with the owners of all ranges, for one network and family or for all."""
+        """Responds with the owner of every range, optionally filtered by network and family."""
         family, network = query["family"], query["network"]
         pools = await self.ask(GetPools())
         if not isinstance(pools, PoolList):
@@ -287,7 +291,7 @@ class _Handlers:
             if network in {None, use.pool.network} and family in {None, part.family}
         }
         if network is not None and not rings:
-            # No pool is in that network, so the node refuses with a message.
+            # The network has no matching pool. Query it anyway, so that the node explains the problem.
             rings = {RingId(network, family or Family.V4)}
         runs: list[object] = []
         for ring in sorted(rings):
@@ -316,25 +320,25 @@ class _Handlers:
         return await reply(await self.ask(schema.lookup_request(request.match_info["subject"], network)))
 
     async def remove_peer(self, request: web.Request, _query: Fields) -> web.Response:
-        """Starts a removal, or shows its progress."""
+        """Starts the removal of a member, or reports the progress of that removal."""
         body = await request.read()
         document = parse_body(body) if body else {}
         return await reply(await self.ask(schema.remove_request(request.match_info["name"], document)))
 
     async def create_network(self, request: web.Request, query: Fields) -> web.Response:
-        """Creates a network. It is no error if it exists."""
+        """Creates a network. It also succeeds if the network already exists."""
         wait_s = query["wait"]
         name = schema.new_network(parse_body(await request.read()))
         return await reply(await self.ask(ChangeNetwork(name, exists=True, wait_s=wait_s)))
 
     async def delete_network(self, request: web.Request, query: Fields) -> web.Response:
-        """Deletes a network. It is no error if it does not exist."""
+        """Deletes a network. It also succeeds if the network does not exist."""
         wait_s = query["wait"]
         name = request.match_info["name"]
         return await reply(await self.ask(ChangeNetwork(name, exists=False, wait_s=wait_s)))
 
     async def healthz(self, _request: web.Request, _query: Fields) -> web.Response:
-        """A daemon that answers is healthy, even if it is not ready."""
+        """Reports the daemon as healthy if its node responds, even if it is not ready."""
         await self.ask(GetStatus(only_pools=()))
         return as_json(responses.Health(status="ok"))
 
@@ -354,10 +358,10 @@ class _Handlers:
 async def problems(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
-    """Converts every error to a problem document. If an answer has begun, the connection ends instead."""
+    """Converts every error to a problem document, or aborts the connection if the response has started."""
     response = await _answer_or_problem(request, handler)
     if request.writer.output_size and not response.prepared and request.transport is not None:
-        request.transport.abort()  # otherwise the client waits for the rest
+        request.transport.abort()  # otherwise the client would wait for the rest of the body
     return response
 
 
@@ -376,7 +380,7 @@ async def _answer_or_problem(
         return problem_reply(problem(Refusal(Reason.INVALID, f"cannot read the body: {error}")))
     except web.HTTPException as error:
         return problem_reply(_of_http(request, error), _allowed(error))
-    except Exception as error:  # noqa: BLE001 - this is a bug: the log gets the details, and the client a short message
+    except Exception as error:  # noqa: BLE001 - a bug: log the details, and keep the response short
         context = {"message": f"{request.method} {request.path} failed", "exception": error}
         asyncio.get_running_loop().call_exception_handler(context)
         detail = "the daemon failed to answer. See its log."
@@ -384,7 +388,7 @@ async def _answer_or_problem(
 
 
 def _of_http(request: web.Request, error: web.HTTPException) -> responses.Refusal:
-    """The problem document for an error that aiohttp found."""
+    """Returns the problem document for an HTTP error that aiohttp has raised."""
     details = {
         404: (Reason.NOT_FOUND, f"there is no route {request.path}"),
         405: (Reason.INVALID, f"{request.path} does not take {request.method}"),
@@ -404,6 +408,7 @@ def _allowed(error: web.HTTPException) -> dict[str, str]:
 def _authorization(
     token: str | None, tokens: Tokens | None, public: Callable[[], bool], login: Login | None
 ) -> Callable[..., Awaitable[web.StreamResponse]]:
+    """Returns the middleware that authenticates each request, sets its `SCOPE`, and audits token use."""
     expected = f"Bearer {token}".encode()
 
     @web.middleware

@@ -1,4 +1,9 @@
-"""The routes for `weaveipam backup`: claims at any member, and the replicas of a member that is down."""
+"""
+The internal routes that `weaveipam backup` uses.
+
+One route restores allocations on any member. The other lists a member's durable allocations and sticky names
+from their replicas on the electors, so that a backup can include a member that is down.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +40,7 @@ from weaveipam.daemon.paging import give_way
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
-    """The routes."""
+    """Returns the routes `/v1/cluster/restore` and `/v1/cluster/replicas`."""
     return routes_of(restore_allocations=partial(_restore, ask), list_replicas=partial(_replicas, ask))
 
 
@@ -70,11 +75,19 @@ async def _replicas(ask: Ask, _request: web.Request, asked: Fields) -> web.Strea
 
 
 async def _quorum_lists(ask: Ask, node: str, wait_s: float) -> Sequence[NameList]:
-    """The records of a member at a quorum of the electors, or at the other node of a cluster of two."""
+    """
+    Fetches the replicas of a member's records from a quorum of the electors.
+
+    If the member is an elector and there is at most one other elector, every other member must respond
+    instead.
+
+    Raises:
+        NodeRefusalError: too few members have responded.
+    """
     electors = (await answer_of(ask, GetDecisionProgress(), DecisionProgress)).electors
     holders, others = electors, [peer for peer in electors if peer.name != node]
     needs_all = len(others) < len(electors) and not others[1:]
-    if needs_all:  # the second copy may be at a standby, and only the elector knows which member that is
+    if needs_all:  # the second copy may be on a standby member, which only the elector can identify
         members = (await answer_of(ask, AskMembers(None), MemberResponses)).silent
         holders = tuple(member.peer for member in members if member.peer.name != node)
     lists = await asyncio.gather(*(_list_at(ask, peer, node, wait_s) for peer in holders))
@@ -89,7 +102,7 @@ async def _quorum_lists(ask: Ask, node: str, wait_s: float) -> Sequence[NameList
 
 
 async def _list_at(ask: Ask, holder: Peer, node: str, wait_s: float) -> NameList | None:
-    """All pages of one holder; None if it does not respond, or runs an earlier release."""
+    """Fetches all pages from one replica holder. Returns None if it is down or runs an older release."""
     pages: list[RecordPage] = []
     while not pages or pages[-1].continues_after is not None:
         query = GetReplicas(node, pages[-1].continues_after if pages else None)

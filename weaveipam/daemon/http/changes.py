@@ -1,4 +1,9 @@
-"""The HTTP routes for the changes of this daemon's allocations, and of the pools."""
+"""
+The routes with which clients watch this daemon's allocations, and the pools, for changes.
+
+A client sends the position (cursor) from its previous response, and gets the changes that have happened
+since. `weaveipam.daemon.changes` keeps the feeds.
+"""
 
 from __future__ import annotations
 
@@ -24,30 +29,31 @@ from weaveipam.daemon.http.replies import as_json, long_reply, reply
 from weaveipam.daemon.http.routes import TURNED
 
 PAGE = 1000
-"""Changes in one answer."""
+"""The most allocation changes in one response."""
 
 CHANGES: web.AppKey[RecentChanges] = web.AppKey("changes", RecentChanges)
-"""Key in an application, which must have it and `TURNED` before `/v1/changes` is requested."""
+"""The application key for the allocation feed. `/v1/changes` requires both this key and `TURNED`."""
 POOL_CHANGES: web.AppKey[RecentPools] = web.AppKey("pool changes", RecentPools)
-"""The same for `/v1/changes/pools`."""
+"""The application key for the pool feed, which `/v1/changes/pools` requires."""
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
-    """The routes `/v1/changes` and `/v1/changes/pools`."""
+    """Returns the routes `/v1/changes` and `/v1/changes/pools`."""
     return routes_of(follow_allocations=_changes, follow_pools=partial(_pool_changes, ask))
 
 
 async def _pool_changes(ask: Ask, request: web.Request, query: Fields) -> web.Response:
-    """Answers with the pools that have changed after the client's position; with all if that is not known."""
+    """Responds with the pools that changed after the client's position, or all pools if it is invalid."""
     after, recent = query["after"], request.app[POOL_CHANGES]
     while True:
-        last = recent.position()  # first, so that a change during the request is in the next answer
+        # Read the position first, so that a change during this request appears in the next response.
+        last = recent.position()
         page = recent.after(after or last, KEPT_MAX)
         names = None if page is None else {name for name in page[0] if not is_automatic_name(name)}
         status = await ask(GetStatus(None if names is None else tuple(names)))
         if not isinstance(status, Status):
             return await reply(status)
-        if recent.after(last, 0) is not None:  # otherwise other pools may have changed meanwhile
+        if recent.after(last, 0) is not None:  # if the feed was reset meanwhile, any pool may have changed
             break
     deleted = sorted(names - {use.pool.name for use in status.pools}) if names else []
     around: responses.PoolChanges = {
@@ -61,7 +67,7 @@ async def _pool_changes(ask: Ask, request: web.Request, query: Fields) -> web.Re
 
 
 async def _changes(request: web.Request, query: Fields) -> web.Response:
-    """Answers at once if there are changes after the client's position; otherwise when one comes."""
+    """Responds with the changes after the client's position, and waits for one if there are none yet."""
     wait_s, after, recent = query["wait"], query["after"], request.app[CHANGES]
     if after:
         with contextlib.suppress(TimeoutError):

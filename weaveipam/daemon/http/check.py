@@ -1,4 +1,4 @@
-"""The HTTP route for the problems of this daemon, together with those that it finds for the cluster."""
+"""The `/v1/check` route, which lists this daemon's own problems and its cluster-wide findings."""
 
 from __future__ import annotations
 
@@ -19,30 +19,35 @@ from weaveipam.daemon.http.replies import reply
 from weaveipam.daemon.network_check import inspect_here
 
 FIND: web.AppKey[Find] = web.AppKey("find")
-"""Key in an application. Without it, there are no findings."""
+"""The application key for the source of cluster-wide findings. If it is unset, there are none."""
 AUDIT: web.AppKey[Audit] = web.AppKey("audit")
-"""Key in an application. Without it, an audit finds nothing."""
+"""The application key for the address audit. If it is unset, an audit finds nothing."""
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
-    """The route `/v1/check`."""
+    """Returns the route `/v1/check`."""
     return routes_of(check=partial(_check, ask))
 
 
 def find_of(request: web.Request) -> Find:
-    """The source of findings for a request."""
+    """Returns the function that finds cluster-wide problems for the request's application."""
     return request.app.get(FIND, find_nothing)
 
 
 async def _check(ask: Ask, request: web.Request, _query: Fields) -> web.Response:
-    """First the node inspects its network again."""
+    """Inspects the node's network again, and then responds with all problems."""
     _, findings = await asyncio.gather(inspect_here(ask), find_of(request)())
     response = await ask(GetCheck())
     return await reply(_with_findings(response, findings) if isinstance(response, Check) else response)
 
 
 def _with_findings(check: Check, findings: Sequence[Finding]) -> Check:
-    """Findings about silent members replace the node's own problem with them, and take its kind."""
+    """
+    Adds the cluster-wide findings to the node's own problems.
+
+    A finding about unreachable members replaces the node's problems about them, and takes over their kind.
+    Findings that are only symptoms of one of the node's problems are omitted.
+    """
     kind = next((problem.kind for problem in check.problems if problem.kind in SILENT_KINDS), OWNER_AWAY)
     replaced = SILENT_KINDS if any(finding.kind == NO_ANSWER for finding in findings) else ()
     found = (Problem(kind if each.kind == NO_ANSWER else each.kind, each.detail) for each in findings)

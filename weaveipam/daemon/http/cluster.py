@@ -1,7 +1,8 @@
 """
-The HTTP routes that answer for the whole cluster.
+The `/v1/cluster` routes, which let a client query the whole cluster through any daemon.
 
-The daemon asks other members for them. An answer has a list of members that may know more and did not answer.
+The daemon forwards each query to the other members and merges their responses. Members that did not respond
+are listed in the result's `unanswered` field, because the result may be incomplete without them.
 """
 
 from __future__ import annotations
@@ -52,13 +53,13 @@ from weaveipam.daemon.network_check import inspect_members, new_inspection
 from weaveipam.daemon.paging import give_way
 
 PAGE = 250
-"""Allocations that a member sends at a time."""
+"""The number of allocations that a member sends per page."""
 AT_ONCE = 16
-"""Members that are asked for their first page at the same time."""
+"""The number of members whose first page is requested concurrently."""
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
-    """The routes below `/v1/cluster`."""
+    """Returns the routes under `/v1/cluster` that this module implements."""
     handlers = _Handlers(ask)
     return routes_of(
         look_up_in_cluster=handlers.lookup,
@@ -78,7 +79,7 @@ class _Handlers:
     ask: Ask
 
     async def lookup(self, request: web.Request, asked: Fields) -> web.Response:
-        """Finds an address, a key or a pod on any member."""
+        """Looks up an address, a key or a pod on all members that may have it."""
         wanted = schema.lookup_request(request.match_info["subject"], asked.get("network"))
         here = await self.ask(wanted)
         if wanted.address is not None:
@@ -95,12 +96,12 @@ class _Handlers:
         return as_json(responses.ClusterFinding(**finding, found=found, unanswered=unanswered_of(replies)))
 
     async def history(self, request: web.Request, asked: Fields) -> web.Response:
-        """Merges the histories of all members."""
+        """Responds with the merged allocation history of all members."""
         text = request.match_info["subject"]
         key, address = schema.lookup_request(text, None).key, logged_address(text)
         end = next((asked[name] for name in ("until", "at") if name in asked), FOR_EVER)
         start, end = sorted((asked["at"] or 0, end))
-        # A text such as 10.32.0.9:443 can be a key too, which then takes precedence.
+        # A subject such as 10.32.0.9:443 could be an address or a key. A key takes precedence.
         queries = [GetHistory(key, None, start, end)] if key else []
         queries += [GetHistory(None, address, start, end)] if address else []
         names = ((await answer_of(self.ask, GetStatus(()), Status)).peer.name,) if asked["local"] else ()
@@ -115,7 +116,7 @@ class _Handlers:
         return as_json(document)
 
     async def release(self, request: web.Request, asked: Fields) -> web.Response:
-        """Releases the addresses of a key, or an address, at one member."""
+        """Releases an allocation on one member, by key or by address."""
         node = asked["node"]
         wanted = schema.release_request(
             request.match_info.get("key"), asked.get("address"), asked.get("network")
@@ -123,15 +124,13 @@ class _Handlers:
         return as_json(released_document(await self._members(AskMembers(wanted, (node,), asked["wait"]))))
 
     async def allocations(self, request: web.Request, asked: Fields) -> web.StreamResponse:
-        """Lists the allocations of all members. The list is sent while it is being read, page by page."""
+        """Streams the allocations of all members to the client while it fetches them page by page."""
         query = replace(schema.list_request(asked.values), limit=PAGE)
         if query.pool is not None:
-            await answer_of(
-                self.ask, replace(query, limit=1), Allocations
-            )  # refused if there is no such pool
+            await answer_of(self.ask, replace(query, limit=1), Allocations)  # rejects an unknown pool
         peers, unanswered = await self._peers(asked["node"], everywhere="range" not in asked)
         pages = self._pages(peers, query, asked["wait"])
-        # Before the answer begins, because an unknown member is refused.
+        # Fetch the first page before the response starts, so that an unknown member can still be rejected.
         replies: MemberResponses | None = await anext(pages)
         response = web.StreamResponse(headers={"Content-Type": "application/json; charset=utf-8"})
         await response.prepare(request)
@@ -152,7 +151,7 @@ class _Handlers:
         return response
 
     async def pools(self, _request: web.Request, asked: Fields) -> web.Response:
-        """How full each pool is in the whole cluster, and on each member."""
+        """Responds with the usage of each pool, for the whole cluster and for each member."""
         here = await answer_of(self.ask, GetReport(all_pools=True), MemberReport)
         replies = await self._members(AskMembers(GetReport(), wait_s=asked["wait"]))
         owners: dict[tuple[str, Family], list[tuple[Peer, PoolCount]]] = {}
@@ -168,12 +167,12 @@ class _Handlers:
         )
 
     async def check(self, request: web.Request, asked: Fields) -> web.Response:
-        """The state and the problems of every member. Each inspects its network again, unless `cached`."""
+        """Responds with each member's state and problems, after a new inspection unless `cached` is set."""
         inspection = Inspection() if asked["cached"] else new_inspection(Depth.HOST)
         return await self._inspected(inspection, asked["wait"], find_of(request))
 
     async def probe(self, request: web.Request, asked: Fields) -> web.Response:
-        """As `check`, after each member has sent packets to some others, which it chooses itself."""
+        """Responds like `check`, after each member has probed several other members of its own choice."""
         return await self._inspected(new_inspection(Depth.PACKETS), asked["wait"], find_of(request))
 
     async def audit(self, request: web.Request, asked: Fields) -> web.Response:
@@ -181,7 +180,7 @@ class _Handlers:
 
         async def read(query: GetAllocations) -> AsyncIterator[MemberResponses]:
             peers: list[Peer] = []
-            if query.address is None:  # otherwise `_pages` asks the owner of the address
+            if query.address is None:  # for an address, `_pages` queries its owner instead
                 members = (await self._members(AskMembers(None))).silent
                 peers = [member.peer for member in members if member.state <= MemberState.SUSPECT]
                 yield MemberResponses((), tuple(it for it in members if it.state > MemberState.SUSPECT))
@@ -213,11 +212,11 @@ class _Handlers:
     async def _peers(
         self, node: str | None, *, everywhere: bool
     ) -> tuple[list[Peer], list[responses.SilentMember]]:
-        """The members to list, and those that are gone and may still have allocations."""
+        """Returns the members to query, and the dead or departed members that may still have allocations."""
         if node is not None:
-            return [Peer(node, 0)], []  # whatever its identity is
+            return [Peer(node, 0)], []  # members are addressed by name, so the incarnation is ignored
         if not everywhere:
-            return [], []  # `_pages` asks the owners of the range
+            return [], []  # `_pages` then queries the owners of the range
         listed = (await self._members(AskMembers(None))).silent
         there = [member.peer for member in listed if member.state <= MemberState.SUSPECT]
         return there, [_silent(member) for member in listed if member.state > MemberState.SUSPECT]
@@ -226,9 +225,9 @@ class _Handlers:
         self, peers: Sequence[Peer], query: GetAllocations, wait_s: float
     ) -> AsyncIterator[MemberResponses]:
         """
-        All pages of each member.
+        Yields all pages of allocations from each member.
 
-        Without peers, the members are asked that can have allocations in the range of the query.
+        If `peers` is empty, it queries the members that may have allocations in the query's range.
         """
         async for first in self._first_pages(peers, query, wait_s):
             yield first
@@ -239,8 +238,8 @@ class _Handlers:
     async def _first_pages(
         self, peers: Sequence[Peer], query: GetAllocations, wait_s: float
     ) -> AsyncIterator[MemberResponses]:
-        """The first page of each member. Some are asked at once, so that slow ones do not add up."""
-        if len(peers) <= 1:  # a refusal can still be the whole answer
+        """Yields each member's first page. The requests run concurrently, so that delays do not add up."""
+        if len(peers) <= 1:  # with a single query, a refusal can be returned to the client as it is
             yield await self._members(AskMembers(query, tuple(peer.name for peer in peers), wait_s))
             return
         for start in range(0, len(peers), AT_ONCE):
@@ -251,7 +250,7 @@ class _Handlers:
     async def _later_pages(
         self, response: MemberResponse, query: GetAllocations, wait_s: float
     ) -> AsyncIterator[MemberResponses]:
-        """The pages of a member after its first one."""
+        """Yields the pages that follow a member's first page."""
         while isinstance(response.response, Allocations) and response.response.more:
             last = response.response.allocations[-1]
             replies = await self._page(response.peer, replace(query, after=(last.network, last.key)), wait_s)
@@ -261,7 +260,7 @@ class _Handlers:
             response = replies.responses[0]
 
     async def _page(self, peer: Peer, query: GetAllocations, wait_s: float) -> MemberResponses:
-        """A page of one member. If this daemon refuses to ask it, that is its answer."""
+        """Fetches one page from a member. A local refusal is returned as that member's response."""
         try:
             return await self._members(AskMembers(query, (peer.name,), wait_s))
         except NodeRefusalError as error:
@@ -273,13 +272,13 @@ class _Handlers:
 
 
 def released_document(replies: MemberResponses) -> responses.ClusterReleased:
-    """The answer to a release at members."""
+    """Builds the response to a release request from the responses of the members."""
     released = [document for response in replies.responses for document in _allocations(response)]
     return {"released": released, "unanswered": unanswered_of(replies)}
 
 
 def _allocations(response: MemberResponse) -> Iterator[responses.Allocation]:
-    """The allocations of a member, each with its name."""
+    """Yields the allocations in a member's response as JSON documents, tagged with the member's name."""
     now = datetime.now(UTC)
     match response.response:
         case Allocations(allocations, left_s):
@@ -293,7 +292,7 @@ def _allocations(response: MemberResponse) -> Iterator[responses.Allocation]:
 
 
 def _contains(allocation: responses.Allocation, text: str) -> bool:
-    """Whether a text in lower case is part of the key, an address, or the name of the user."""
+    """Returns whether case-folded `text` occurs in the key, an address, or the pod, Service or container."""
     labels = allocation["labels"]
     names = [f"{labels.get('namespace', '')}/{labels[kind]}" for kind in ("pod", "service") if kind in labels]
     names += [allocation["key"], labels.get("container", "")]
@@ -302,7 +301,7 @@ def _contains(allocation: responses.Allocation, text: str) -> bool:
 
 
 def _history(query: GetHistory, replies: MemberResponses, members: MemberList | None) -> responses.History:
-    """The newest entries of all members, without a gap."""
+    """Merges the members' histories, and keeps only the newest entries so that none is skipped in between."""
     found = {each.peer: each.response for each in replies.responses if isinstance(each.response, History)}
     entries = [(entry, peer) for peer, history in found.items() for entry in history.entries]
     entries.sort(key=lambda pair: (pair[0].until or FOR_EVER, pair[0].allocation.since), reverse=True)
@@ -326,7 +325,7 @@ def _history(query: GetHistory, replies: MemberResponses, members: MemberList | 
 
 
 def _pool(whole: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> responses.ClusterPool:
-    """A pool in one family: sums over the members that have answered, and the counts of each."""
+    """Returns the usage of a pool in one family, in total and for each member that has responded."""
     owned = sum(count.owned for _, count in owners)
     used = sum(count.used for _, count in owners)
     cooling = sum(count.cooling for _, count in owners)
@@ -351,7 +350,7 @@ def _pool(whole: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> respons
         "cooling": cooling,
         "free": free,
         "set_apart": owned - used - cooling - free,
-        "unreachable": max(0, whole.size - owned),  # addresses in transfer can be counted at both members
+        "unreachable": max(0, whole.size - owned),  # two members can both count addresses in transit
         "nodes": nodes,
     }
 
@@ -368,7 +367,7 @@ def _finding(finding: Finding) -> responses.KubernetesFinding:
 
 
 def _report(peer: Peer, report: MemberReport, *, has_probes: bool) -> responses.MemberReport:
-    """The state of a member."""
+    """Converts a member's report to a JSON document."""
     document: responses.MemberReport = {
         "name": peer.name,
         "incarnation": incarnation_of(peer),
@@ -386,7 +385,7 @@ def _report(peer: Peer, report: MemberReport, *, has_probes: bool) -> responses.
 
 
 def _probes(report: MemberReport) -> tuple[str, list[responses.Probe]]:
-    """How a member's probes ended, and their results."""
+    """Returns the status of a member's probing, and the result of each probe."""
     network = report.network
     if network is None or report.inspecting:
         return "earlier-release" if network is None else "unfinished", []
@@ -405,7 +404,7 @@ def _probes(report: MemberReport) -> tuple[str, list[responses.Probe]]:
 
 
 def unanswered_of(replies: MemberResponses) -> list[responses.SilentMember]:
-    """The members that did not answer, or could not."""
+    """Returns the members that did not respond, or that rejected the request."""
     refused: list[responses.SilentMember] = [
         {
             **identity(response.peer),

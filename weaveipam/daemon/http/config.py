@@ -23,7 +23,7 @@ from weaveipam.errors import ConfigError
 
 
 def routes(reloader: Reloader) -> list[web.RouteDef]:
-    """The routes `/v1/config` and `/v1/reload`."""
+    """Returns the routes `/v1/config` and `/v1/reload`."""
     handlers = _Handlers(reloader)
     return routes_of(get_configuration=handlers.show, reload=handlers.reload)
 
@@ -33,14 +33,14 @@ class _Handlers:
     reloader: Reloader
 
     async def show(self, _request: web.Request, _query: Fields) -> web.Response:
-        """Answers with the value and source of each option, and the present pools."""
+        """Responds with the value and source of each option, and with the current pools."""
         running, restart = self.reloader.running, self.reloader.restart
         pools = await self.reloader.pools_in_force()
-        # In a thread, because there may be thousands of ranges.
+        # Build the document in a thread, because the pools may have thousands of ranges.
         return as_json(await asyncio.to_thread(config_document, running, pools, restart))
 
     async def reload(self, _request: web.Request, query: Fields) -> web.Response:
-        """Answers with what has changed, or would change. If the configuration has errors, lists all."""
+        """Reloads the configuration or previews a reload. Responds with the changes, or with all errors."""
         wait_s, dry_run = query["wait"], query["dry_run"]
         try:
             done = await (self.reloader.preview() if dry_run else self.reloader.reload(wait_s))
@@ -69,12 +69,12 @@ def config_document(
     running: Config, pools: Sequence[Pool] | None, restart: Sequence[str] = ()
 ) -> responses.Configuration:
     """
-    The configuration of a daemon as JSON. It has no keys, only the names of their files.
+    Converts a daemon's configuration to JSON. It includes the paths of key files, but never the keys.
 
     Args:
-        running: The configuration.
-        pools: Those of the cluster. None: there is no cluster.
-        restart: Options that have new values after a restart.
+        running: The running configuration.
+        pools: The cluster's pools. If it is None, there is no cluster, and the configured pools are shown.
+        restart: The options whose new value takes effect after a restart.
     """
     options: dict[str, responses.Option] = {}
     for key, value in option_values(running).items():

@@ -1,9 +1,9 @@
 """
-Limits the connections of the HTTP API.
+Limits the number of connections to the HTTP API.
 
-Any host that reaches the port can open connections, even without a token, and each takes one of the daemon's
-open files.  So a new connection replaces the one that was idle for the longest time.  A connection with a
-running request is never closed, because the request may wait for addresses.
+Any host that can reach the port can open connections, even without a token, and each connection uses one of
+the daemon's file descriptors. So at the limit, a new connection evicts the one that has been idle longest. A
+connection with a request in progress is never evicted, because the request may be waiting for addresses.
 """
 
 from __future__ import annotations
@@ -29,16 +29,17 @@ LogSink: TypeAlias = Callable[[Report], None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """Limits of one API server."""
+    """The connection limits of one API server."""
 
     connections_max: int = 128
     """
-    Connections at once.
+    The most concurrent connections.
 
-    This is far below the 1,024 open files of many containers, which peers and pods need too.
+    This is far below the limit of 1,024 open files in many containers, because peers and pods need file
+    descriptors too.
     """
     first_request_s: float = 10.0
-    """Seconds from the start of a connection to the end of its first request's headers."""
+    """Seconds that a new connection may take to send the headers of its first request."""
 
 
 LIMITS = Limits()
@@ -46,7 +47,7 @@ LIMITS = Limits()
 
 @dataclass(frozen=True, slots=True)
 class ConnectionLimit:
-    """All connections of one API server."""
+    """Tracks the open connections of one API server, and enforces their limit."""
 
     limits: Limits
     report: LogSink
@@ -54,9 +55,10 @@ class ConnectionLimit:
 
     def admit(self, connection: Connection) -> bool:
         """
-        Whether a new connection may stay.
+        Registers a new connection, and returns whether it may stay open.
 
-        Closes the one idle for the longest time if there are too many.
+        At the limit, it closes the connection that has been idle longest, or rejects the new one if none is
+        idle.
         """
         if len(self.present) >= self.limits.connections_max:
             detail = (
@@ -73,7 +75,7 @@ class ConnectionLimit:
 
 
 class Connection(web.RequestHandler):
-    """A connection of aiohttp that can be closed while it is idle."""
+    """An aiohttp connection that tracks when it is idle, so that it can be evicted."""
 
     def __init__(self, server: web.Server, connections: ConnectionLimit, logger: logging.Logger) -> None:
         super().__init__(server, loop=asyncio.get_running_loop(), access_log=logger, logger=logger)
@@ -81,11 +83,11 @@ class Connection(web.RequestHandler):
         self._connection: asyncio.Transport
         self._deadline: asyncio.TimerHandle | None = None
         self.idle_since = math.inf
-        """Time on the loop's clock; infinite while a request is running."""
+        """When the connection became idle, on the event loop's clock. Infinite during a request."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Accepts the connection if there is room."""
-        # A stream socket's transport. Those of uvloop do not derive from asyncio's classes.
+        # This is always a stream transport, but uvloop's transports do not derive from asyncio's classes.
         self._connection = cast("asyncio.Transport", transport)
         if not self._connections.admit(self):
             self._connection.abort()
@@ -96,7 +98,7 @@ class Connection(web.RequestHandler):
         super().connection_made(transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:
-        """Removes the connection from the open ones."""
+        """Unregisters the connection."""
         self._connections.present.discard(self)
         self._heard()
         super().connection_lost(exc)
@@ -108,7 +110,7 @@ class Connection(web.RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """Refuses a line that is too long with a problem document. No middleware sees such a request."""
+        """Responds to an overlong line with a problem document, because no middleware sees that error."""
         response = super().handle_error(request, status, exc, message)
         if isinstance(exc, LineTooLong):
             response = problem_reply(problem(Refusal(Reason.INVALID, TOO_LONG)))
@@ -116,12 +118,12 @@ class Connection(web.RequestHandler):
         return response
 
     def end(self) -> None:
-        """Closes the connection at once, even if the client has not read everything."""
+        """Closes the connection immediately, even if the client has not read the whole response."""
         self._connections.present.discard(self)
         self._connection.abort()
 
     async def attend(self, response: Awaitable[web.StreamResponse]) -> web.StreamResponse:
-        """Waits for the answer to a request. Meanwhile the connection is not idle."""
+        """Awaits the response to a request, and marks the connection as busy in the meantime."""
         self._heard()
         self.idle_since = math.inf
         try:
@@ -142,6 +144,6 @@ class Connection(web.RequestHandler):
 async def attended(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
-    """Marks a connection as busy while its request is running."""
+    """Marks a connection as busy while one of its requests is in progress."""
     assert isinstance(request.protocol, Connection), "`serve` makes no other connections"
     return await request.protocol.attend(handler(request))

@@ -1,4 +1,8 @@
-"""The route through which the leading controller adds the objects that it cannot serve to the checks."""
+"""
+The route through which the leading controller reports Kubernetes objects that it cannot serve.
+
+The local daemon includes the latest report in `weaveipam check` and in its metrics.
+"""
 
 from __future__ import annotations
 
@@ -35,16 +39,16 @@ class ControllerReport:
         self._expires_at = self._clock() + TTL_S
 
     def problems(self) -> tuple[Problem, ...]:
-        """The reported findings. Empty once the report has expired."""
+        """Returns the reported findings, or none once the report has expired."""
         return self._problems if self._clock() < self._expires_at else ()
 
     def count(self) -> int:
-        """The number of unserved objects. 0 once the report has expired."""
+        """Returns the number of unserved objects, or 0 once the report has expired."""
         return self._objects if self.problems() else 0
 
 
 def routes(report: ControllerReport) -> list[web.RouteDef]:
-    """The route `/v1/controller/problems`."""
+    """Returns the route `/v1/controller/problems`."""
 
     async def replace(request: web.Request, _query: Fields) -> web.Response:
         fields = schema.CONTROLLER_REPORT.fields(parse_body(await request.read()))

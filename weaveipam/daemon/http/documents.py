@@ -1,8 +1,8 @@
 """
-Converts answers to JSON documents. `weaveipam.client.responses` declares them.
+Converts the node's responses to the JSON documents that `weaveipam.client.responses` declares.
 
-Addresses, ranges and endpoints are strings. Incarnations and cluster ids have 16 hexadecimal digits. Families
-are the numbers 4 and 6.  Counts of addresses are plain JSON numbers, which can exceed 2^53 for IPv6.
+Addresses, ranges and endpoints are strings. Incarnations and cluster IDs are 16 hexadecimal digits. Families
+are the numbers 4 and 6. Address counts are plain JSON numbers, which can exceed 2^53 for IPv6.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ from weaveipam.core.protocol.requests.status import (
 from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, Pool, PoolRange, RingId
 
 Document: TypeAlias = Mapping[str, Any] | list[Any]
-"""A value for `json.dumps`."""
+"""A JSON object or array that can be passed to `json.dumps`."""
 
 PROBLEMS: Final[Mapping[Reason, tuple[int, str]]] = MappingProxyType(
     {
@@ -70,16 +70,16 @@ PROBLEMS: Final[Mapping[Reason, tuple[int, str]]] = MappingProxyType(
         Reason.OVERLOADED: (503, "Overloaded"),
     }
 )
-"""HTTP status and title for every reason."""
+"""The HTTP status and problem title for each refusal reason."""
 
 
-def response_document(response: Response, at: datetime | None = None) -> Document:  # noqa: C901, PLR0912 - one case for each answer
+def response_document(response: Response, at: datetime | None = None) -> Document:  # noqa: C901, PLR0912 - one case for each response type
     """
-    Converts any answer. For a refusal, this is its problem document.
+    Converts a response from the node to a JSON document. A refusal becomes a problem document.
 
     Args:
-        response: The node's answer.
-        at: When the node answered, from which times of day in the document are calculated. None: now.
+        response: The node's response.
+        at: When the node responded, which is the base for expiry times. The default is now.
     """
     at = at or datetime.now(UTC)
     match response:
@@ -132,7 +132,7 @@ def response_document(response: Response, at: datetime | None = None) -> Documen
 
 
 def problem(refusal: Refusal) -> responses.Refusal:
-    """The problem document (RFC 9457) of a refusal."""
+    """Returns the problem document (RFC 9457) for a refusal."""
     status, title = PROBLEMS[refusal.reason]
     document = responses.Refusal(type=refusal.reason.value, title=title, status=status, detail=refusal.detail)
     if refusal.cause:
@@ -143,22 +143,22 @@ def problem(refusal: Refusal) -> responses.Refusal:
 
 
 def without_version(document: responses.RoutingView | responses.Announcements) -> dict[str, object]:
-    """The fields whose text `replies.versioned` takes."""
+    """Returns a document without its `version` field, which `replies.versioned` computes from the rest."""
     return {name: value for name, value in document.items() if name != "version"}
 
 
 def identity(peer: Peer) -> responses.Identity:
-    """Name and incarnation of a daemon."""
+    """Returns the JSON fields that identify a daemon: its name and incarnation."""
     return {"name": peer.name, "incarnation": incarnation_of(peer)}
 
 
 def incarnation_of(peer: Peer) -> str:
-    """The number of an identity, as text."""
+    """Formats a daemon's incarnation number as 16 hexadecimal digits."""
     return f"{peer.incarnation:016x}"
 
 
 def finding_document(found: LookupResult, at: datetime) -> responses.Finding:
-    """The result of a lookup at this time."""
+    """Converts the result of a lookup to JSON. `at` is the time of the lookup."""
     allocation, owner = found.allocation, found.owner
     return {
         "allocation": None if allocation is None else allocation_document(allocation, found.expires_in_s, at),
@@ -169,7 +169,7 @@ def finding_document(found: LookupResult, at: datetime) -> responses.Finding:
 
 
 def state_document(status: Status) -> responses.DaemonState:
-    """The part of a status that says whether the daemon is ready."""
+    """Returns the status fields that describe the daemon's readiness and its cluster."""
     return {
         "state": status.state,
         "why_not_ready": status.why_not_ready,
@@ -300,7 +300,15 @@ def _place(ring: RingId, addresses: Range) -> responses.Place:
 def allocation_document(
     allocation: Allocation, left_s: float | None = None, at: datetime | None = None, node: Peer | None = None
 ) -> responses.Allocation:
-    """An allocation. `left_s` are the seconds until it expires, and `node` is the daemon that has it."""
+    """
+    Converts an allocation to JSON.
+
+    Args:
+        allocation: The allocation.
+        left_s: Seconds until the allocation expires, or None if it has no expiry time.
+        at: The time from which `left_s` is measured. If it is None, `expires_at` is null.
+        node: The daemon that holds the allocation, or None to omit the `node` fields.
+    """
     ends_at = None if left_s is None or at is None else at.astimezone(UTC) + timedelta(seconds=left_s)
     document: responses.Allocation = {
         "key": allocation.key,
@@ -321,7 +329,7 @@ def allocation_document(
 
 
 def time_text(seconds: int) -> str:
-    """Seconds since 1970 as in RFC 3339."""
+    """Formats a Unix time as an RFC 3339 timestamp in UTC."""
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
@@ -334,7 +342,7 @@ def _assigned(given: Assigned) -> responses.Address:
         "gateway": _gateway(given),
         "pool": given.pool,
     }
-    document.update(cast("responses.Address", attributes_table(given.attributes)))  # settings of the pool
+    document.update(cast("responses.Address", attributes_table(given.attributes)))  # the pool's settings
     return document
 
 
@@ -358,13 +366,13 @@ def _member(member: MemberView) -> responses.Member:
 
 @lru_cache(maxsize=1 << 13)
 def _interface_addresses(profile: bytes) -> tuple[str, ...]:
-    """The node's own addresses in a profile. An empty or damaged profile has none."""
+    """Returns the interface addresses in an encoded node profile, or none if it is empty or invalid."""
     links = (decode_profile(profile) or NodeProfile()).links
     return tuple(str(own.ip) for link in links for own in link.addresses)
 
 
 def _run(ring: RingId, run: Run) -> responses.Run:
-    """The owner of a range, and the daemon that has set it."""
+    """Converts a run of the ring to JSON: a range, its owner, and the daemon that assigned that owner."""
     return {
         **_place(ring, Range(run.start, run.stop)),
         "owner": run.owner.name,
@@ -393,12 +401,12 @@ def _pool_of(pool: Pool) -> responses.ChangedPool:
 
 
 def pool_documents(uses: Iterable[PoolUse]) -> list[responses.Pool]:
-    """All pools except the automatic ones for names."""
+    """Converts pools and their usage to JSON, omitting the automatic pools for names."""
     return [_pool(use) for use in uses if not is_automatic(use.pool)]
 
 
 def _without_names(run: Run) -> list[Run]:
-    """The parts of a run whose addresses do not stand for names."""
+    """Returns the parts of a run outside `NAMES`, the internal range whose addresses represent names."""
     return [run.clipped(part.start, part.stop) for part in subtract([Range(run.start, run.stop)], [NAMES])]
 
 

@@ -1,4 +1,4 @@
-"""The HTTP route for the latest events of the daemon. It can wait for new ones."""
+"""The `/v1/events` route, which lists the daemon's recent events and can long-poll for new ones."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import as_json, reply
 
 EVENTS: web.AppKey[RecentEvents] = web.AppKey("events", RecentEvents)
-"""Key in an application, which must have it before `/v1/events` is requested."""
+"""The application key for the event buffer, which `/v1/events` requires."""
 
 
 def routes() -> list[web.RouteDef]:
-    """The route `/v1/events`."""
+    """Returns the route `/v1/events`."""
     return routes_of(list_events=_events)
 
 
 async def _events(request: web.Request, query: Fields) -> web.Response:
-    """Answers at once if there are events after the client's last one; otherwise when one comes."""
+    """Responds with the events after the client's last event, and waits for one if there are none yet."""
     recent = request.app[EVENTS]
     after = query["after"]
     with contextlib.suppress(TimeoutError):
@@ -39,7 +39,7 @@ async def _events(request: web.Request, query: Fields) -> web.Response:
 
 
 def event_document(event: RecentEvent) -> responses.Event:
-    """An event as JSON."""
+    """Converts an event to JSON."""
     at = datetime.fromtimestamp(event.at, UTC)
     return {
         "id": event.id,

@@ -1,7 +1,9 @@
 """
-The kinds of fields and parameters in requests.
+Field types for the JSON bodies and URL parameters of HTTP requests.
 
-Each function here makes a check and its JSON Schema from the same arguments. So the two cannot differ.
+Each factory function, such as `line` or `number`, builds a field's validator and its JSON Schema from the
+same arguments, so the two cannot disagree. A `Form` lists the fields that a body or URL may have, and
+`Fields` holds their values in one request.
 """
 
 from __future__ import annotations
@@ -20,48 +22,49 @@ Schema: TypeAlias = dict[str, Any]
 """A JSON Schema."""
 
 ADDRESSES_CHARACTERS_MAX = 91
-"""Most characters of a range: two IPv6 addresses, with their last 32 bits written as IPv4."""
+"""The maximum length of a range, which is two IPv6 addresses whose last 32 bits are in dotted notation."""
 _CONTROL = r"\x00-\x1f\x7f-\x9f"
 _UNFIT = re.compile(rf"[{_CONTROL}\ud800-\udfff]")
-"""Control characters and lone surrogates."""
+"""Matches the forbidden characters, which are control characters and lone surrogates."""
 
 
 class Field(NamedTuple):
-    """A field of a body, or a parameter of a URL."""
+    """The definition of a field in a request body, or of a URL parameter."""
 
     description: str
-    """For users. Empty: requests cannot use it, and it only gets a better message than an unknown one."""
+    """The user-facing documentation. If empty, the field only exists to be rejected with a clear message."""
     schema: Schema
     read: Callable[[Fields, str], Any]
-    """Checks and converts the value of a key that is present."""
+    """Validates and converts the field's value. It is only called if the field is present."""
     absent: Any = None
-    """The value if the key is absent."""
+    """The value to use if the field is absent."""
     missing: str = ""
-    """The message if it is absent. Empty: it is optional."""
+    """The error message if the field is absent. If it is empty, the field is optional."""
 
     def about(self, description: str) -> Field:
-        """The same field with another description."""
+        """Returns a copy of the field with another description."""
         return self._replace(description=description)
 
     def required(self, missing: str = "missing") -> Field:
-        """The same field, which requests must have."""
+        """Returns a copy of the field that is required. `missing` is the error message."""
         return self._replace(missing=missing)
 
     def like(self, example: object) -> Field:
-        """The same field with an example."""
+        """Returns a copy of the field with an example value in its schema."""
         return self._replace(schema={**self.schema, "examples": [example]})
 
 
 Form: TypeAlias = Mapping[str, Field]
-"""All fields of an object, or all parameters of a URL."""
+"""The fields of a JSON object or the parameters of a URL, by name."""
 NO_FIELDS: Form = MappingProxyType({})
 
 
 class Fields(Table):
     """
-    The values of a form in one request. `fields[key]` checks and converts one. Null counts as absent.
+    The values of a form's fields in one request.
 
-    The methods raise a RequestError for a wrong value.
+    `fields[key]` validates and converts one value, and treats null as absent. All methods raise RequestError
+    for an invalid value.
     """
 
     noun = "object"
@@ -84,11 +87,11 @@ class Fields(Table):
         return field.absent
 
     def wrong(self, key: str, sentence: str) -> NoReturn:
-        """Refuses the value of a field."""
+        """Rejects the value of a field by raising RequestError."""
         raise RequestError(f"{self.place}{key}: {sentence}")
 
     def fitting(self, key: str, text: str, characters_max: int) -> str:
-        """Returns a text of a field if its length and characters are allowed."""
+        """Checks the length and characters of a string from the field `key`, and returns the string."""
         if not 0 < len(text) <= characters_max:
             self.wrong(key, f"expected 1 to {characters_max} characters, not {len(text)}")
         if _UNFIT.search(text):
@@ -96,7 +99,7 @@ class Fields(Table):
         return text
 
     def parse(self, key: str, text: str, parse: Callable[[str], T]) -> T:
-        """Converts a text of a field to an address or a range."""
+        """Validates a string from the field `key`, and converts it to an address or range with `parse`."""
         fitting = self.fitting(key, text, ADDRESSES_CHARACTERS_MAX)
         try:
             return parse(fitting)
@@ -105,18 +108,18 @@ class Fields(Table):
 
 
 class Body(NamedTuple):
-    """The JSON object in a request."""
+    """The definition of a request's JSON body."""
 
     name: str
-    """Its name in `openapi.json`."""
+    """The name of the body's schema in `openapi.json`."""
     form: Form = NO_FIELDS
-    """Empty if another table has its fields. `tools/openapi` then takes them from there."""
+    """The body's fields. It is empty if they are defined elsewhere, where `tools/openapi` finds them."""
     is_optional: bool = False
     exclusions: Mapping[str, tuple[str, ...]] = MappingProxyType({})
-    """For some fields, the others that a request cannot have beside them."""
+    """Maps a field's name to the fields that cannot be combined with it."""
 
     def fields(self, document: Mapping[str, Any]) -> Fields:
-        """The fields of a body. Raises RequestError if one is unknown or missing."""
+        """Returns the fields of a parsed body. Raises RequestError if a field is unknown or missing."""
         fields = Fields(document, self.form)
         for key, field in self.form.items():
             if field.missing and document.get(key) is None:
@@ -125,7 +128,7 @@ class Body(NamedTuple):
 
 
 def query_of(parameters: Iterable[tuple[str, str]], form: Form) -> Fields:
-    """The parameters of a URL. Raises RequestError if one is unknown or repeated."""
+    """Returns the parameters of a URL as fields. Raises RequestError if one is unknown or repeated."""
     query: dict[str, str] = {}
     for name, value in parameters:
         if name not in form:
@@ -138,17 +141,17 @@ def query_of(parameters: Iterable[tuple[str, str]], form: Form) -> Fields:
 
 
 def line_schema(characters_max: int) -> Schema:
-    """The texts that `Fields.fitting` allows."""
+    """Returns the JSON Schema for the strings that `Fields.fitting` accepts."""
     return {"type": "string", "minLength": 1, "maxLength": characters_max, "pattern": f"^[^{_CONTROL}]*$"}
 
 
 def text(description: str) -> Field:
-    """Any string."""
+    """Returns a field that accepts any string."""
     return Field(description, {"type": "string"}, Fields.text)
 
 
 def line(description: str, characters_max: int = NAME_CHARACTERS_MAX, absent: str | None = "") -> Field:
-    """A string without control characters, which is not empty."""
+    """Returns a field for a non-empty string without control characters."""
 
     def read(fields: Fields, key: str) -> str:
         return fields.fitting(key, fields.text(key), characters_max)
@@ -157,7 +160,7 @@ def line(description: str, characters_max: int = NAME_CHARACTERS_MAX, absent: st
 
 
 def short_line(description: str, bytes_max: int) -> Field:
-    """A `line` with a limit in bytes."""
+    """Returns a field like `line`, whose length is limited in UTF-8 bytes instead of characters."""
 
     def read(fields: Fields, key: str) -> str:
         value = fields.fitting(key, fields.text(key), bytes_max)
@@ -169,7 +172,7 @@ def short_line(description: str, bytes_max: int) -> Field:
 
 
 def names(description: str, characters_max: int = NAME_CHARACTERS_MAX, most: int | None = None) -> Field:
-    """A list of such lines, read as a tuple."""
+    """Returns a field for a list of non-empty strings without control characters, read as a tuple."""
 
     def read(fields: Fields, key: str) -> tuple[str, ...]:
         found = tuple(fields.fitting(key, name, characters_max) for name in fields.texts(key))
@@ -182,7 +185,7 @@ def names(description: str, characters_max: int = NAME_CHARACTERS_MAX, most: int
 
 
 def parsed(description: str, parse: Callable[[str], object]) -> Field:
-    """An address or a range, which `parse` converts."""
+    """Returns a field for an address or a range, which `parse` converts."""
 
     def read(fields: Fields, key: str) -> object:
         return fields.parse(key, fields.text(key), parse)
@@ -191,7 +194,7 @@ def parsed(description: str, parse: Callable[[str], object]) -> Field:
 
 
 def parsed_list(description: str, parse: Callable[[str], object], most: int) -> Field:
-    """A list of addresses, which is not empty."""
+    """Returns a field for a non-empty list of addresses, which `parse` converts."""
 
     def read(fields: Fields, key: str) -> list[object]:
         texts = fields.texts(key)
@@ -204,18 +207,18 @@ def parsed_list(description: str, parse: Callable[[str], object], most: int) -> 
 
 
 def number(description: str, least: int, greatest: int | None = None) -> Field:
-    """An integer."""
+    """Returns a field for an integer within inclusive bounds."""
     schema = {"type": "integer", "minimum": least} | ({} if greatest is None else {"maximum": greatest})
     return Field(description, schema, lambda fields, key: fields.number(key, least, greatest))
 
 
 def switch(description: str) -> Field:
-    """True or false. The default is false."""
+    """Returns a field for a JSON boolean that defaults to false."""
     return Field(description, {"type": "boolean"}, Fields.switch, absent=False)
 
 
 def labels(description: str, absent: tuple[()] | None = (), characters_max: int = LABEL_BYTES_MAX) -> Field:
-    """An object of strings, read as sorted pairs."""
+    """Returns a field for an object with string values, read as sorted key-value pairs."""
 
     def read(fields: Fields, key: str) -> tuple[tuple[str, str], ...]:
         pairs = fields.pairs(key)
@@ -231,12 +234,12 @@ def labels(description: str, absent: tuple[()] | None = (), characters_max: int 
 
 
 def nested(description: str, body: Body) -> Field:
-    """An object in a body, read as `Fields`. Its schema is the `Body`, which `tools/openapi` replaces."""
+    """Returns a field for a nested object, read as `Fields`. `tools/openapi` resolves its `$ref`."""
     return Field(description, {"$ref": body}, lambda fields, key: fields.table(key, body.form))
 
 
 def flag(description: str) -> Field:
-    """A parameter that is `true` or `false`. The default is false."""
+    """Returns a URL parameter that is `true` or `false`, and defaults to false."""
 
     def read(query: Fields, name: str) -> bool:
         value = query.text(name)
@@ -248,7 +251,7 @@ def flag(description: str) -> Field:
 
 
 def seconds(description: str, default_s: float, most_s: float) -> Field:
-    """A parameter with a number of seconds."""
+    """Returns a URL parameter for a duration in seconds."""
 
     def read(query: Fields, name: str) -> float:
         try:

@@ -1,4 +1,8 @@
-"""Answers `GET /v1/cluster/history`: reads addresses as logs write them, and explains what is missing."""
+"""
+Helpers for `GET /v1/cluster/history`.
+
+They parse addresses in the formats that appear in log files, and explain why a result is incomplete or empty.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +53,11 @@ def logged_address(text: str) -> tuple[Family, int] | None:
 def gaps(
     query: GetHistory, replies: MemberResponses, members: MemberList | None
 ) -> list[responses.HistoryGap]:
-    """What may be missing from the time of a query. `members` is None if only this daemon was asked."""
+    """
+    Returns the gaps in the history of the queried period, with the reason for each.
+
+    `members` is None if only this daemon was queried.
+    """
     since = {
         each.peer.name: each.response.since
         for each in replies.responses
@@ -75,7 +83,7 @@ def gaps(
 
 
 def _departed(members: MemberList, start: int) -> Iterator[str]:
-    """The nodes that have left or were removed, unless they are known to have left before `start`."""
+    """Returns the names of departed and removed nodes, except those known to have left before `start`."""
     now = time.time()
     left_at = {
         member.peer: now - member.seconds_in_state
@@ -87,7 +95,7 @@ def _departed(members: MemberList, start: int) -> Iterator[str]:
 
 
 def why_empty(query: GetHistory, pools: Sequence[Pool], *, has_gaps: bool) -> str:
-    """One sentence about a result without entries."""
+    """Returns a sentence that explains why a query has found no entries."""
     if query.start > time.time():
         return f"{time_text(query.start)} is in the future. Check the date and the time zone."
     if query.address is None:

@@ -1,4 +1,4 @@
-"""The route through which `weaveipam netbox sync` adds its problems to the checks of this daemon."""
+"""The route through which `weaveipam netbox sync` reports its problems for `weaveipam check` to show."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from weaveipam.daemon.http.replies import as_json
 
 
 class NetBoxReport:
-    """The latest report. It expires, because the process may have stopped or moved to another node."""
+    """The latest report. It expires, because the sync process may have stopped or moved to another node."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
@@ -24,17 +24,17 @@ class NetBoxReport:
         self._expires_at = 0.0
 
     def replace(self, details: Mapping[str, str], ttl_s: float) -> None:
-        """Replaces all problems. `details` has a text for each kind, without the prefix `netbox-`."""
+        """Replaces all problems. `details` maps each kind, without its `netbox-` prefix, to a message."""
         self._problems = tuple(Problem(f"netbox-{kind}", details[kind]) for kind in sorted(details))
         self._expires_at = self._clock() + ttl_s
 
     def problems(self) -> tuple[Problem, ...]:
-        """The reported problems, sorted by kind. Empty once the report has expired."""
+        """Returns the reported problems sorted by kind, or none once the report has expired."""
         return self._problems if self._clock() < self._expires_at else ()
 
 
 def routes(report: NetBoxReport) -> list[web.RouteDef]:
-    """The route `/v1/netbox/problems`."""
+    """Returns the route `/v1/netbox/problems`."""
 
     async def replace(request: web.Request, _query: Fields) -> web.Response:
         fields = schema.NETBOX_REPORT.fields(parse_body(await request.read()))

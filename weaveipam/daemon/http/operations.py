@@ -1,8 +1,9 @@
 """
-The table of all routes of the HTTP API.
+The table of all operations in the HTTP API.
 
-The router, the checks of requests and `openapi.json` follow from it. A new route needs a row here, and
-a handler for `routes_of`. Then run `make generate`. `scopes` opens it to named tokens.
+The router, the request validation and `openapi.json` are all derived from this table. To add an operation,
+add an entry here, pass its handler to `routes_of`, and run `make generate`. To let named tokens use the
+operation, also list it in `scopes`.
 """
 
 from __future__ import annotations
@@ -18,39 +19,39 @@ from weaveipam.daemon.http.fields import NO_FIELDS, Body, Fields, Form, flag, li
 from weaveipam.daemon.http.scopes import SCOPE
 
 Handler: TypeAlias = Callable[[web.Request, Fields], Awaitable[web.StreamResponse]]
-"""Takes a request and the parameters of its URL."""
+"""A request handler, which takes the request and its URL parameters."""
 
 
 class Operation(NamedTuple):
-    """One method of one path."""
+    """The definition of one API operation, which is an HTTP method on a path."""
 
     route: str
-    """The method and the path. A variable `{name:.+}` can contain slashes."""
+    """The method and the path. A path variable written as `{name:.+}` can contain slashes."""
     response: object
-    """The type of its JSON. `str`: plain text."""
+    """The type of the JSON response, or `str` for plain text."""
     description: str
-    """The first sentence is the summary."""
+    """The user-facing documentation. Its first sentence is the OpenAPI summary."""
     query: Form = NO_FIELDS
     body: Body | None = None
     variables: Form = NO_FIELDS
-    """Those in the path."""
+    """The variables in the path."""
     refusals: tuple[int, ...] = ()
-    """Its statuses of errors, besides those that all routes have."""
+    """The error statuses that the operation can return, in addition to those common to all operations."""
     is_public: bool = False
-    """Whether `--http-public` serves it without a token. Such a route ignores all parameters."""
+    """Whether `--http-public` serves the operation without a token. It then ignores all URL parameters."""
     is_local: bool = False
-    """Whether only the unix socket has it."""
+    """Whether the operation is available only on the Unix socket."""
     is_internal: bool = False
-    """Whether only our own processes may use it."""
+    """Whether the operation is reserved for weaveipam's own processes."""
 
     @property
     def method(self) -> str:
-        """Such as `GET`."""
+        """The HTTP method, such as `GET`."""
         return self.route.partition(" ")[0]
 
     @property
     def path(self) -> str:
-        """The path, as aiohttp takes it."""
+        """The path, in aiohttp's route syntax."""
         return self.route.partition(" ")[2]
 
 
@@ -561,14 +562,18 @@ GROUPS: Mapping[str, tuple[str, Mapping[str, Operation]]] = {
         _INTERNAL,
     ),
 }
-"""The description and the operations of each tag. Generated clients use the names of both."""
+"""The description and operations of each OpenAPI tag. Generated clients use the tag and operation names."""
 OPERATIONS: Mapping[str, Operation] = {
     name: operation for _, group in GROUPS.values() for name, operation in group.items()
 }
 
 
 def routes_of(**handlers: Handler) -> list[web.RouteDef]:
-    """The routes of the operations with these names. They refuse parameters that the table does not have."""
+    """
+    Returns the routes for the given handlers, which are keyed by operation name.
+
+    Each route checks the token's scope, and rejects URL parameters that its operation does not declare.
+    """
     return [_route(name, OPERATIONS[name], handler) for name, handler in handlers.items()]
 
 

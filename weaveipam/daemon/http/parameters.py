@@ -1,4 +1,4 @@
-"""The parameters in the URLs of HTTP requests. `operations` says which route takes which."""
+"""Defines the URL parameters of the HTTP API. `operations` assigns them to routes."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from weaveipam.core.protocol.values import NAME_CHARACTERS_MAX
 from weaveipam.daemon.http.fields import Field, Fields, flag, line, seconds, text
 
 WAIT_S = 8.0
-"""How long a change waits for its decision if the request does not have a time."""
+"""The default `wait` in seconds for allocations, decisions and long polls."""
 WAIT_S_MAX = 86_400
 POLL_S_MAX = 3600
-"""The limit for requests that wait for changes, so that a client can notice a broken connection."""
+"""The maximum `wait` of a long poll in seconds, so that a client eventually notices a broken connection."""
 _LOST_PLUS = re.compile(r"(?<=:\d\d)([.,]\d+)? (?=\d\d(:?\d\d)?$)")
-"""The sign of an offset such as `+01:00`. In a URL, a plus that is not escaped means a blank."""
+"""Matches the sign of a UTC offset such as `+01:00` after URL decoding has turned it into a space."""
 
 
 def _family(query: Fields, name: str) -> Family:
@@ -50,7 +50,7 @@ def _pool_names(query: Fields, name: str) -> tuple[str, ...]:
 
 
 def _links(query: Fields, name: str) -> tuple[Link, ...]:
-    """Parses the deprecated `links` parameter, which has only the networks of each interface."""
+    """Parses the deprecated `links` parameter, which lists only the subnets of each interface."""
     if query.get(name) == "none":
         return ()
     try:

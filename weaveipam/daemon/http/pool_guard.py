@@ -1,8 +1,9 @@
 """
-Keeps the requests of a token in its pools.
+Restricts the allocations and releases of a named token to the pools in its scope.
 
-Each request is narrowed before the node gets it: an allocation names only the token's pools, and a release
-names the key together with its address. So the node refuses it if the key is in another pool meanwhile.
+Each request is rewritten before it reaches the node. An allocation request specifies only the token's pools,
+and a release request specifies the key together with its address. So the node rejects the release if the key
+has moved to another pool since it was checked.
 """
 
 from __future__ import annotations
@@ -32,10 +33,11 @@ from weaveipam.daemon.http.scopes import SCOPE, Scope
 from weaveipam.errors import RequestError
 
 _NO_ADDRESS = (Family.V6, 0)
+"""An address that no allocation has, so that a release with this address frees nothing."""
 
 
 def guarded(ask: Ask) -> Ask:
-    """As `ask`, within the scope of the running request. It can raise ForbiddenError."""
+    """Wraps `ask` to enforce the scope of the current request. The wrapper can raise ForbiddenError."""
 
     async def ask_in_scope(request: Request) -> Response:
         if (scope := SCOPE.get()) is not None:
@@ -53,6 +55,8 @@ def guarded(ask: Ask) -> Ask:
 
 @dataclass(frozen=True, slots=True)
 class _Guard:
+    """Executes allocation and release requests within one token's scope."""
+
     ask: Ask
     scope: Scope
 
@@ -61,7 +65,8 @@ class _Guard:
         self._check_key(request.key)
         self._check_key(name)
         wants = [await self._narrowed(want, request.network) for want in request.wants or (Want(),)]
-        # The node refuses these too, but may first move them here or make them durable.
+        # Check for an existing allocation outside the scope. The node would reject the request too, but might
+        # first move that allocation to this daemon or make it durable.
         here = await self.ask(GetAllocations(key=request.key, network=request.network))
         existing = [held for held in _listed(here) if held.key == request.key]
         if name and not existing:
@@ -74,7 +79,7 @@ class _Guard:
         return await self.ask(replace(request, wants=tuple(wants)))
 
     async def _narrowed(self, want: Want, network: str) -> Want:
-        """The want with named pools, all of the token, and no way to others."""
+        """Returns `want` with an explicit list of allowed pools, and without a selector or fallback."""
         for name in want.pools:
             if name not in self.scope.pools:
                 raise self.scope.refusal(f"pool {name} is not allowed")
@@ -91,7 +96,7 @@ class _Guard:
             own = [name for name in own if selector.matches(dict(labels[name]))]
             if not own:
                 raise self.scope.refusal(f"no allowed pool of network {network} has the labels {selector}")
-        # If none of them exists, the node waits for its cluster, or says so.
+        # If none of the pools exists, the node either waits for its cluster or reports the missing pool.
         pools = tuple(dict.fromkeys((*want.pools, *own))) or self.scope.pools
         return replace(want, pools=pools, selector="", fallback=False)
 
@@ -103,7 +108,8 @@ class _Guard:
                 return Released(())
             names = " or ".join(peer.name for peer in found.elsewhere)
             return Refusal(Reason.NOT_OWNER, f"{names} has this address. Release it there.")
-        # Also if the key has nothing, since a daemon that leaves says where the key is now.
+        # Send the request even if the key has no allocation here, because a leaving daemon responds with the
+        # key's new location.
         response = await self.ask(exactly or replace(request, address=_NO_ADDRESS))
         return (
             Released(())
@@ -131,6 +137,11 @@ class _Guard:
         return GetAllocations(key=key, address=request.address, network=request.network)
 
     def _exactly(self, request: Release, found: Allocations) -> Release | None:
+        """
+        Checks the allocation that `request` would free, and returns a release of exactly that allocation.
+
+        Returns None if `found` has no matching allocation.
+        """
         for held in found.allocations:
             if request.key in {None, held.key}:
                 self._check(held)

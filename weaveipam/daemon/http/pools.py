@@ -1,4 +1,10 @@
-"""The HTTP routes that change pools."""
+"""
+The routes that create, change and delete pools.
+
+Each change is proposed to the cluster together with the pool that it is based on, so that concurrent changes
+are detected. A pool's *hold* is a set of addresses that are withheld from allocation until a restore claims
+them.
+"""
 
 from __future__ import annotations
 
@@ -32,15 +38,15 @@ from weaveipam.daemon.http.schema import allocate_request
 from weaveipam.errors import RequestError
 
 HOLD = "hold"
-"""The field of a body that replaces the pool's hold. It is not a setting, so other changes keep the hold."""
+"""The body field that replaces the pool's hold. It is not a setting, so other changes preserve the hold."""
 HELD_BLOCKS = "held_blocks"
-"""The field of a body that replaces `Pool.held_blocks`, with entries such as `node-1=10.42.0.0/27`."""
+"""The body field that replaces `Pool.held_blocks`, with entries such as `node-1=10.42.0.0/27`."""
 LOOKS_MAX = 3
-"""Attempts to find a free block for a new pool. Until the pool exists, its block may be given to others."""
+"""The most attempts to find a free block for a new pool. Others can take the block until the pool exists."""
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
-    """The routes below `/v1/pools` that change pools."""
+    """Returns the routes under `/v1/pools` that modify pools."""
     handlers = _Handlers(ask)
     return routes_of(
         create_pool=handlers.create,
@@ -57,8 +63,8 @@ class _Handlers:
     ask: Ask
 
     async def create(self, request: web.Request, query: Fields) -> web.Response:
-        """Creates a pool. It is no error to repeat the request."""
-        wait_s, _ = query["wait"], query["drain"]  # a wrong `drain` is refused too
+        """Creates a pool. The request is idempotent."""
+        wait_s, _ = query["wait"], query["drain"]  # `drain` is only read to validate it
         settings = without_unset(parse_body(await request.read()))
         length = length_alone(settings)
         create = self._create if length is None else functools.partial(self._carve, length)
@@ -66,7 +72,7 @@ class _Handlers:
 
     async def _create(self, settings: Mapping[str, Any], wait_s: float) -> Response:
         with _refusing():
-            # In a thread, so that other clients are served meanwhile.
+            # Parse in a thread, so that other clients are served in the meantime.
             pool = await asyncio.to_thread(_holding, parse_pool, settings)
         response = await self.ask(ChangePool(pool.name, None, pool, wait_s=wait_s))
         if isinstance(response, Refusal) and response.reason is Reason.CONFLICT:
@@ -76,7 +82,7 @@ class _Handlers:
         return response
 
     async def _carve(self, length: int, settings: Mapping[str, Any], wait_s: float) -> Response:
-        """Creates a pool on a free block of another pool."""
+        """Creates a pool from a free block of a parent pool, with the prefix length `length`."""
         wanted = block_request(settings, length, wait_s)
         response: Response = Refusal(Reason.IN_USE, "")
         for _ in range(LOOKS_MAX):
@@ -89,7 +95,7 @@ class _Handlers:
             (block,) = found.allocation.addresses
             response = await self._create(table_of(settings, block.family, block.range), wait_s)
             if not isinstance(response, Refusal) or response.reason not in {Reason.IN_USE, Reason.CONFLICT}:
-                break  # otherwise a part of the block was taken meanwhile
+                break  # otherwise part of the block was taken in the meantime, so try again
         return response
 
     async def replace(self, request: web.Request, query: Fields) -> web.Response:
@@ -114,11 +120,11 @@ class _Handlers:
         return await self._change(request, query, change)
 
     async def disable(self, request: web.Request, query: Fields) -> web.Response:
-        """Stops allocating addresses of a pool."""
+        """Stops allocating addresses from a pool."""
         return await self._change(request, query, functools.partial(replace, disabled=True))
 
     async def enable(self, request: web.Request, query: Fields) -> web.Response:
-        """Starts to allocate addresses of a pool again."""
+        """Resumes allocating addresses from a pool."""
         return await self._change(request, query, functools.partial(replace, disabled=False))
 
     async def _change(
@@ -134,7 +140,7 @@ class _Handlers:
         return await reply(await self.ask(ChangePool(name, current, wanted, drain, wait_s)))
 
     async def delete(self, request: web.Request, query: Fields) -> web.Response:
-        """Deletes a pool. It is no error if it does not exist."""
+        """Deletes a pool. It also succeeds if the pool does not exist."""
         wait_s, drain = query["wait"], query["drain"]
         name = request.match_info["name"]
         current, wait_s = await self._newest(name, wait_s)
@@ -143,7 +149,7 @@ class _Handlers:
         return await reply(await self.ask(ChangePool(name, current, None, drain, wait_s)))
 
     async def _newest(self, name: str, wait_s: float) -> tuple[Pool | None, float]:
-        """A pool with the changes that other daemons have made, and the seconds left of `wait_s`."""
+        """Catches up with missed decisions, and returns the pool (or None) and the remainder of `wait_s`."""
         clock = asyncio.get_running_loop().time
         deadline = clock() + wait_s
         return await self._current(name, wait_s), max(0.0, deadline - clock())
@@ -156,7 +162,7 @@ class _Handlers:
         return next((use.pool for use in response.pools if use.pool.name == name), None)
 
     async def _unknown(self, name: str) -> web.Response:
-        """The refusal for a pool that does not exist, or of a daemon that belongs to no cluster yet."""
+        """Returns the error response for an unknown pool, or `not-ready` if there is no cluster yet."""
         status = await self.ask(GetStatus(only_pools=()))
         if isinstance(status, Status) and not status.cluster_id:
             return await reply(Refusal(Reason.NOT_READY, status.why_not_ready))
@@ -165,7 +171,7 @@ class _Handlers:
 
 
 def _holding(read: Callable[[Mapping[str, Any]], Pool], body: Mapping[str, Any]) -> Pool:
-    """The pool that `read` makes of a body's settings, with the body's hold if any. Raises ValueError."""
+    """Parses a body's settings with `read`, and applies its hold fields to the pool. Raises ValueError."""
     fields = (HOLD, HELD_BLOCKS)
     pool = read({key: value for key, value in body.items() if key not in fields})
     problems: list[str] = []
@@ -186,16 +192,16 @@ def _parse_held_block(text: str) -> HeldBlock:
 
 
 def _protect_hold(current: Pool, wanted: Pool | None) -> None:
-    """Refuses to shrink the hold, as a controller would while the pool's objects are not restored yet."""
+    """Rejects a change that shrinks the hold, as a controller's would before its objects are restored."""
     if detail := why_hold_is_lost(current, wanted):
         raise NodeRefusalError(Refusal(Reason.IN_USE, detail))
 
 
 def _has_settings(current: Pool, settings: Mapping[str, Any]) -> bool:
     """
-    Whether a pool has the settings of a table.
+    Returns whether an existing pool already has the given settings.
 
-    Gateways that only new pools get by default do not matter.
+    Default gateways, which only new pools get, are ignored in the comparison.
     """
     try:
         return _holding(functools.partial(parse_pool, current=current), settings) == current
@@ -204,7 +210,7 @@ def _has_settings(current: Pool, settings: Mapping[str, Any]) -> bool:
 
 
 async def _settings(request: web.Request) -> dict[str, Any]:
-    """The settings in the body of a request for one pool."""
+    """Returns the pool settings in a request's body, and rejects an attempt to rename the pool."""
     settings = parse_body(await request.read())
     name = request.match_info["name"]
     if settings.get("name", name) != name:
@@ -214,7 +220,7 @@ async def _settings(request: web.Request) -> dict[str, Any]:
 
 @contextlib.contextmanager
 def _refusing() -> Iterator[None]:
-    """Refuses invalid settings as an error of the client."""
+    """Converts a ValueError from invalid settings to a RequestError, which is reported to the client."""
     try:
         yield
     except ValueError as error:
@@ -222,15 +228,15 @@ def _refusing() -> Iterator[None]:
 
 
 SOURCE_KEYS = ("parent", "selector")
-"""Settings that choose the pool from which a new pool gets its block: by name, or by its labels."""
+"""The settings that select the parent pool from which a new pool gets its block, by name or by labels."""
 
 
 def length_alone(settings: Mapping[str, Any]) -> int | None:
     """
-    The prefix length if a pool's range is only `/26`, for example; None if its addresses are known.
+    Returns the prefix length if `ranges` is only a length such as `/26`, and otherwise None.
 
     Raises:
-        RequestError: there is no such length, or the table has both addresses and a pool to take them from.
+        RequestError: the length is invalid, or the settings have both explicit addresses and a parent pool.
     """
     ranges = settings.get("ranges")
     text = ranges[0] if isinstance(ranges, list) and len(ranges) == 1 else ranges
@@ -248,10 +254,10 @@ def length_alone(settings: Mapping[str, Any]) -> int | None:
 
 def block_request(settings: Mapping[str, Any], length: int, wait_s: float) -> Allocate:
     """
-    The request for a free block of another pool, for a table with only a prefix length.
+    Returns a dry-run request that finds a free block of the given prefix length in the parent pool.
 
     Raises:
-        RequestError: names the field that is missing or wrong.
+        RequestError: a field is missing or invalid.
     """
     problem = name_problem(settings.get("name"))
     if problem:
@@ -271,16 +277,16 @@ def block_request(settings: Mapping[str, Any], length: int, wait_s: float) -> Al
 
 
 def table_of(settings: Mapping[str, Any], family: Family, block: Range) -> dict[str, Any]:
-    """The table with this block as its range."""
+    """Returns the settings with `block` as the pool's range, and without `parent` and `selector`."""
     kept = {key: value for key, value in settings.items() if key not in SOURCE_KEYS}
     return {"kind": PrefixKind.POOL.value, **kept, "ranges": format_range(family, block)}
 
 
 def block_of(pool: Pool, length: int) -> tuple[Family, Range]:
     """
-    The first block of this length in a pool.
+    Returns the first block with this prefix length in a pool.
 
-    For a pool that was created with this length, that is all of it.
+    If the pool was created with this prefix length, the block is the whole pool.
     """
     first = pool.ranges[0]
     size = 1 << max(0, first.family.bits - length)

@@ -1,8 +1,8 @@
 """
-Serves the page for one person on this host, and passes its requests on to the daemon.
+The local server of `weaveipam ui`, which serves the web UI and proxies its API requests to a daemon.
 
-Only GET requests pass. Requests for another host are refused, because a foreign page could have its own name
-point here.
+Only GET requests are forwarded. Requests whose `Host` is not localhost are rejected, to prevent DNS rebinding
+attacks from other websites.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from weaveipam.daemon.http.scopes import WRITING_PARAMETER
 from weaveipam.daemon.http.web_ui import Login, routes
 
 ANSWER_S = 60.0
-"""Seconds until the daemon begins to answer. A request can say how long other members have."""
+"""Seconds to wait for the daemon to respond. This includes any time that it waits for other members."""
 HELD_BYTES = 1 << 20
-"""This much of an answer is held back. If the daemon stops meanwhile, the browser can still be told so."""
+"""How much of a response is buffered, so that the browser gets an error if the daemon stops within it."""
 _HERE = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:[0-9]{1,5})?", re.IGNORECASE)
-"""The `Host` of this server. The port may be another one, which is forwarded."""
+"""The accepted `Host` headers. Any port is allowed, because the browser may use a forwarded port."""
 _ENDPOINT: web.AppKey[Endpoint] = web.AppKey("endpoint")
 _DAEMON: web.AppKey[aiohttp.ClientSession] = web.AppKey("daemon")
 
@@ -37,11 +37,11 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 def application(endpoint: Endpoint, login: Login) -> web.Application:
     """
-    Creates the server of the page.
+    Creates the application that serves the web UI and the proxy.
 
     Args:
-        endpoint: Where the daemon listens.
-        login: Signs the browser in.
+        endpoint: The address of the daemon's API.
+        login: Authenticates the browser.
     """
 
     @web.middleware
@@ -69,10 +69,10 @@ def application(endpoint: Endpoint, login: Login) -> web.Application:
 
 
 async def _pass_on(request: web.Request) -> web.StreamResponse:
-    """The daemon's answer. A long one is passed on while it arrives, and is cut off if the daemon stops."""
+    """Forwards a request to the daemon. A long response is streamed, and truncated if the daemon stops."""
     endpoint = request.app[_ENDPOINT]
     timeout = aiohttp.ClientTimeout(sock_connect=ANSWER_S, sock_read=ANSWER_S)
-    # Encoded as it came: keys of allocations can contain slashes.
+    # Keep the original percent-encoding, because allocation keys can contain slashes.
     address = URL(f"{endpoint.url}{request.rel_url.raw_path_qs}", encoded=True)
     try:
         async with request.app[_DAEMON].get(address, timeout=timeout, allow_redirects=False) as answer:
@@ -92,7 +92,7 @@ async def _pass_on(request: web.Request) -> web.StreamResponse:
         why = error.os_error.strerror or str(error)
     except TimeoutError:
         why = f"no answer within {ANSWER_S:g} s"
-    except (aiohttp.ClientError, OSError) as error:  # also if the browser has left. Then nobody reads this
+    except (aiohttp.ClientError, OSError) as error:  # also raised if the browser has disconnected
         why = f"the connection broke ({getattr(error, 'strerror', None) or type(error).__name__})"
     else:
         return response

@@ -1,4 +1,8 @@
-"""The route that releases one allocation, at whichever member has it."""
+"""
+The route `DELETE /v1/cluster/keys/{key}`, which releases an allocation on whichever member holds it.
+
+It tries this daemon first, and only then searches the other members.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ from weaveipam.daemon.http.replies import NodeRefusalError, answer_of, as_json
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
-    """The route."""
+    """Returns the route `/v1/cluster/keys/{key}`."""
     return routes_of(release_anywhere=partial(_handle, ask))
 
 
@@ -40,11 +44,11 @@ async def _handle(ask: Ask, request: web.Request, asked: Fields) -> web.Response
 
 
 async def _release_elsewhere(ask: Ask, release: Release, wait_s: float) -> responses.ClusterReleased:
-    """Finds the member by the address, or else by the name of a cluster-wide key."""
+    """Finds the member that holds the allocation, by address or cluster-wide key, and releases it there."""
     address = release.address or place_of(cluster_name(release.key or ""))
     query = GetAllocations(address=address, network=release.network)
     found = await ask(AskMembers(query, wait_s=wait_s))
-    if not isinstance(found, MemberResponses):  # there is no cluster yet, or no longer
+    if not isinstance(found, MemberResponses):  # this daemon has not joined a cluster, or has left it
         if release.address is not None and isinstance(found, Refusal):
             raise NodeRefusalError(found)
         found = MemberResponses((), ())

@@ -1,4 +1,8 @@
-"""Creates HTTP responses from answers."""
+"""
+Builds HTTP responses from the node's responses.
+
+Large responses are serialized in chunks or in a thread, so that they do not block the event loop.
+"""
 
 from __future__ import annotations
 
@@ -24,17 +28,17 @@ from weaveipam.daemon.paging import pieces
 T = TypeVar("T")
 
 RETRY_AFTER_S = 1
-"""The `Retry-After` of a 503. Most reasons for it are over after about this time."""
+"""The `Retry-After` value of a 503 response. Most causes of a 503 clear within about this time."""
 
 AT_ONCE = 100
-"""Entries of a list that are converted before other clients get their turn."""
+"""The number of list items that are serialized before yielding to other clients."""
 
 _PROBLEM_JSON = "application/problem+json"
 as_json = functools.partial(web.json_response, dumps=functools.partial(json.dumps, sort_keys=True))
 
 
 class NodeRefusalError(Exception):
-    """The node has refused a request that a handler needs. The client gets this refusal."""
+    """The node has rejected a request that a handler depends on. The refusal is sent to the client."""
 
     def __init__(self, refusal: Refusal) -> None:
         super().__init__(refusal.detail)
@@ -42,7 +46,7 @@ class NodeRefusalError(Exception):
 
 
 async def answer_of(ask: Ask, request: Request, kind: type[T]) -> T:
-    """The node's answer to a request. Raises NodeRefusalError."""
+    """Sends a request to the node, and returns its response of type `kind`. Raises NodeRefusalError."""
     response = await ask(request)
     if isinstance(response, Refusal):
         raise NodeRefusalError(response)
@@ -51,7 +55,7 @@ async def answer_of(ask: Ask, request: Request, kind: type[T]) -> T:
 
 
 async def reply(response: Response) -> web.Response:
-    """The response for an answer."""
+    """Converts a response from the node to an HTTP response."""
     if isinstance(response, Allocations) and len(response.allocations) > AT_ONCE:
         held, left_s, at = response.allocations, response.expires_in_s, datetime.now(UTC)
         return long_reply(
@@ -62,7 +66,7 @@ async def reply(response: Response) -> web.Response:
         around = response_document(replace(response, pools=()))
         return long_reply(response.pools, pool_documents, around if isinstance(around, dict) else None)
     if isinstance(response, Status | PoolList | PoolChanged):
-        # In a thread, because writing thousands of ranges takes long, and other clients wait for the daemon.
+        # Serialize in a thread, because formatting thousands of ranges would delay other clients.
         return await asyncio.to_thread(_response, response)
     return _response(response)
 
@@ -71,9 +75,12 @@ def long_reply(
     items: Sequence[T], convert: Callable[[Sequence[T]], list[Any]], around: Mapping[str, Any] | None = None
 ) -> web.Response:
     """
-    The response with a list that may be long. Other clients are served while it is converted and sent.
+    Returns an HTTP response that streams a long list in chunks, and serves other clients in between.
 
-    With `around`, the response is this object, and the list is its field `pools`.
+    Args:
+        items: The items of the list.
+        convert: Converts a chunk of items to JSON documents.
+        around: An object that gets the list as its `pools` field. If it is None, the body is just the list.
     """
     if len(items) <= AT_ONCE:
         return as_json(convert(items) if around is None else {**around, "pools": convert(items)})
@@ -99,13 +106,17 @@ def _response(response: Response) -> web.Response:
 
 
 def versioned(text: str) -> tuple[str, bytes]:
-    """The version of a JSON object, and the object with this field. It is a hash, so restarts keep it."""
+    """
+    Computes the version of a serialized JSON object, and returns it with the object that includes it.
+
+    The version is a hash of the content, so it stays the same across restarts.
+    """
     version = hashlib.sha256(text.encode()).hexdigest()[:16]
     return version, f'{text[:-1]}, "version": "{version}"}}'.encode()
 
 
 def problem_reply(document: responses.Refusal, headers: dict[str, str] | None = None) -> web.Response:
-    """The response with a problem document."""
+    """Returns an HTTP response with a problem document."""
     status = document["status"]
     if status == web.HTTPServiceUnavailable.status_code:
         headers = {"Retry-After": str(RETRY_AFTER_S)}

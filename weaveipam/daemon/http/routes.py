@@ -1,7 +1,8 @@
 """
-The HTTP route for programs that keep routes: a long poll for the owners of addresses, and their hosts.
+The `/v1/routes` long poll, which tells routing software which member and host owns each address.
 
-The node answers at once, which is cheap if nothing has changed. This module waits for changes.
+The node always responds immediately, which is cheap if nothing has changed. So this module implements the
+waiting, by querying the node again whenever its state may have changed.
 """
 
 from __future__ import annotations
@@ -22,24 +23,24 @@ from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import reply, versioned
 
 LOOK_S = 0.1
-"""Least seconds between two requests to the node."""
+"""The minimum interval in seconds between two queries to the node during a long poll."""
 WRITTEN_MAX = 4
-"""Answers that are cached as text. The clients on a node rarely ask for different pools."""
+"""The most serialized responses that are cached. The clients on a node rarely ask for different pools."""
 
 
 Turned: TypeAlias = Callable[[], Awaitable[None]]
-"""Returns when the answer may have changed."""
+"""A function that waits until the node's state may have changed."""
 TURNED: web.AppKey[Turned] = web.AppKey("turned")
-"""Key in an application. Without it, the node is asked every `LOOK_S` seconds."""
+"""The application key for that function. If it is unset, the node is polled every `LOOK_S` seconds."""
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
-    """The route `/v1/routes`."""
+    """Returns the route `/v1/routes`."""
     return routes_of(get_routes=_Handlers(ask).routes)
 
 
 class _Written(NamedTuple):
-    """An answer and its text."""
+    """A response from the node, with its version and serialized body."""
 
     response: RoutingView
     version: str
@@ -52,7 +53,7 @@ class _Handlers:
         self._written: dict[GetRouting, _Written] = {}
 
     async def routes(self, request: web.Request, query: Fields) -> web.Response:
-        """Answers when the version differs from the client's, or the time is over."""
+        """Responds as soon as the version differs from the client's, or when the wait time has expired."""
         wait_s, wanted = query["wait"], GetRouting(query["pools"])
         turned = request.app.get(TURNED, _at_any_time)
         loop = asyncio.get_running_loop()
@@ -69,15 +70,15 @@ class _Handlers:
             if written.version != query["after"] or loop.time() >= until:
                 return web.Response(body=written.body, content_type="application/json")
             if is_news:
-                continue  # it may have changed while the text was written
+                continue  # the state may have changed during serialization
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout_at(until):
                     await turned()
                     await asyncio.sleep(looked_at + LOOK_S - loop.time())
 
     async def _write(self, wanted: GetRouting, response: RoutingView) -> _Written:
-        """Converts an answer to text, once for all clients."""
-        # In a thread, because writing thousands of ranges takes long, and other clients wait for the daemon.
+        """Serializes a response, and caches the result for all clients."""
+        # Serialize in a thread, because formatting thousands of ranges would delay other clients.
         written = await asyncio.to_thread(_write, response)
         if len(self._written) >= WRITTEN_MAX:
             self._written.clear()
@@ -86,7 +87,7 @@ class _Handlers:
 
 
 async def _at_any_time() -> None:
-    """Never signals a change, for applications without the key above."""
+    """Returns immediately. This is the default for `TURNED`, and makes the handler poll the node."""
 
 
 def _write(response: RoutingView) -> _Written:

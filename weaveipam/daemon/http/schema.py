@@ -1,7 +1,7 @@
 """
-The bodies of HTTP requests, and their conversion to requests for the node.
+Defines the bodies of HTTP requests, and converts them to requests for the node.
 
-`operations` says which route takes which body. `documents` converts the answers.
+`operations` assigns the bodies to routes, and `documents` converts the node's responses back to JSON.
 """
 
 from __future__ import annotations
@@ -50,13 +50,13 @@ from weaveipam.daemon.http.fields import (
 from weaveipam.errors import RequestError
 
 KEY_LINE_CHARACTERS_MAX = 256
-"""Most characters of a packet key with a comment."""
+"""The maximum length of an encryption key with its comment."""
 OWNER_CHARACTERS_MAX = 253
-"""Most characters of a daemon's name, as for DNS names."""
+"""The maximum length of a daemon's name, which is the same as for a DNS name."""
 CLAIMS_MAX = 128
-"""Most claims in one request. Each counts as a pending request of the member."""
+"""The most claims in one request. Each claim counts as a pending request on the member that executes it."""
 POOLS_MAX = 64
-"""Most pools in one request."""
+"""The most pools that one request can specify."""
 SELECTOR_CHARACTERS_MAX = 4096
 
 
@@ -77,7 +77,7 @@ def _label(fields: Fields, key: str) -> tuple[str, str]:
 
 
 def _secret(fields: Fields, key: str) -> str:
-    """A packet key. Messages never contain it."""
+    """Reads an encryption key. Error messages never contain the key."""
     secret = fields.get(key)
     if not isinstance(secret, str) or not 0 < len(secret) <= KEY_LINE_CHARACTERS_MAX:
         fields.wrong(key, f"expected a string of 1 to {KEY_LINE_CHARACTERS_MAX} characters")
@@ -114,7 +114,7 @@ FILTERS: Form = {
         parse_range,
     ),
 }
-"""The parameters that choose the allocations of a list."""
+"""The URL parameters that filter a list of allocations."""
 
 _SUBJECT = Body(
     "Subject",
@@ -274,10 +274,10 @@ _PLACE: Form = {"key": KEY, "address": ADDRESS, "network": NETWORK}
 
 def allocate_request(document: Mapping[str, Any]) -> Allocate:
     """
-    Reads the body of `POST /v1/allocations`.
+    Parses the body of `POST /v1/allocations`.
 
     Raises:
-        RequestError: a field is unknown, missing, of a wrong type, or contradicts another.
+        RequestError: a field is unknown, missing or invalid, or conflicts with another field.
     """
     fields = ALLOCATION.fields(document)
     return Allocate(
@@ -296,10 +296,10 @@ def allocate_request(document: Mapping[str, Any]) -> Allocate:
 
 def release_request(key: str | None, address: str | None, network: str | None) -> Release:
     """
-    The request to release the addresses of a key, or an address with all that were allocated with it.
+    Returns the request that releases an allocation, given either its key or one of its addresses.
 
     Raises:
-        RequestError: both or none are given, or the address is invalid.
+        RequestError: both or neither of `key` and `address` are given, or a value is invalid.
     """
     if (key is None) == (address is None):
         raise RequestError("key, address: name one of the two, and not both")
@@ -311,7 +311,7 @@ def release_request(key: str | None, address: str | None, network: str | None) -
 
 def lookup_request(subject: str, network: str | None) -> Lookup:
     """
-    The request to look up a key or an address. A text that can be an address is treated as one.
+    Returns the request that looks up `subject`, as an address if it parses as one and otherwise as a key.
 
     Raises:
         RequestError: the key is empty or too long.
@@ -325,10 +325,10 @@ def lookup_request(subject: str, network: str | None) -> Lookup:
 
 def list_request(query: Mapping[str, str]) -> GetAllocations:
     """
-    The request for allocations with the `FILTERS` among the parameters of a URL.
+    Returns the request that lists allocations, using the `FILTERS` among a URL's parameters.
 
     Raises:
-        RequestError: a parameter has no valid text, or `range` is no range.
+        RequestError: a filter has an invalid value.
     """
     fields = Fields({name: query.get(name) for name in FILTERS}, FILTERS)
     within, namespace, label = fields["range"], fields["namespace"], fields["label"]
@@ -338,10 +338,10 @@ def list_request(query: Mapping[str, str]) -> GetAllocations:
 
 def resolve_request(document: Mapping[str, Any]) -> ResolveConflict:
     """
-    Reads the body of `POST /v1/conflicts/resolve`.
+    Parses the body of `POST /v1/conflicts/resolve`.
 
     Raises:
-        RequestError: a field is unknown, missing or of a wrong type.
+        RequestError: a field is unknown, missing or invalid.
     """
     fields = RESOLUTION.fields(document)
     family, addresses = fields["range"]
@@ -350,30 +350,30 @@ def resolve_request(document: Mapping[str, Any]) -> ResolveConflict:
 
 def key_line(document: Mapping[str, Any]) -> str:
     """
-    Reads the key in the body of `POST /v1/keyring/keys`.
+    Returns the encryption key in the body of `POST /v1/keyring/keys`.
 
     Raises:
-        RequestError: the message names the field, but never contains the key.
+        RequestError: the body is invalid. The message identifies the field, but never contains the key.
     """
     return str(NEW_KEY.fields(document)["key"])
 
 
 def key_id(document: Mapping[str, Any]) -> str:
     """
-    Reads the id in the body of `PUT /v1/keyring/used`.
+    Returns the key ID in the body of `PUT /v1/keyring/used`.
 
     Raises:
-        RequestError: a field is unknown, missing or of a wrong type.
+        RequestError: a field is unknown, missing or invalid.
     """
     return str(KEY_CHOICE.fields(document)["id"])
 
 
 def remove_request(name: str, document: Mapping[str, Any]) -> RemovePeers:
     """
-    Reads a request `POST /v1/peers/{name}/remove`.
+    Parses the name and the body of `POST /v1/peers/{name}/remove`.
 
     Raises:
-        RequestError: a field is unknown or of a wrong type.
+        RequestError: a field is unknown or invalid.
     """
     fields = REMOVAL.fields(document)
     removed = _sorted((Fields({"name": name}, {"name": DAEMON})["name"], *fields["also"]))
@@ -383,31 +383,31 @@ def remove_request(name: str, document: Mapping[str, Any]) -> RemovePeers:
 
 def electors_request(document: Mapping[str, Any]) -> ReplaceElectors:
     """
-    Reads the body of `POST /v1/electors/replace`.
+    Parses the body of `POST /v1/electors/replace`.
 
     Raises:
-        RequestError: a field is unknown, missing or of a wrong type.
+        RequestError: a field is unknown, missing or invalid.
     """
     return ReplaceElectors(_sorted(ELECTORS.fields(document)["names"]))
 
 
 def _sorted(daemons: tuple[str, ...]) -> tuple[str, ...]:
-    """Names of daemons, sorted and without repeats."""
+    """Sorts daemon names and removes duplicates."""
     return tuple(sorted(set(daemons)))
 
 
 def new_network(document: Mapping[str, Any]) -> str:
     """
-    Reads the name in the body of `POST /v1/networks`.
+    Returns the network name in the body of `POST /v1/networks`.
 
     Raises:
-        RequestError: a field is unknown, missing or wrong.
+        RequestError: a field is unknown, missing or invalid.
     """
     return str(NEW_NETWORK.fields(document)["name"])
 
 
 def _subject(fields: Fields | None) -> Subject:
-    """The pod that gets the address. Labels that are absent are unknown."""
+    """Parses the description of the pod that gets the address. Omitted labels count as unknown."""
     if fields is None:
         return Subject()
     of_pod, of_namespace = fields["labels"], fields["namespace_labels"]
@@ -415,7 +415,7 @@ def _subject(fields: Fields | None) -> Subject:
 
 
 def _wants(fields: Fields) -> tuple[Want, ...]:
-    """The wanted addresses: one, or several with `addresses` or `dual`."""
+    """Returns one `Want` for each requested address. There are several with `addresses` or `dual`."""
     for key, others in ALLOCATION.exclusions.items():
         if _is_given(fields, key) and any(_is_given(fields, other) for other in others):
             fields.wrong(key, f"leave out {' and '.join(others)}")
@@ -449,7 +449,7 @@ def _is_given(fields: Fields, key: str) -> bool:
 
 
 def _exactly(fields: Fields, key: str, given: tuple[Family, int], want: Want) -> Want:
-    """A `Want` for a given address, or for the block of its length that starts there."""
+    """Narrows `want` to a specific address, or to the block of its prefix length that starts there."""
     family, address = given
     length = family.bits if want.prefix_length is None else want.prefix_length
     if want.family not in {None, family}:

@@ -1,4 +1,8 @@
-"""The operations that named tokens may use. A new operation is closed to them until it is listed here."""
+"""
+Defines which API operations named tokens and the web UI may use.
+
+The lists are allowlists, so a new operation is forbidden until it is added here.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +44,7 @@ READING = frozenset(
         "look_up_in_cluster",
     }
 )
-"""For all tokens, and for the page."""
+"""The read-only operations, which all tokens and the web UI may use."""
 ALLOCATING = frozenset(
     {
         "allocate",
@@ -51,9 +55,9 @@ ALLOCATING = frozenset(
         "release_at_member",
     }
 )
-"""For tokens with pools. `pool_guard` keeps their requests in these pools."""
+"""The operations for tokens that have pools. `pool_guard` restricts their requests to those pools."""
 WRITING_PARAMETER = "links"
-"""With it, `get_announcements` stores a report."""
+"""The URL parameter with which `get_announcements` stores a report, and so is no longer read-only."""
 
 
 class ForbiddenError(WeaveipamError):
@@ -61,21 +65,21 @@ class ForbiddenError(WeaveipamError):
 
 
 class Scope(NamedTuple):
-    """The right to read everything, and to allocate and release in some pools."""
+    """A token's permissions: it may read everything, and may allocate and release in `pools`."""
 
     pools: tuple[str, ...] = ()
 
     def require(self, operation: str, parameters: Container[str]) -> None:
-        """Raises ForbiddenError unless the operation of this name is open."""
+        """Raises ForbiddenError unless this scope allows the operation with these URL parameters."""
         is_open = operation in READING or (self.pools and operation in ALLOCATING)
         if not is_open or WRITING_PARAMETER in parameters:
             raise self.refusal(f"the operation {operation} is not allowed")
 
     def refusal(self, what: str) -> ForbiddenError:
-        """The error that begins with `what`."""
+        """Returns a ForbiddenError whose message starts with `what` and then describes this scope."""
         more = f", and allocate in {', '.join(self.pools)}" if self.pools else ""
         return ForbiddenError(f"{what}. This token may only read{more}. Use another one, or the unix socket")
 
 
 SCOPE: ContextVar[Scope | None] = ContextVar("scope")
-"""That of the running request. None: it may do everything."""
+"""The scope of the current request, or None if the request is unrestricted."""

@@ -1,8 +1,9 @@
 """
-TLS for the HTTP API.
+Serves the HTTP API over TLS.
 
-The port accepts its connections itself. So each gets the latest certificate, unfinished handshakes cannot
-use up the daemon's open files, and a client without TLS gets an answer that it can read.
+This module accepts connections itself instead of leaving that to asyncio, for three reasons: each connection
+gets the latest certificate, unfinished handshakes cannot exhaust the daemon's file descriptors, and a client
+that uses plain HTTP gets a readable error.
 """
 
 from __future__ import annotations
@@ -23,13 +24,17 @@ from weaveipam.daemon.tasks import start_task
 from weaveipam.errors import ConfigError
 
 ACCEPT_PAUSE_S = 0.1
-"""After an error, such as too many open files."""
+"""Seconds to wait after `accept` fails, for example because there are too many open files."""
 _HANDSHAKE = b"\x16"
-"""The first byte from a client with TLS."""
+"""The first byte that a TLS client sends, which is the content type of a handshake record."""
 
 
 class Certificate:
-    """The latest usable certificate and key in two files. Raises ConfigError if the first are unusable."""
+    """
+    A certificate and its private key, which are reloaded whenever their files change.
+
+    The constructor raises ConfigError if the files are unusable.
+    """
 
     def __init__(self, certificate: Path, key: Path, report: LogSink) -> None:
         self._paths = certificate, key
@@ -39,7 +44,11 @@ class Certificate:
         self._context = self._load()
 
     def context(self) -> ssl.SSLContext:
-        """For a new connection. Unusable files are reported once, and ignored."""
+        """
+        Returns the TLS context for a new connection, after reloading the files if they have changed.
+
+        If the files have become unusable, it logs a warning once and keeps the previous certificate.
+        """
         try:
             if (contents := self._read()) != self._contents:
                 self._context, self._contents = self._load(), contents
@@ -72,7 +81,7 @@ class Certificate:
 
 
 class TlsServer:
-    """Accepts the connections of a listening socket, and gives each a `protocol` after its handshake."""
+    """Accepts connections on a listening socket, and attaches a new `protocol` after each TLS handshake."""
 
     def __init__(
         self,
@@ -85,13 +94,13 @@ class TlsServer:
         self._certificate = certificate
         self._limits = limits
         self._handshakes: dict[asyncio.Task[None], socket.socket] = {}
-        """The oldest first."""
+        """The tasks and sockets of the handshakes in progress, oldest first."""
         listening.settimeout(0)
         self._accepting = start_task(self._accept(listening), "https")
         self._accepting.add_done_callback(lambda _: listening.close())
 
     def close(self) -> None:
-        """Closes the socket, and ends all handshakes."""
+        """Closes the listening socket, and cancels all handshakes in progress."""
         for task in (self._accepting, *self._handshakes):
             task.cancel()
 
@@ -112,14 +121,15 @@ class TlsServer:
             task.add_done_callback(lambda done: self._handshakes.pop(done).close())
 
     async def _greet(self, accepted: socket.socket) -> None:
-        with suppress(OSError):  # the client reports it
+        with suppress(OSError):  # the client reports a failed handshake, so it is not logged here
             accepted.settimeout(0)
             async with asyncio.timeout(self._limits.first_request_s):
                 await _readable(accepted)
                 if accepted.recv(1, socket.MSG_PEEK) != _HANDSHAKE:
                     await _refuse_plain(accepted)
                     return
-                owned = socket.socket(fileno=accepted.detach())  # the loop closes it from now on
+                # From here on, the event loop owns the socket.
+                owned = socket.socket(fileno=accepted.detach())
                 loop = asyncio.get_running_loop()
                 await loop.connect_accepted_socket(self._protocol, owned, ssl=self._certificate.context())
 
@@ -139,5 +149,7 @@ async def _refuse_plain(accepted: socket.socket) -> None:
     headers = f"Content-Type: application/problem+json\r\nContent-Length: {len(body)}\r\nConnection: close"
     accepted.sendall(f"HTTP/1.1 400 Bad Request\r\n{headers}\r\n\r\n{body}".encode())
     accepted.shutdown(socket.SHUT_WR)
-    while accepted.recv(1 << 16):  # unread bytes would reset the connection before the client has the answer
+    # Drain the request, because closing a socket with unread data would reset the connection before the
+    # client has read the response.
+    while accepted.recv(1 << 16):
         await _readable(accepted)

@@ -1,4 +1,9 @@
-"""The named tokens of one daemon: their file, and the routes that change it."""
+"""
+Stores a daemon's named API tokens, logs their use, and implements the `/v1/tokens` routes.
+
+A named token can read everything, and can allocate and release in the pools that it lists. It is only valid
+on the daemon that created it, which stores a hash of the secret instead of the secret itself.
+"""
 
 from __future__ import annotations
 
@@ -34,29 +39,34 @@ PER_DAEMON = "Tokens are per daemon: each works only at the daemon that created 
 
 
 class Token(NamedTuple):
-    """A token without its secret."""
+    """A named token as it is stored, without its secret."""
 
     name: str
     pools: tuple[str, ...]
-    """Empty: it only reads."""
+    """The pools in which the token may allocate and release. If it is empty, the token is read-only."""
     created: str
     sha256: str
-    """Of the secret. That has 256 random bits, so a slow hash would add nothing."""
+    """The hash of the secret. The secret has 256 random bits, so a slow password hash would add nothing."""
 
     def document(self) -> responses.Token:
-        """The token in answers."""
+        """Converts the token to JSON for API responses."""
         scope = "allocate" if self.pools else "read"
         return {"name": self.name, "scope": scope, "pools": list(self.pools), "created": self.created}
 
 
 class Tokens:
-    """The tokens in a file, which may be missing, and their audit log. Raises ConfigError for a bad file."""
+    """
+    The named tokens in one file, and the audit log of their use.
+
+    A missing file means that there are no tokens. The constructor raises ConfigError if the file is invalid.
+    """
 
     def __init__(self, path: Path, reporter: Reporter) -> None:
         self._path = path
         self._reporter = reporter
         self._changing = asyncio.Lock()
         self._requests: dict[Callable[[], None], Token] = {}
+        """The token of each request in progress, keyed by the function that aborts the request."""
         try:
             stored = json.loads(path.read_bytes()) if path.exists() else []
             tokens = [
@@ -72,7 +82,7 @@ class Tokens:
         return iter(sorted(self._by_hash.values()))
 
     def find(self, secret: str) -> Token | None:
-        """The token with this secret."""
+        """Returns the token with this secret, or None."""
         return self._by_hash.get(_hash(secret))
 
     @contextmanager
@@ -85,19 +95,19 @@ class Tokens:
             del self._requests[end]
 
     def note_rejected(self, request: web.Request, why: str, name: str = "") -> None:
-        """Logs a rejection, without any text from the client: a mistyped secret is almost the real one."""
+        """Logs a rejection. It omits all client-supplied text, which could be a slightly mistyped secret."""
         self._reporter(Report.warning("token-rejected", token=name, client=request.remote or "", why=why))
 
     async def audit(
         self, name: str, request: web.Request, handling: Awaitable[web.StreamResponse]
     ) -> web.StreamResponse:
-        """Awaits the response to a request with the token `name`, and logs a change or a rejection."""
+        """Awaits the response to a request made with the token `name`, and logs any change or rejection."""
         try:
             response = await handling
         except ForbiddenError:
             self.note_rejected(request, "the request is outside the token's scope", name)
             raise
-        except asyncio.CancelledError:  # the client has gone, but the change may be made
+        except asyncio.CancelledError:  # the client has disconnected, but the change may still happen
             self._note_change(name, request, None)
             raise
         if response.status < HTTPStatus.BAD_REQUEST:
@@ -112,7 +122,7 @@ class Tokens:
             "client": request.remote or "",
             "request": f"{request.method} {request.path_qs}",
         }
-        # The path of a POST does not say what it has created.
+        # The path of a POST does not identify what was created, so take that from the response.
         if (
             request.method == "POST"
             and isinstance(response, web.Response)
@@ -138,7 +148,7 @@ class Tokens:
         return token, secret
 
     async def revoke(self, name: str) -> None:
-        """Deletes a token, and ends its running requests. Raises NodeRefusalError."""
+        """Deletes a token, and aborts its requests in progress. Raises NodeRefusalError."""
         async with self._changing:
             if all(token.name != name for token in self):
                 detail = (
@@ -166,7 +176,11 @@ def _hash(secret: str) -> str:
 
 
 def routes(ask: Ask, tokens: Tokens) -> list[web.RouteDef]:
-    """The routes below `/v1/tokens`. A change goes on if its client leaves, so that file and memory agree."""
+    """
+    Returns the routes under `/v1/tokens`.
+
+    A change continues even if its client disconnects, so that the file and the tokens in memory always agree.
+    """
 
     async def listing(_request: web.Request, _query: Fields) -> web.Response:
         return as_json([token.document() for token in tokens])
@@ -174,7 +188,7 @@ def routes(ask: Ask, tokens: Tokens) -> list[web.RouteDef]:
     async def create(request: web.Request, _query: Fields) -> web.Response:
         fields = schema.NEW_TOKEN.fields(parse_body(await request.read()))
         name, pools = fields["name"], tuple(dict.fromkeys(fields["pools"]))
-        for pool in pools:  # refused if there is no such pool
+        for pool in pools:  # this query raises NodeRefusalError for an unknown pool
             await answer_of(ask, GetAllocations(pool, key=name), Allocations)
         token, secret = await asyncio.shield(tokens.create(name, pools))
         return as_json(responses.Token({**token.document(), "token": secret}))

@@ -1,8 +1,8 @@
 """
-Serves the page that shows the whole cluster, and signs browsers in.
+Serves the static files of the web UI, and authenticates browsers.
 
-A browser cannot send the token in a header when a person opens an address. So the person signs in once, and
-gets a cookie. With the cookie a browser can read everything and change nothing.
+A browser cannot send a token in a header when the user opens a URL. So the user signs in once with a form,
+and the browser gets a session cookie. The cookie grants read-only access to the API.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from weaveipam.daemon.http.replies import problem_reply
 from weaveipam.daemon.http.tokens import PER_DAEMON, UNKNOWN, Token, Tokens
 
 TOKEN_CHARACTERS_MAX = 1024
-"""Longer tokens are refused without a comparison."""
+"""The maximum length of a token. Longer input is rejected without a comparison."""
 
 HEADERS = {
     "Content-Security-Policy": (
@@ -33,23 +33,23 @@ HEADERS = {
     "Referrer-Policy": "no-referrer",
     "X-Content-Type-Options": "nosniff",
 }
-"""For all files. The page loads nothing from elsewhere, and no other page can show it in a frame."""
+"""The security headers for all files. The web UI loads nothing from other origins, and cannot be framed."""
 
 _TYPES = {"html": "text/html", "js": "text/javascript", "css": "text/css", "svg": "image/svg+xml"}
 _SIGN_IN = "/sign-in"
 _FOR_ALL = (_SIGN_IN, "/ui/sign-in.js", "/ui/base.css", "/ui/icon.svg")
-"""Paths that a browser needs before it has signed in."""
+"""The paths that need no authentication, because a browser uses them to sign in."""
 
 
 class Login:
     """
-    Signs browsers in, and recognises them.
+    Signs browsers in, and validates their session cookies.
 
     Args:
-        token: The secret with which a person signs in.
-        hint: Tells a person where the token is, in plain text.
-        once: Whether the token works only once. If not, the cookie stays valid until the token changes.
-        tokens: These work too. Their cookies stay valid until they are revoked.
+        token: The secret with which a user signs in.
+        hint: Plain text that tells the user where to find the token.
+        once: Whether the token can be used only once. Otherwise cookies stay valid until the token changes.
+        tokens: Named tokens that are also accepted. Their cookies stay valid until the token is revoked.
     """
 
     def __init__(self, token: str, hint: str, *, once: bool = False, tokens: Tokens | None = None) -> None:
@@ -63,17 +63,18 @@ class Login:
             if once
             else hmac.new(self._token, b"weaveipam page", hashlib.sha256).hexdigest()
         )
-        # Browsers send a host's cookies to all of its ports. Forwarded ports of several daemons are one host.
+        # Browsers send a host's cookies to all its ports. Each daemon therefore needs its own cookie name,
+        # because several daemons may be port-forwarded to the same host.
         self._cookie = f"weaveipam-{hashlib.sha256(self._session.encode()).hexdigest()[:12]}"
 
     def admits(self, request: web.Request) -> bool:
-        """Whether the request comes from a browser that has signed in, or needs no sign-in."""
+        """Returns whether a request needs no sign-in, or is a read with the main token's session cookie."""
         if request.path in _FOR_ALL:
             return True
         return self._has(request, self._session)
 
     def token_of(self, request: web.Request) -> Token | None:
-        """The named token with which the browser has signed in, if the request only reads."""
+        """Returns the named token that the browser signed in with, or None. Only reads are authenticated."""
         if self._tokens is None or self._cookie not in request.cookies:
             return None
         return next((token for token in self._tokens if self._has(request, self._session_of(token))), None)
@@ -86,17 +87,17 @@ class Login:
         return request.method in {"GET", "HEAD"} and hmac.compare_digest(given, session.encode())
 
     def greets(self, request: web.Request) -> bool:
-        """Whether a person has opened the page, and should see the form."""
+        """Returns whether a request is a browser opening the web UI, which should get the sign-in form."""
         return request.path == "/" and "text/html" in request.headers.get("Accept", "")
 
     def form(self, sentence: str = "") -> web.Response:
-        """The form where a person signs in."""
+        """Returns the sign-in form, with `sentence` as an optional error message."""
         text = _read("sign-in.html").decode()
         text = text.replace("{hint}", html.escape(self._hint)).replace("{sentence}", html.escape(sentence))
         return _response("html", text.encode(), status=401)
 
     async def sign_in(self, request: web.Request) -> web.StreamResponse:
-        """Sets the cookie, and shows the page, if the token is right."""
+        """Handles the sign-in form. If the token is valid, sets the cookie and redirects to the web UI."""
         given = (await request.post()).get("token")
         text = given.strip() if isinstance(given, str) else ""
         session = self._session
@@ -112,7 +113,7 @@ class Login:
         if self._used:
             return self.form("This address has been used already. Each works once.")
         self._used = self._once
-        # Relative, because the port on the user's side may differ.
+        # The redirect is relative, because the browser may use a forwarded port.
         response = web.Response(status=303, headers={**HEADERS, "Location": "./"})
         response.set_cookie(
             self._cookie, session, secure=request.secure or None, httponly=True, samesite="Lax", path="/"
@@ -121,7 +122,7 @@ class Login:
 
 
 def routes(login: Login) -> list[web.RouteDef]:
-    """The page, its files, and the form."""
+    """Returns the routes for the web UI, its static files, and the sign-in form."""
     return [web.get("/", _page), web.get("/ui/{name}", _file), web.post(_SIGN_IN, login.sign_in)]
 
 
@@ -143,7 +144,7 @@ def _response(kind: str, body: bytes, status: int = 200) -> web.Response:
 
 @functools.cache
 def _names() -> frozenset[str]:
-    """The files that browsers may read."""
+    """Returns the names of the static files that may be served."""
     found = files("weaveipam.daemon").joinpath("ui").iterdir()
     return frozenset(file.name for file in found if file.name.rpartition(".")[2] in _TYPES)
 

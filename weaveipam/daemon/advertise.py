@@ -1,4 +1,9 @@
-"""Finds the address at which peers reach this daemon, also when the addresses of its host change."""
+"""
+Chooses the address that this daemon advertises to its peers, and updates it when the host changes.
+
+A daemon that listens on a wildcard address must pick one of the host's addresses to advertise. The host may
+have none at startup, or may lose the chosen one later, so a background task repeats the choice periodically.
+"""
 
 from __future__ import annotations
 
@@ -27,14 +32,16 @@ class AdvertisedEndpoint:
     """
     The endpoint that a daemon advertises to its peers.
 
-    An endpoint from `--advertise` or `--bind` never changes.  Any other stays while the host has its address,
-    or has no address to replace it.
+    An endpoint that is specified with `--advertise` or `--bind` never changes. An automatically chosen
+    endpoint is replaced when the host loses its address and has another one, or when the routing table starts
+    to offer a better address than a fallback.
 
     Args:
-        bound: Where the daemon listens.
+        bound: The endpoint on which the daemon listens.
         advertise: The value of `--advertise`, or None.
-        join: The peers to join. An address from which the host would send to them is preferred.
-        environ: In a pod, `NODE_ADDRESS` is the address of the node, which is preferred to all others.
+        join: The peers to join. The source address of the host's route to them is preferred.
+        environ: The process environment. In a pod, `NODE_ADDRESS` holds the node's address, which takes
+            precedence over all other candidates.
     """
 
     def __init__(
@@ -50,24 +57,28 @@ class AdvertisedEndpoint:
         self._is_configured = advertise is not None or not host.is_unspecified
         self._can_be_missing = advertise is None
         self._is_routed = False
-        """Whether the host's routes led to this address, so that there is no better one."""
+        """Whether the address came from `NODE_ADDRESS` or the routing table, so none is better."""
         self.join = join
-        """As the argument. It may change."""
+        """The peers to join. A configuration reload can replace them."""
         self.is_of_service: Callable[[str], bool] = lambda _: False
-        """Whether an address belongs to a Service. The host may lose it at any time, so it is never used."""
+        """Returns whether an address is a Service address, which can move away and is never advertised."""
         self.alone = not self._is_configured
-        """Whether the host only had loopback addresses so far, which no other host can reach."""
+        """Whether the host has only had loopback addresses so far, so that no other host can reach it."""
         loopback = "127.0.0.1" if isinstance(host, ipaddress.IPv4Address) else "::1"
         self.endpoint = advertise or (bound._replace(host=loopback) if self.alone else bound)
         self.look()
 
     @property
     def missing(self) -> bool:
-        """Whether the host lacks the endpoint's address; a router may have that of `--advertise`."""
+        """
+        Whether the host lacks the advertised address.
+
+        An address from `--advertise` never counts as missing, because it may belong to a NAT router.
+        """
         return self.alone or (self._can_be_missing and not is_here(self.endpoint.host))
 
     def look(self) -> None:
-        """Updates `endpoint` and `alone` from the host's present addresses."""
+        """Updates `endpoint` and `alone` from the host's current addresses."""
         host = self.endpoint.host
         if self._is_configured or (self._is_routed and is_here(host) and not self.is_of_service(host)):
             return
@@ -75,7 +86,12 @@ class AdvertisedEndpoint:
             self.endpoint, self.alone = found, False
 
     def _find(self) -> Endpoint | None:
-        """An address that the host's routes lead to, or else one that its neighbours can reach."""
+        """
+        Returns the best endpoint to advertise, or None if the host has no suitable address.
+
+        The order of preference is the node's address, the source address from the routing table, the current
+        address, and any address that the host's neighbours can reach.
+        """
         family = socket.AF_INET6 if ":" in self._bound.host else socket.AF_INET
         of_pods = of_pod_network(family)
 
@@ -103,17 +119,18 @@ async def follow(
     report: Callable[[Report], None],
 ) -> None:
     """
-    Keeps the node's endpoint up to date, until cancelled.
+    Keeps the node's advertised endpoint up to date, until cancelled.
 
     Args:
         advertised: The endpoint that the node was started with.
         transport: Sends the node's packets.
         ask: Sends requests to the node.
-        report: Gets an event when no peer can reach this daemon, and when that is over.
+        report: Receives an event when the host loses the advertised address, and when it has an address
+            again.
     """
     last, missing = advertised.endpoint, False
     while True:
-        with contextlib.suppress(OSError):  # for example no free file descriptor: the next look will work
+        with contextlib.suppress(OSError):  # such as running out of file descriptors; the next check retries
             advertised.look()
             if missing is not advertised.missing:
                 missing = not missing
@@ -121,13 +138,14 @@ async def follow(
         changed = advertised.endpoint != last
         if changed and not isinstance(await ask(SetEndpoint(advertised.endpoint)), Refusal):
             last = advertised.endpoint
-            # Only after the node has the new endpoint: no other host may see a loopback address.
+            # Update the transport after the node, so that no packet advertises a loopback address to another
+            # host.
             transport.readdress(alone=advertised.alone)
         await asyncio.sleep(LOOK_S)
 
 
 def _address(text: str, version: int) -> str:
-    """An address in canonical form if it has this version of IP, otherwise an empty string."""
+    """Returns the canonical form of an IP address, or "" if it is invalid or of another IP version."""
     try:
         address = ipaddress.ip_address(text)
     except ValueError:

@@ -1,4 +1,10 @@
-"""The latest changes of this daemon's allocations and of the pools, for clients that follow them."""
+"""
+In-memory feeds of recent changes to this daemon's allocations and to the pools.
+
+Clients watch these feeds through `/v1/changes` and `/v1/changes/pools`. A *position* is an opaque cursor into
+a feed, like a Kubernetes resource version. It becomes invalid when the daemon restarts or when the client
+falls too far behind.
+"""
 
 from __future__ import annotations
 
@@ -14,31 +20,31 @@ from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation
 
 KEPT_MAX = 10_000
-"""A client that is further behind must list everything again."""
+"""The number of changes that a feed retains. A client that is further behind must list everything again."""
 
 T = TypeVar("T")
 
 
 class Change(NamedTuple):
-    """A key has got, changed or lost its allocation."""
+    """The creation, update or removal of one key's allocation."""
 
     network: str
     key: str
     allocation: Allocation | None
-    """None: released, or transferred to another daemon."""
+    """The new allocation, or None if it was released or transferred to another daemon."""
 
 
 class _Feed(Generic[T]):
-    """Changes in their order. It keeps none until a client has asked for a position."""
+    """An ordered, bounded log of changes. It records nothing until a client has requested a position."""
 
     def __init__(self, kept_max: int = KEPT_MAX) -> None:
         self._kept: deque[T] = deque(maxlen=kept_max)
         self._count = 0
         self._series = ""
-        """Distinguishes positions from those before a restart. Empty: no client follows."""
+        """A random prefix of positions that changes with each restart or reset. Empty until requested."""
 
     def position(self) -> str:
-        """The position after the latest change."""
+        """Returns the position after the latest change, and starts recording if necessary."""
         self._series = self._series or secrets.token_hex(8)
         return f"{self._series}-{self._count}"
 
@@ -47,12 +53,16 @@ class _Feed(Generic[T]):
         self._count += len(changes)
 
     def reset(self) -> None:
-        """Makes all positions invalid, because something has changed without a note."""
+        """Invalidates all positions. Call it when the state has changed in a way that was not recorded."""
         self._series = ""
         self._kept.clear()
 
     def after(self, position: str, count_max: int) -> tuple[list[T], str] | None:
-        """The oldest changes after a position, and the position after them. None: some are not kept."""
+        """
+        Returns up to `count_max` changes that follow `position`, and the position after the last of them.
+
+        Returns None if the position is invalid, or if some of the changes are no longer retained.
+        """
         series, _, number = position.partition("-")
         if not series or series != self._series or not number.isdecimal():
             return None
@@ -64,13 +74,13 @@ class _Feed(Generic[T]):
 
 
 class RecentChanges(_Feed[Change]):
-    """The changes of allocations, in the order of their commits."""
+    """The feed of allocation changes, in commit order."""
 
     ended = False
-    """Whether the daemon has stopped, so that no more changes come."""
+    """Whether the daemon has stopped, so that no more changes will be added."""
 
     def note(self, persists: Iterable[Persist]) -> None:
-        """Adds the changes of a commit."""
+        """Records the allocation changes of one commit."""
         if not self._series:
             return
         for persist in persists:
@@ -82,15 +92,15 @@ class RecentChanges(_Feed[Change]):
 
 
 class RecentPools(_Feed[str]):
-    """The names of the pools that were created, changed or deleted."""
+    """The feed of the names of pools that were created, changed or deleted."""
 
     def note(self, notification: Notification) -> None:
-        """Adds the pools of a decision, or makes all positions invalid if any pool may be different."""
+        """Records the pools that a decision changed, or resets the feed if any pool may have changed."""
         match notification:
             case Ready():
                 self.reset()
             case DecisionsApplied() if notification.closed_members or notification.removed_members:
-                self.reset()  # a removal changes who owns addresses, in any pool
+                self.reset()  # removing a member can change address ownership in any pool
             case DecisionsApplied() if self._series:
                 self._add(
                     notification.created_pools + notification.changed_pools + notification.deleted_pools

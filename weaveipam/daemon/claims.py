@@ -1,8 +1,9 @@
 """
-Performs the claims of a restore, which another member may have forwarded.
+Executes the claims of `weaveipam backup restore`, which another member may have forwarded to this daemon.
 
-They take the same path as the requests of local clients, because the first use of a pool for Services needs
-the API server.
+A claim is a request to recreate one allocation from a backup. The node hands claims to the daemon instead of
+executing them itself. They must take the same path as requests from local clients, because the first use of a
+Service pool requires a call to the API server.
 """
 
 from __future__ import annotations
@@ -20,27 +21,27 @@ from weaveipam.daemon.http.schema import allocate_request
 from weaveipam.errors import RequestError
 
 CLAIM_WAIT_S = 15.0
-"""Seconds that a claim may wait for the owner of its addresses, and for the electors."""
+"""Seconds that a claim may wait for the owner of its addresses and for the electors."""
 DRY_RUN_WAIT_S = 2.0
 
 
 def claim_request(document: Mapping[str, Any]) -> Allocate:
-    """Reads one claim, which has the fields of `POST /v1/allocations`. Raises RequestError."""
+    """Parses a claim, which has the fields of `POST /v1/allocations`. Raises RequestError."""
     return replace(allocate_request(document), restoring=True, wait_s=CLAIM_WAIT_S)
 
 
 class ClaimWorker:
-    """Performs each batch of claims as soon as it arrives."""
+    """Executes batches of claims concurrently, each as soon as it arrives."""
 
     def __init__(self) -> None:
         self._queue: asyncio.Queue[ClaimsWanted] = asyncio.Queue()
 
     def want(self, wanted: ClaimsWanted) -> None:
-        """Adds a batch."""
+        """Queues a batch of claims."""
         self._queue.put_nowait(wanted)
 
     async def run(self, ask: Ask) -> None:
-        """Works until cancelled."""
+        """Executes queued batches until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             while True:
                 tasks.create_task(_perform(ask, await self._queue.get()))
@@ -52,6 +53,7 @@ async def _perform(ask: Ask, wanted: ClaimsWanted) -> None:
 
 
 async def _claim(ask: Ask, claims: Claims, body: bytes) -> Refused | None:
+    """Executes one claim. Returns the reason if it was rejected, or None if it succeeded."""
     try:
         request = claim_request(parse_body(body))
     except RequestError as error:

@@ -1,11 +1,12 @@
 """
-Stores a large configuration of the cluster in parts, so that a decision writes only what it changes.
+Stores a large cluster configuration incrementally, so that a decision only writes what it changes.
 
-The node writes and reads one `ConfigRecord`. The store keeps the last whole one, and beside it a record for
-each pool and network that has changed since. When it is closed, it writes the whole record again.
+The node writes and reads a single `ConfigRecord`. The store keeps the last complete record, plus *parts*: one
+record for each pool and network that has changed since, and a `ConfigHead` with all remaining fields. When
+the store is closed, it folds the parts back into a complete record.
 
-A release that does not know such parts refuses to start, and changes nothing. To allow a downgrade, there are
-none while such a daemon is a member, and none after a clean shutdown.
+An older release that does not support parts refuses to start, and leaves the store unchanged. To allow a
+downgrade, no parts are written while such a daemon is a member, and none remain after a clean shutdown.
 """
 
 from __future__ import annotations
@@ -25,41 +26,42 @@ from weaveipam.core.protocol.records import (
 )
 
 WHOLE_MAX = 32
-"""Ranges and networks of a configuration that is always written whole. They fit into about one page."""
+"""A configuration with up to this many ranges and networks fits in about one page, and is never split."""
 
 CONFIG_KEY = RecordKey(ConfigRecord.kind, "")
 PART_KINDS = ("ConfigHead", "ConfigPool", "ConfigNetwork")
-"""As in `RecordKey`."""
+"""The record kinds of the parts, as they appear in `RecordKey.kind`."""
 
 
 class ConfigWrite(NamedTuple):
-    """The changes on disk that store a configuration."""
+    """The database changes that store a new configuration."""
 
     records: dict[RecordKey, Record | None]
-    """None: delete it."""
+    """The records to write, by key. None means that the record is deleted."""
     drops_parts: bool
     """Whether to delete all records of `PART_KINDS`."""
     after: StoredConfig
+    """The stored configuration after these changes are committed."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoredConfig:
-    """The configuration in a store. None: there is none."""
+    """The cluster configuration as it is laid out in a store."""
 
     whole: ClusterConfig | None = None
-    """That of the `ConfigRecord`."""
+    """The configuration in the `ConfigRecord`, or None if the store has none."""
     current: ClusterConfig | None = None
-    """The same with all parts."""
+    """The effective configuration, which is `whole` with all parts applied."""
     has_parts: bool = False
     """Whether the store has records of `PART_KINDS`."""
 
     def write_whole(self, config: ClusterConfig | None) -> ConfigWrite:
-        """Replace the configuration and its parts by one record, or by none."""
+        """Returns the changes that store `config` as one record without parts, or delete it if None."""
         record = None if config is None else ConfigRecord(config)
         return ConfigWrite({CONFIG_KEY: record}, self.has_parts, StoredConfig(config, config))
 
     def write(self, config: ClusterConfig | None) -> ConfigWrite:
-        """Replace the configuration, in parts if that is allowed and saves something."""
+        """Returns the changes that store `config`, as parts if that is allowed and the config is large."""
         whole, current = self.whole, self.current
         if whole is None or current is None or config is None or not config.by_majority or _is_small(config):
             return self.write_whole(config)
@@ -81,9 +83,14 @@ def _is_small(config: ClusterConfig) -> bool:
 
 
 def joined(stored: Sequence[Record]) -> tuple[tuple[Record, ...], StoredConfig]:
-    """The records of a store as the node has written them, in the same order, and their configuration."""
+    """
+    Merges the stored parts into a single `ConfigRecord`, which is the form that the node expects.
+
+    Returns the resulting records in their original order, and the layout of the configuration in the store.
+    """
     kinds = {ConfigRecord, ConfigHead, ConfigPool, ConfigNetwork}
-    own = [record for record in stored if type(record) in kinds]  # there may be a million others
+    # Filter once, because a store can hold a million other records.
+    own = [record for record in stored if type(record) in kinds]
     whole = next((record.config for record in own if isinstance(record, ConfigRecord)), None)
     head = next((record.config for record in own if isinstance(record, ConfigHead)), None)
     if whole is None or head is None:

@@ -1,12 +1,12 @@
 """
-Reports damaged stores and other losses in `weaveipam check`, until an operator acknowledges them.
+Reports damaged stores and other data losses in `weaveipam check`, until an operator acknowledges them.
 
-Each finding is a file beside the store, so it survives restarts, and the operator acknowledges it by moving
-or deleting that file:
+Each finding is a file next to the store, so it survives restarts. The operator acknowledges a finding by
+moving or deleting its file:
 
-- `STORE.corrupt-N` is a damaged store. A small JSON file beside it has the result of its recovery.
-- `STORE.KIND-N` lists the N losses of one kind. A further loss changes N, so a command that was copied from
-  an earlier finding does not acknowledge a loss that nobody has seen.
+- `STORE.corrupt-N` is a damaged store. A small JSON file next to it summarizes the recovery.
+- `STORE.KIND-N` lists the N losses of one kind. Each new loss changes N, so a command that was copied from an
+  earlier finding cannot acknowledge a loss that the operator has not seen.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from weaveipam.core.protocol.wording import NAMED_MAX
 from weaveipam.system import files
 
 ASIDE = ".corrupt-"
-"""Stands between the name of a store and the number of a damaged one."""
+"""The infix in the file name of a damaged store, between the store's name and a sequence number."""
 SUMMARY_SUFFIX = ".json"
 SUBJECTS_MAX = 1000
-"""How many losses of one kind a file lists. Earlier ones are only counted."""
+"""The most losses of one kind that a file lists. Older losses are only counted."""
 
 _ADVICE: Mapping[LossKind, str] = {
     "store-cut": (
@@ -49,12 +49,12 @@ _ADVICE: Mapping[LossKind, str] = {
         "from their pool: {}. Update DNS records and firewall rules that have the old addresses"
     ),
 }
-"""The text of each finding, with a placeholder for its subjects."""
+"""The message for each kind of loss, with a placeholder for the list of what was lost."""
 
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """The summary of one recovery."""
+    """The summary of the recovery of one damaged store."""
 
     cause: str
     intact: int
@@ -62,11 +62,11 @@ class Damage:
     allocations: int
     """The number of allocations in the new store."""
     lost: int | None
-    """The number of records that may be lost; None if it is not known."""
+    """The number of records that may be lost, or None if it is unknown."""
 
     @property
     def outcome(self) -> str:
-        """The counts, as a sentence without its full stop."""
+        """A human-readable description of the counts, without a final full stop."""
         lost = {None: "all", 0: "0"}.get(self.lost) or f"up to {self.lost:,}"
         return (
             f"Records recovered: {self.intact:,} (allocations: {self.allocations:,}). "
@@ -75,12 +75,12 @@ class Damage:
 
 
 def write_summary(aside: Path, damage: Damage) -> None:
-    """Stores the summary for the damaged store that is, or will be, at `aside`. Raises OSError."""
+    """Writes the summary for the damaged store that is, or will be, at `aside`. Raises OSError."""
     files.replace(_summary_path(aside), json.dumps(asdict(damage)).encode() + b"\n", 0o600)
 
 
 def read_summary(aside: Path) -> Damage | None:
-    """The summary for the damaged store at `aside`; None if it is missing or unreadable."""
+    """Returns the summary for the damaged store at `aside`, or None if it is missing or unreadable."""
     try:
         stored = json.loads(_summary_path(aside).read_bytes())
         lost = None if stored["lost"] is None else int(stored["lost"])
@@ -90,15 +90,15 @@ def read_summary(aside: Path) -> Damage | None:
 
 
 class Findings:
-    """The unacknowledged findings beside the store at a path. Use it in one thread."""
+    """The unacknowledged findings in the directory of one store. This class is not thread-safe."""
 
     def __init__(self, store: Path) -> None:
         self._store = store
         self._unwritten: dict[LossKind, _Losses] = {}
-        """Losses that the disk has not accepted yet."""
+        """Losses that could not be written to disk yet, by kind."""
 
     def add(self, losses: Iterable[Loss]) -> None:
-        """Writes losses to stable storage. If the disk fails, `problems` reports them and tries again."""
+        """Durably records losses. If the write fails, `problems` still reports them and retries it."""
         subjects: dict[LossKind, list[str]] = {}
         for loss in losses:
             subjects.setdefault(loss.kind, []).append(loss.subject)
@@ -107,7 +107,7 @@ class Findings:
         self._write()
 
     def problems(self) -> list[Problem]:
-        """One problem for each damaged store, and one for each kind of loss."""
+        """Returns one problem for each damaged store, and one for each kind of loss."""
         self._write()
         problems = damage_problems(self._store)
         for kind, advice in _ADVICE.items():
@@ -125,7 +125,7 @@ class Findings:
         return self._store.with_name(f"{self._store.name}.{kind}-{count}")
 
     def _counts(self, kind: LossKind) -> list[int]:
-        """The numbers in the file names of a kind. A crash in `_write` can leave more than one file."""
+        """Returns the N of each `STORE.KIND-N` file. A crash in `_write` can leave more than one."""
         prefix = f"{self._store.name}.{kind}-"
         endings = (file.name.removeprefix(prefix) for file in self._store.parent.glob(f"{prefix}*"))
         return [int(ending) for ending in endings if ending.isdecimal()]
@@ -152,19 +152,19 @@ class Findings:
 
 @dataclass(frozen=True, slots=True)
 class _Losses:
-    """The losses of one kind."""
+    """The recorded losses of one kind."""
 
     count: int
     subjects: tuple[str, ...]
-    """Those of the last `SUBJECTS_MAX` losses, oldest first."""
+    """What was lost, such as keys or daemon names, for the last `SUBJECTS_MAX` losses, oldest first."""
 
     def extended(self, subjects: Iterable[str]) -> _Losses:
-        """These losses and further ones. A subject that is listed already does not count again."""
+        """Returns a copy with more losses. A subject that is already listed is not counted again."""
         merged = tuple(dict.fromkeys((*self.subjects, *subjects)))
         return _Losses(self.count + len(merged) - len(set(self.subjects)), merged[-SUBJECTS_MAX:])
 
     def in_words(self) -> str:
-        """The latest subjects, and the number of the others."""
+        """Returns a human-readable list of the latest subjects, followed by the number of omitted ones."""
         shown = self.subjects[-NAMED_MAX:]
         if not shown:
             return f"{self.count:,} (see the log)"
@@ -173,7 +173,7 @@ class _Losses:
 
 
 def damage_problems(store: Path) -> list[Problem]:
-    """One problem for each damaged store that was set aside beside the store at this path."""
+    """Returns one problem for each damaged store that has been set aside next to `store`."""
     prefix = store.name + ASIDE
     names = {file.name.removesuffix("-wal") for file in store.parent.glob(f"{prefix}*")}
     found = (store.with_name(name) for name in sorted(names) if name.removeprefix(prefix).isdigit())

@@ -80,11 +80,11 @@ COUNTERS = (
     "dropped.inbox-full",
     "refused.overloaded",
 )
-"""The names that `Driver.counters` always has."""
+"""The counters that are always present in `Driver.counters`."""
 
 
 class StateMachine(Protocol):
-    """The methods of a node that the driver calls. The class `Node` implements and describes them."""
+    """The methods of a node that the driver calls. `Node` implements and documents them."""
 
     @property
     def wake_at(self) -> float:
@@ -112,12 +112,13 @@ class Journal(Protocol):
 
     def write(self, persists: Sequence[Persist]) -> None:
         """
-        Writes all changes in this order and in one commit, with the strongest durability among them.
+        Writes all changes in order and in one commit, with the strongest durability among them.
 
-        Called in the loop's thread for PROCESS and in one other thread for HOST, never in both at once.
+        The driver calls it in the event loop's thread for PROCESS durability, and in a worker thread for HOST
+        durability, but never concurrently.
 
         Raises:
-            DiskFullError: nothing was written. The driver waits, and writes it again after `resume`.
+            DiskFullError: nothing was written. The driver waits, calls `resume`, and retries.
             StorageError: the state of the disk is unknown. The driver stops.
         """
 
@@ -132,7 +133,7 @@ class Outbound(Protocol):
         """Queues a packet for sending. Never blocks or raises."""
 
     def hang_up(self, source: Endpoint) -> None:
-        """Ends the TCP connection on which a packet arrived, if any. Never blocks or raises."""
+        """Closes the TCP connection on which a packet arrived, if any. Never blocks or raises."""
 
 
 @dataclass(slots=True, eq=False)
@@ -210,7 +211,7 @@ class Driver:
 
     @property
     def counters(self) -> dict[str, int]:
-        """A copy of all counts, with the names in COUNTERS."""
+        """A copy of all counters, keyed by the names in `COUNTERS`."""
         return {**self._counts, "dropped.inbox-full": self._inbox.dropped_count}
 
     @property
@@ -488,5 +489,5 @@ class Driver:
 
 
 def _needs_restart(effects: Sequence[Effect]) -> bool:
-    """Whether the node must be recreated after these effects. `Restart` is always the last one."""
+    """Returns whether the node must be recreated after these effects. `Restart` always comes last."""
     return bool(effects) and type(effects[-1]) is Restart

@@ -1,4 +1,9 @@
-"""The latest events of this daemon, in sentences for operators."""
+"""
+Keeps this daemon's recent events in memory, as human-readable messages for operators.
+
+`weaveipam events` and the web UI show them. They are derived from the cluster's decisions and from the log
+reports that are listed in `SENTENCES`.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +21,9 @@ from weaveipam.core.protocol.name_pools import is_automatic_name
 from weaveipam.core.protocol.notifications import DecisionsApplied
 
 EVENTS_MAX = 1000
-"""Events that are kept in memory. Together they take about 400 KB."""
+"""The number of events that are kept in memory. Together they take about 400 KB."""
 CHARACTERS_MAX = 400
-"""Characters of one field in a sentence. Texts of peers can be much longer."""
+"""The length at which a field in a message is truncated. Text from peers can be much longer."""
 
 SENTENCES: Mapping[str, str] = MappingProxyType(
     {
@@ -65,9 +70,9 @@ SENTENCES: Mapping[str, str] = MappingProxyType(
         "pod-unallocated": "Pod {pod} uses {address}, which is not allocated to it. Delete the pod.",
     }
 )
-"""The sentence for each event that operators see. For `decided`, see `decision_sentences`."""
+"""The message template for each event that operators see. For `decided`, see `decision_sentences`."""
 ROUTINE = frozenset({"space-granted", "space-bequeathed", "name-moved", "lease-expired"})
-"""Events of which a healthy cluster can have thousands. `ui/events.js` folds the same ones."""
+"""Events that a healthy cluster can produce by the thousand. `ui/events.js` collapses the same events."""
 
 _INCARNATION = re.compile(r"#[0-9a-f]{16}\b")
 
@@ -77,46 +82,47 @@ class RecentEvent:
     """One line of `weaveipam events`."""
 
     id: int
-    """Higher than that of all earlier events, also of those before a restart."""
+    """An ID that is higher than those of all earlier events, even across restarts."""
     at: float
-    """Seconds since 1970."""
+    """The Unix time of the event, in seconds."""
     level: Level
     event: str
-    """As in the log."""
+    """The event's name, as it appears in the log."""
     text: str
-    """A sentence."""
+    """The human-readable message."""
 
 
 class RecentEvents:
     """
-    The latest events, oldest first.
+    A bounded buffer of the latest events.
 
-    If there are more than EVENTS_MAX, the oldest of the larger group are dropped: routine events, or others.
-    So the last EVENTS_MAX / 2 others stay, however many transfers follow them.
+    Routine events and notable (all other) events have separate queues. When the total exceeds `EVENTS_MAX`,
+    the longer queue drops its oldest event. So the last `EVENTS_MAX / 2` notable events are kept, however
+    many transfers follow them.
     """
 
     def __init__(self, clock: Callable[[], float] = time.time) -> None:
-        """`clock` returns seconds since 1970."""
+        """Creates an empty buffer. `clock` returns the Unix time in seconds."""
         self._clock = clock
         self._routine: deque[RecentEvent] = deque()
         self._notable: deque[RecentEvent] = deque()
         self._arrived = asyncio.Event()
         self.last_id = 0
-        """The id of the last event."""
+        """The ID of the latest event, or 0 if there has been none."""
         self._is_ready = False
-        """Whether the daemon has been ready. Before that, `member-joined` also names existing members."""
+        """Whether the daemon has been ready. Until then, `member-joined` also fires for old members."""
         self.ended = False
-        """Whether the daemon is stopping, so that no other event will come."""
+        """Whether the daemon is stopping, so that no more events will be added."""
 
     def add(self, report: Report) -> None:
-        """Keeps a report if operators need to see it. Call it in the event loop's thread."""
+        """Records a report if it is relevant to operators. Call it in the event loop's thread."""
         self._is_ready |= report.event == "ready"
         if report.event == "member-joined" and not self._is_ready:
             return
         self._append(report.level, report.event, sentences(report))
 
     def add_decision(self, decided: DecisionsApplied) -> None:
-        """Adds a `decided` event for each change. Controllers wait for these events to reread the pools."""
+        """Adds a `decided` event for each change. Controllers reread the pools when they see one."""
         self._append(Level.INFO, "decided", decision_sentences(decided))
 
     def _append(self, level: Level, event: str, texts: Sequence[str]) -> None:
@@ -125,7 +131,7 @@ class RecentEvents:
         now = self._clock()
         kept = self._routine if event in ROUTINE else self._notable
         for text in texts:
-            # Milliseconds, so that IDs continue to increase after a restart.
+            # IDs are based on the time in milliseconds, so that they keep increasing after a restart.
             self.last_id = max(self.last_id + 1, int(now * 1000))
             kept.append(RecentEvent(self.last_id, now, level, event, text))
             if len(self._routine) + len(self._notable) > EVENTS_MAX:
@@ -135,9 +141,9 @@ class RecentEvents:
 
     def after(self, event_id: int) -> Sequence[RecentEvent]:
         """
-        The events after the one with this id.
+        Returns the events that follow the event with this ID, oldest first.
 
-        An id from the future means that the clock was set back. Then these are all events.
+        An ID that is higher than `last_id` means that the clock was set back, so all events are returned.
         """
         if event_id > self.last_id:
             event_id = 0
@@ -145,12 +151,12 @@ class RecentEvents:
         return [event for event in events if event.id > event_id]
 
     async def arrival(self) -> None:
-        """Returns after the next event."""
+        """Waits until the next event is added."""
         await self._arrived.wait()
 
 
 def sentences(report: Report) -> list[str]:
-    """The sentences of a report for operators. Empty: it is only for the log."""
+    """Returns the operator-facing messages for a report, or an empty list if it is only logged."""
     sentence = SENTENCES.get(report.event)
     if sentence is None:
         return []
@@ -159,7 +165,7 @@ def sentences(report: Report) -> list[str]:
 
 
 def decision_sentences(decided: DecisionsApplied) -> list[str]:
-    """One sentence for each member and pool that a decision concerns. Automatic pools are left out."""
+    """Returns a message for each member and pool that a decision affects, except for automatic pools."""
     absent = "{} is marked as absent: it gets no addresses until it is back, and later removals skip it."
     closed = "The removal of {} is decided. It ends when the other members have responded."
     templates = (
@@ -174,7 +180,7 @@ def decision_sentences(decided: DecisionsApplied) -> list[str]:
 
 
 def _plain(name: str, value: str | int) -> str:
-    """A field as part of a sentence: peers without their incarnation."""
+    """Formats a report field for use in a message: strips incarnation numbers and truncates long text."""
     text = str(value)
     if name in {"peer", "detail"}:
         text = _INCARNATION.sub("", text)

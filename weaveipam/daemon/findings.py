@@ -1,4 +1,9 @@
-"""The problems that concern the whole cluster, as the daemon that a client asks finds them."""
+"""
+Types for the cluster-wide problems that `weaveipam check` finds by inspecting Kubernetes.
+
+Only the daemon that a client queries looks for these findings. `kubernetes/check` implements `Find` and
+`Audit`, and this module provides no-op versions for daemons that run outside Kubernetes.
+"""
 
 from __future__ import annotations
 
@@ -9,45 +14,45 @@ from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.remote import MemberResponses
 
 NO_ANSWER = "no-answer"
-"""The kind of a finding about members that do not answer."""
+"""The kind of a finding about unreachable members."""
 
 
 class Finding(NamedTuple):
-    """One cause of trouble, with all its consequences."""
+    """The root cause of a problem, with the nodes and Services that it affects."""
 
     kind: str
     cure: str
-    """Sentences that say what to do. Commands are in backticks, so it has no text that users wrote."""
+    """How to fix the problem. Backticks mark commands, so it must not contain user-supplied text."""
     cause: str
-    """Sentences that say what is wrong."""
+    """What is wrong, in complete sentences."""
     nodes: tuple[str, ...] = ()
     services: tuple[str, ...] = ()
-    """The Services that wait because of it, each as `NAMESPACE/NAME`."""
+    """The Services that are waiting because of the problem, each as `NAMESPACE/NAME`."""
 
     @property
     def detail(self) -> str:
-        """The whole text: first the problem, and then the steps."""
+        """The full message, which describes the problem and then the steps to fix it."""
         return f"{self.cause.removesuffix('.')}. {self.cure}"
 
 
 class Find(Protocol):
-    """Looks for findings. It ends within seconds, and has a finding for what it could not look at."""
+    """A function that checks the cluster. It returns within seconds, and reports what it could not check."""
 
     async def __call__(self, *, cached: bool = False) -> Sequence[Finding]:
-        """With `cached`, a recent result is enough."""
+        """Returns the findings. If `cached` is true, it may reuse a recent result."""
 
 
 async def find_nothing(*, cached: bool = False) -> Sequence[Finding]:  # noqa: ARG001 - as `Find`
-    """The `Find` of a daemon without `--kubernetes`."""
+    """Returns no findings. This is the `Find` of a daemon that runs without `--kubernetes`."""
     return ()
 
 
 ReadAllocations: TypeAlias = Callable[[GetAllocations], AsyncIterator[MemberResponses]]
-"""Reads the matching allocations of the whole cluster, page by page."""
+"""A function that yields the matching allocations of the whole cluster, page by page."""
 Audit: TypeAlias = Callable[[ReadAllocations], Awaitable[Sequence[Finding]]]
-"""Compares the allocations with the addresses that Kubernetes reports."""
+"""A function that compares the cluster's allocations with the addresses that Kubernetes reports."""
 
 
 async def audit_nothing(_read: ReadAllocations) -> Sequence[Finding]:
-    """The `Audit` of a daemon without `--kubernetes`."""
+    """Returns no findings. This is the `Audit` of a daemon that runs without `--kubernetes`."""
     return ()

@@ -1,11 +1,12 @@
 """
-Drops the traffic of hosts that send more datagrams, or connect more often, than any daemon does.
+Rate-limits hosts that send more datagrams, or open more connections, than a daemon ever does.
 
-To receive and drop a datagram takes microseconds, so a host that sends as fast as it can would keep the
-daemon busy.  A filter in the kernel shuts such a host out for a while, at no cost for the daemon.  Source
-addresses of datagrams can be forged: an attacker who sends in a peer's name can shut out that peer's
-datagrams, but could also drown them.  New connections are counted separately, because their source cannot
-be forged.
+Receiving and dropping a datagram takes microseconds, so a host that sends as fast as it can would keep the
+daemon busy. A socket filter in the kernel therefore blocks such a host temporarily, at no cost to the daemon.
+
+The source address of a datagram can be spoofed, so an attacker can get a peer's datagrams blocked. But the
+same attacker could also simply drown them out. New connections are counted separately, because their source
+address cannot be spoofed.
 """
 
 from __future__ import annotations
@@ -22,51 +23,52 @@ from typing import Protocol
 from weaveipam.system.clock import Timer
 
 WINDOW_S = 0.25
-"""Seconds in which the datagrams of each host are counted."""
+"""The length in seconds of the window in which each host's datagrams are counted."""
 WINDOW_DATAGRAMS_MAX = 500
 """
-Datagrams of one host in this time. More are dropped.
+The most datagrams that are accepted from one host in a window. The rest are dropped.
 
-2,000 a second are about ten times what a peer sends when the whole cluster changes at once, and take the
-driver a hundredth of its time.  If a thousand clients claim addresses of one peer at the same moment there
-are more. The dropped requests are repeated, and all clients have their answers within two seconds.
+This is 2,000 per second, which is about ten times what a peer sends when the whole cluster changes at the
+same time, and takes about 1% of the driver's time. A peer can exceed the limit if a thousand clients claim
+its addresses simultaneously. The dropped requests are then retransmitted, and all clients get a response
+within two seconds.
 """
 FLOOD_DATAGRAMS = 1000
-"""Datagrams in this time after which the host is shut out."""
+"""The number of datagrams in one window at which a host is blocked in the kernel."""
 SHUT_S = 1.0
-"""Seconds for which a host is shut out. Then it is counted again."""
+"""Seconds for which a host stays blocked. Afterwards its datagrams are counted again."""
 HOSTS_MAX = 4096
-"""Hosts that are counted separately. All others share one limit."""
+"""The most hosts that are counted individually. All further hosts share one limit."""
 SHUT_HOSTS_MAX = 64
-"""Hosts that can be shut out at once. The datagrams of further ones are dropped by the daemon."""
+"""The most hosts that the kernel blocks at a time. The daemon itself drops the excess from other hosts."""
 
-_SO_ATTACH_FILTER = 26  # asm-generic/socket.h; the socket module has no names for them
+_SO_ATTACH_FILTER = 26  # asm-generic/socket.h; the socket module does not define these options
 _SO_DETACH_FILTER = 27
 _NETWORK_HEADER = 0x100000000 - 0x100000  # linux/filter.h: SKF_NET_OFF, as 32 bits
 _LOAD_WORD, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x15, 0x06
 _SOURCE_WORDS = {socket.AF_INET: (12,), socket.AF_INET6: (8, 12, 16, 20)}
-"""Positions of the words of the source address in the header of each family (RFC 791, RFC 8200)."""
+"""The offsets of the source address's 32-bit words in the IP header, by family (RFC 791, RFC 8200)."""
 
 
 class Timers(Protocol):
     """The methods of an event loop that a `FloodFilter` uses."""
 
     def time(self) -> float:
-        """Seconds of the monotonic clock."""
+        """Returns the monotonic time in seconds."""
 
     def call_later(self, delay: float, callback: Callable[[str], None], host: str, /) -> Timer:
-        """Schedules a call with the host as its argument."""
+        """Schedules `callback(host)` to run after `delay` seconds."""
 
 
 class FloodFilter:
     """
-    Counts datagrams or connections by host.
+    A per-host rate limiter for datagrams or connections.
 
     Args:
-        shut: Shuts out exactly these numeric hosts. May do nothing.
+        shut: Replaces the set of IP addresses that the kernel blocks. It may be a no-op.
         timers: The event loop.
-        admitted_max: How many of one host are accepted in `WINDOW_S`.
-        flood: From this number on, the host is shut out.
+        admitted_max: How many datagrams or connections are accepted from one host in `WINDOW_S`.
+        flood: The count in one window at which a host is blocked.
     """
 
     def __init__(
@@ -83,14 +85,11 @@ class FloodFilter:
         self._window_ends = -math.inf
         self._counts: dict[str, int] = {}
         self._closed: dict[str, Timer] = {}
+        """The blocked hosts, each with the timer that unblocks it."""
         self._stopped = False
 
     def admits(self, host: str, weight: int = 1) -> bool:
-        """
-        Counts one more of a host, and returns whether to accept it.
-
-        `weight` says how many it counts for.
-        """
+        """Counts a datagram or connection from a host `weight` times, and returns whether to accept it."""
         now = self._timers.time()
         if now >= self._window_ends:
             self._window_ends = now + WINDOW_S
@@ -104,7 +103,7 @@ class FloodFilter:
         return count <= self._admitted_max
 
     def stop(self) -> None:
-        """Cancels all timers, and changes nothing else."""
+        """Cancels all timers and stops blocking new hosts. The kernel's filter is left as it is."""
         self._stopped = True
         for timer in self._closed.values():
             timer.cancel()
@@ -121,10 +120,11 @@ class FloodFilter:
 
 def shut_out(sock: socket.socket | TransportSocket, hosts: Sequence[str]) -> None:
     """
-    Makes the kernel drop packets of these numeric hosts, and only theirs, before they are queued.
+    Makes the kernel drop packets from exactly these IP addresses before they are queued on the socket.
 
-    For a listening socket, these are attempts to connect. Accepted connections stay open. The kernel counts
-    the dropped packets as drops of the socket.  Without such filters in the kernel, nothing happens.
+    On a listening socket, this drops connection attempts, while accepted connections stay open. The dropped
+    packets appear in the socket's drop counter. If the kernel does not support socket filters, this function
+    does nothing.
 
     Source: Documentation/networking/filter.rst of Linux (classic BPF).
     """
@@ -141,7 +141,7 @@ def shut_out(sock: socket.socket | TransportSocket, hosts: Sequence[str]) -> Non
 
 
 def _program(family: int, hosts: Sequence[str]) -> bytes:
-    """BPF instructions that drop a datagram if its source is one of the hosts."""
+    """Returns a classic BPF program that drops a packet if its source is one of the hosts."""
     words = _SOURCE_WORDS[socket.AddressFamily(family)]
     drop = struct.pack("=HBBI", _RETURN, 0, 0, 0)
     code = b""
@@ -150,8 +150,8 @@ def _program(family: int, hosts: Sequence[str]) -> bytes:
         for number, at in enumerate(words):
             left = len(words) - number - 1
             value = int.from_bytes(packed[4 * number : 4 * number + 4], "big")
-            # At the first word that differs, jump to the next host: past the other words, two instructions
-            # each, and the drop.
+            # If a word differs, jump to the next host by skipping the remaining words (two instructions each)
+            # and the drop instruction.
             code += struct.pack("=HBBI", _LOAD_WORD, 0, 0, _NETWORK_HEADER + at)
             code += struct.pack("=HBBI", _JUMP_IF_EQUAL, 0, 2 * left + 1, value)
         code += drop

@@ -1,4 +1,9 @@
-"""Keeps the pauses of Python's garbage collector short."""
+"""
+Keeps the pauses of Python's garbage collector short.
+
+A full collection visits every tracked object and blocks the event loop meanwhile. So after a slow collection,
+the surviving objects are frozen with `gc.freeze`, which makes later collections skip them.
+"""
 
 from __future__ import annotations
 
@@ -8,18 +13,18 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 SLOW_S = 0.01
-"""Processor time of a full collection, above which later ones ignore the objects that it has left."""
+"""The CPU time in seconds above which a full collection is slow, and its survivors are frozen."""
 FREEZES_MAX = 10_000
-"""After so many slow collections, one looks at all objects again. So ignored cycles cannot pile up."""
+"""After this many slow collections, all objects are unfrozen, so that frozen cycles cannot accumulate."""
 _OLDEST = 2
 
 
 @contextmanager
 def short_collections() -> Iterator[None]:
     """
-    In this context, a full collection does not grow with the number of pools, names or allocations.
+    Keeps the duration of full collections independent of the number of pools, names and allocations.
 
-    Ignored objects are still freed with their last reference.
+    Frozen objects are still freed by reference counting.
     """
     began_s, freezes = 0.0, 0
 

@@ -1,4 +1,9 @@
-"""Keeps the history of allocations. A thread of its own uses the file, so that no client waits for it."""
+"""
+Records the allocation history, which shows who had an address in the past.
+
+An allocation is written to the history file when it ends. All file access happens in a dedicated thread, so
+it never delays a client.
+"""
 
 from __future__ import annotations
 
@@ -28,14 +33,18 @@ T = TypeVar("T")
 
 FILE_NAME = "history.db"
 WRITE_AFTER_S = 0.1
-"""Entries are collected for this long. A daemon that is killed loses them."""
+"""Seconds for which entries are buffered before a write. They are lost if the daemon is killed."""
 TIDY_S = 3600.0
-"""An idle daemon deletes old entries this often."""
+"""Seconds between deletions of old entries while the daemon is idle."""
 DAY_S = 86_400
 
 
 class Historian:
-    """The history of one daemon. Use it in the event loop. It reports errors of the disk, and raises none."""
+    """
+    The allocation history of one daemon.
+
+    Call its methods in the event loop's thread. Disk errors are logged and never raised.
+    """
 
     def __init__(self, config: Config, reporter: Reporter) -> None:
         self._report = reporter
@@ -49,7 +58,7 @@ class Historian:
         self._timer: asyncio.Handle = self._loop.call_soon(self._write)
 
     def note(self, transitions: Sequence[Transition]) -> None:
-        """Takes beginnings and ends that have just been stored."""
+        """Records the starts and ends of allocations that have just been committed to the store."""
         for transition in transitions:
             if self._logs:
                 self._report.write(_line(transition))
@@ -61,13 +70,13 @@ class Historian:
             self._unwritten.append(entry)
 
     def read(self, effect: ReadHistory) -> asyncio.Future[HistoryRead]:
-        """The history with exactly the ends that were noted so far."""
+        """Starts a query. Its result includes exactly the ended allocations that were recorded so far."""
         if self._unwritten:
             self._write()
         return self._loop.run_in_executor(self._thread, self._read, effect)
 
     async def make_room(self) -> bool:
-        """Deletes the history, as the disk is full. Returns whether there was one."""
+        """Deletes the history to free space on a full disk. Returns whether there was a file to delete."""
         self._unwritten.clear()
         if not await self._loop.run_in_executor(self._thread, self._try, self._file.delete):
             return False
@@ -75,7 +84,7 @@ class Historian:
         return True
 
     def close(self) -> None:
-        """Writes the last entries."""
+        """Writes the buffered entries, and closes the file."""
         self._write()
         self._timer.cancel()
         self._thread.shutdown()
@@ -86,12 +95,13 @@ class Historian:
         self._timer = self._loop.call_later(seconds, self._write)
 
     def _write(self) -> None:
+        """Flushes the buffered entries in the background, or deletes the file if history is disabled."""
         entries, self._unwritten, now = self._unwritten, [], int(time.time())
         work = (lambda: self._file.add(entries, now)) if self._is_kept else self._file.delete
         self._loop.run_in_executor(self._thread, self._try, work)
         self._write_in(TIDY_S)
 
-    # In the thread
+    # The following methods run in the history thread.
 
     def _read(self, effect: ReadHistory) -> HistoryRead:
         now = int(time.time())
@@ -100,6 +110,7 @@ class Historian:
         return HistoryRead(effect, replace(found, entries=effect.present + found.entries))
 
     def _try(self, work: Callable[[], T]) -> T | None:
+        """Returns the result of `work`, or logs the error and returns None if the disk fails."""
         try:
             return work()
         except StorageError as error:

@@ -1,7 +1,9 @@
 """
-The ended allocations of this daemon, in an SQLite file beside the store.
+Stores this daemon's ended allocations in an SQLite file next to the store.
 
-The file is apart so that it can be deleted at any time, and damage to it costs no allocation.
+The history has its own file so that it can be deleted at any time, and so that damage to it cannot lose a
+live allocation. The table `entries` holds the allocations, and `terms` is a search index that maps address
+blocks and user names to entries. The only row of `complete` is the time since which no entry is missing.
 """
 
 from __future__ import annotations
@@ -40,21 +42,22 @@ CREATE INDEX IF NOT EXISTS terms_by_id ON terms (id);
 CREATE TABLE IF NOT EXISTS complete (since INTEGER);
 """
 _SHARE, _WAL_SHARE = 0.88, 0.04
-"""Of the limit: the size of the database, and that of its WAL before one more commit."""
+"""The fractions of the size limit for the database, and for its WAL before the next commit."""
 _ENTRIES_PER_MB = 2
-"""Entries in one commit, for each MB of the limit. Each can add five pages to the WAL."""
+"""The entries per commit, for each MB of the size limit. Each entry can add five pages to the WAL."""
 
 
 class HistoryFile:
     """
-    Any thread may use it, but only one at a time. The first use creates the file.
+    The history database. It is created on first use, and must be used by only one thread at a time.
 
-    The methods raise StorageError if the disk is full or fails. They delete a damaged file first.
+    The methods raise StorageError if the disk is full or fails. If the file is damaged, they delete it before
+    raising the error.
 
     Args:
-        path: The database.
-        age_max_s: Entries that ended longer ago are deleted.
-        bytes_max: The oldest entries are deleted to keep all its files below this size.
+        path: The database file.
+        age_max_s: Entries that ended more than this many seconds ago are deleted.
+        bytes_max: The oldest entries are deleted to keep the database and its WAL below this size.
     """
 
     def __init__(self, path: Path, age_max_s: int, bytes_max: int) -> None:
@@ -64,10 +67,10 @@ class HistoryFile:
         self._batch = max(1, _ENTRIES_PER_MB * bytes_max // 10**6)
         self._connection: sqlite3.Connection | None = None
         self._gap_at = 0
-        """When entries were last lost."""
+        """The Unix time at which a failed write last lost entries, or 0."""
 
     def add(self, entries: Sequence[HistoryEntry], now: int) -> None:
-        """Stores ended allocations, oldest first, and deletes those beyond the limits."""
+        """Stores ended allocations, given oldest first, and deletes entries that exceed the limits."""
         try:
             for start in range(0, len(entries) or 1, self._batch):
                 with self._transaction(now) as connection:
@@ -80,7 +83,7 @@ class HistoryFile:
             raise
 
     def read(self, query: GetHistory, now: int) -> History:
-        """The newest entries that match."""
+        """Returns the newest entries that match the query."""
         oldest = now - self._age_max_s
         select = "SELECT id FROM terms WHERE term = ? AND until >= ? AND since <= ? ORDER BY id DESC LIMIT ?"
         bounds = (max(query.start, oldest), query.end, ENDED_MAX + 1)
@@ -95,7 +98,7 @@ class HistoryFile:
         return History(entries, max(since, oldest, self._gap_at), more=len(found) > ENDED_MAX)
 
     def delete(self) -> bool:
-        """Deletes all entries, which needs no free space. Returns whether there was a file."""
+        """Deletes the database files, which works on a full disk. Returns whether any file existed."""
         self.close()
         files = files_of(self._path)
         try:
@@ -112,7 +115,7 @@ class HistoryFile:
             self._connection = None
 
     def _drop_oldest(self, now: int) -> bool:
-        """Deletes some entries that are beyond the limits. Returns whether there were any."""
+        """Deletes one batch of entries that exceed the age or size limit. Returns whether it found any."""
         with self._transaction(now) as connection:
             is_full = connection.execute("PRAGMA page_count").fetchone()[0] > _SHARE * self._pages_max
             last, until = connection.execute(
@@ -154,17 +157,18 @@ def _insert(connection: sqlite3.Connection, entries: Sequence[HistoryEntry]) -> 
 
 
 def _note_gap(connection: sqlite3.Connection, at: int) -> None:
+    """Records that entries up to the Unix time `at` may be missing."""
     connection.execute("UPDATE complete SET since = :at WHERE since < :at", {"at": at})
 
 
 def _terms(allocation: Allocation) -> set[bytes]:
-    """The terms by which an allocation is found."""
+    """Returns the index terms under which an allocation can be found."""
     blocks = {_block_term(given.family, given.range.start, given.range.size) for given in allocation.given}
     return blocks.union(map(_user_term, search_terms(allocation)))
 
 
 def _asked(query: GetHistory) -> list[bytes]:
-    """The terms of a query. An address can be in one aligned block of each size."""
+    """Returns the index terms to search for. An address lies in one aligned block of each size."""
     if query.address is None:
         return [_user_term(query.user or "")]
     family, address = query.address

@@ -1,4 +1,4 @@
-"""The addresses of this host, as the kernel reports them."""
+"""Queries the kernel for this host's IP addresses, to find one that peers can reach."""
 
 from __future__ import annotations
 
@@ -13,48 +13,48 @@ from typing import NamedTuple
 
 _SIOCGIFFLAGS, _SIOCGIFADDR = 0x8913, 0x8915  # netdevice(7)
 _UP, _LOOPBACK, _NO_ARP = 0x1, 0x8, 0x80
-"""Flags of an interface. Neighbours cannot reach addresses on one without ARP, such as that of kube-proxy."""
+"""Interface flags. Neighbours cannot reach addresses on an interface without ARP, such as kube-proxy's."""
 _REQUEST_BYTES = 40
 _DISCARD_PORT = 9
 _DUPLICATE, _DEPRECATED, _TENTATIVE, _PERMANENT = 0x08, 0x20, 0x40, 0x80
-"""Flags of an IPv6 address (linux/if_addr.h)."""
+"""IPv6 address flags (linux/if_addr.h)."""
 _UNUSABLE = _DUPLICATE | _DEPRECATED | _TENTATIVE
 _OF_CLUSTER = frozenset({"weaveipam0", "kube-lb0", "dummy-lb0", "kube-ipvs0"})
-"""The tunnel, and the devices on which weaveipam and kube-proxy keep addresses of Services."""
+"""The tunnel, and the interfaces to which weaveipam and kube-proxy assign Service addresses."""
 _TO_POD = re.compile(r"veth[0-9a-f]{8}")
-"""The names that the standard CNI plugins give to the host's end of a pod's link."""
+"""The names that the standard CNI plugins give to the host's end of a pod's veth pair."""
 
 
 class _Address(NamedTuple):
     interface: str
     host: str
     is_usable: bool
-    """Whether neighbours may reach it."""
+    """Whether other hosts on the link can be expected to reach the address."""
     is_of_probe: bool = False
-    """Whether it is like those of `check --network`. In IPv4, the kernel never chooses these."""
+    """Whether it looks like a probe address of `check --network`. IPv4 never uses those as a source."""
 
 
 def is_here(host: str) -> bool:
-    """Whether this host has a numeric address, on an interface that is up."""
+    """Returns whether an IP address is assigned to an interface of this host that is up."""
     wanted = ipaddress.ip_address(host)
     if wanted.is_loopback:
         return True
     family = socket.AF_INET if isinstance(wanted, ipaddress.IPv4Address) else socket.AF_INET6
     with socket.socket(family, socket.SOCK_DGRAM) as asking:
         try:
-            asking.connect((host, _DISCARD_PORT))  # sends nothing, as this is UDP
+            asking.connect((host, _DISCARD_PORT))  # connecting a UDP socket sends no packet
         except OSError:
             return False
-        # A host uses an address as the source of packets to itself only if it has the address. Unlike a bind,
-        # this does not depend on net.ipv4.ip_nonlocal_bind.
+        # The kernel only picks the destination as the source address if the host has that address. Unlike a
+        # test with `bind`, this does not depend on net.ipv4.ip_nonlocal_bind.
         return ipaddress.ip_address(asking.getsockname()[0].partition("%")[0]) == wanted
 
 
 def of_interfaces(family: socket.AddressFamily) -> list[str]:
     """
-    Addresses that neighbours may reach.
+    Returns this host's addresses that other hosts on the link can be expected to reach.
 
-    Those of bridges come last: container networks often use the same ones on every host.
+    Addresses on bridges come last, because container networks often use the same address on every host.
     """
     usable = [found for found in _addresses(family) if found.is_usable]
     return [found.host for found in sorted(usable, key=lambda found: _is_bridge(found.interface))]
@@ -62,9 +62,10 @@ def of_interfaces(family: socket.AddressFamily) -> list[str]:
 
 def of_pod_network(family: socket.AddressFamily) -> set[str]:
     """
-    The addresses that this host has only in the tunnel, as a gateway of pods, for Services or for probes.
+    Returns the addresses that this host uses only for the tunnel, pod gateways, Services or probes.
 
-    Peers cannot reach the host there. But the kernel sends from such an address while it has no better one.
+    Peers cannot reach the host at these addresses, but the kernel uses them as the source address as long as
+    it has no better one.
     """
     inner: set[str] = set()
     outer: set[str] = set()
@@ -75,7 +76,7 @@ def of_pod_network(family: socket.AddressFamily) -> set[str]:
 
 
 def _leads_to_pods(name: str) -> bool:
-    """Whether an interface is the link to a pod, or a bridge with only such links."""
+    """Returns whether an interface is a pod's veth, or a bridge whose ports are all pod veths."""
     if not _is_bridge(name):
         return bool(_TO_POD.fullmatch(name))
     ports = [port.name for port in Path("/sys/class/net", name, "brif").glob("*")]
@@ -90,7 +91,7 @@ def _addresses(family: socket.AddressFamily) -> list[_Address]:
 
 
 def _v4() -> Iterator[_Address]:
-    """Only the first address of each interface, which is the one that the kernel sends from."""
+    """Yields the primary IPv4 address of each interface, which the kernel uses as the source address."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
         for _, name in socket.if_nameindex():
             request = name.encode().ljust(_REQUEST_BYTES, b"\0")
@@ -104,7 +105,7 @@ def _v4() -> Iterator[_Address]:
 
 
 def _v6() -> Iterator[_Address]:
-    """The addresses of global scope.  Source: proc(5), /proc/net/if_inet6."""
+    """Yields the IPv6 addresses with global scope. Source: proc(5), /proc/net/if_inet6."""
     for line in Path("/proc/self/net/if_inet6").read_text(encoding="ascii").splitlines():
         digits, _, _, scope, flags, name = line.split()
         if scope == "00":

@@ -1,4 +1,10 @@
-"""Finds out which daemon a store belongs to, and gives a new store a new identity."""
+"""
+Determines the daemon's name and identity at startup.
+
+An identity is a name plus an incarnation number, and is tied to one store. A new store gets a new identity.
+The store also records a hash of the host's machine ID, which distinguishes a renamed host from another host
+that runs on a copy of the disk.
+"""
 
 from __future__ import annotations
 
@@ -22,15 +28,15 @@ from weaveipam.errors import ConfigError, DiskFullError
 
 def name_in_force(config: Config, records: Sequence[Record], machine: str | None) -> str:
     """
-    The daemon's name. The name in the store counts, also after the host was renamed.
+    Returns the daemon's effective name. The stored name is kept even if the host has been renamed.
 
     Args:
-        config: As read with the present host name.
-        records: All records of the store.
-        machine: A hash of the machine id; None if there is none.
+        config: The configuration, as loaded with the current host name.
+        records: All records in the store.
+        machine: The hash of the machine ID, or None if the host has none.
 
     Raises:
-        ConfigError: the store belongs to another daemon, or may be a copy.
+        ConfigError: the store belongs to another daemon, or may be a copy of another host's store.
     """
     identity = identity_record(records)
     if identity is None or identity.peer.name == config.name:
@@ -52,13 +58,13 @@ def name_in_force(config: Config, records: Sequence[Record], machine: str | None
 
 def identity_of(config: Config, opened: Opened, machine: str | None, reporter: Reporter) -> Peer:
     """
-    The identity in the store. A new store gets a new one, which is on stable storage before this returns.
+    Returns the stored identity. If the store is new, creates an identity and durably writes it first.
 
     Args:
-        config: With the name from `name_in_force`.
-        opened: The store.
-        machine: As for `name_in_force`. It is written to the store.
-        reporter: Gets warnings about the store.
+        config: The configuration, with the name that `name_in_force` returned.
+        opened: The open store.
+        machine: The hash of the machine ID, which is written to the store, or None if the host has none.
+        reporter: Receives warnings about the store.
     """
     _report_damage(opened, reporter)
     identity = identity_record(opened.records)
@@ -77,18 +83,18 @@ def identity_of(config: Config, opened: Opened, machine: str | None, reporter: R
 
 
 def identity_record(records: Sequence[Record]) -> Identity | None:
-    """The record with the daemon's identity; None if the store is new."""
+    """Returns the record with the daemon's identity, or None if the store is new."""
     return next((record for record in records if isinstance(record, Identity)), None)
 
 
 def warn_of_host_name(name: str, host_name: str, reporter: Reporter) -> None:
-    """Warns that the daemon keeps its name although the host has another one."""
+    """Logs a warning that the host was renamed and that the daemon keeps its stored name."""
     detail = f"the host is called {host_name} now. The daemon keeps its name, {name}"
     reporter(Report.warning("host-renamed", host=host_name, detail=detail))
 
 
 def _note_machine(opened: Opened, identity: Identity) -> None:
-    """Stores the machine that the daemon runs on now. If the disk is full, the next start does this."""
+    """Stores the hash of the current machine ID. If the disk is full, the next start tries again."""
     try:
         opened.store.write([Persist((identity,), (), Durability.HOST)])
     except DiskFullError:
@@ -123,25 +129,26 @@ def _report_new_identity(config: Config, opened: Opened, peer: Peer, reporter: R
 
 _APPLICATION = b"weaveipam: the machine of a store"
 """
-Hashed with the machine id as the key, so that a store does not reveal the id.
+The application ID that is hashed with the machine ID as the key, so that a store does not reveal the ID.
 
-Never change it: stores contain the result.  Source: machine-id(5), sd_id128_get_machine_app_specific(3).
+Never change it, because existing stores contain the result. Source: machine-id(5),
+sd_id128_get_machine_app_specific(3).
 """
 _FILES = ("etc/machine-id", "var/lib/dbus/machine-id")
-"""The file of systemd, and the file of D-Bus on hosts without systemd."""
+"""The locations of the machine ID: systemd's file, and the D-Bus file on hosts without systemd."""
 _ID = re.compile(r"(?!0{32})[0-9a-f]{32}")
 
 
 def machine_hash(root: Path = Path("/"), mounts: Path = Path("/proc/self/mountinfo")) -> str | None:
     """
-    32 hexadecimal digits that stay the same as long as the host keeps its machine id.
+    Returns a hash of the host's machine ID, as 32 hexadecimal digits.
 
-    None if the host has no machine id, or if the id belongs to a container image: all containers of that
-    image have the same.  An id that is mounted into a container counts.
+    Returns None if the host has no machine ID, or if the ID is part of a container image, because all
+    containers of that image would share it. An ID that is mounted into a container is accepted.
 
     Args:
         root: The root of the file system.
-        mounts: The mounts of this process, in the format of proc(5).
+        mounts: The mountinfo file of this process, in the format of proc(5).
     """
     for name in _FILES:
         path = root / name
@@ -155,7 +162,7 @@ def machine_hash(root: Path = Path("/"), mounts: Path = Path("/proc/self/mountin
 
 
 def _is_of_image(path: Path, mounts: Path) -> bool:
-    """Whether a file is on an overlay file system, as the files of images are."""
+    """Returns whether a file is on an overlay file system, and so is probably part of a container image."""
     kinds: dict[str, str] = {}
     for line in mounts.read_text(encoding="utf-8", errors="replace").splitlines():
         before, _, after = line.partition(" - ")

@@ -1,8 +1,9 @@
 """
-COMPAT(0.3.0, stored): restarts the idle time of the sticky names that it or 0.2.0 stored.
+Migrates the timestamps of idle sticky names at startup.
 
-Their dates may be those of the start of their last use (see `IDLE_LABEL`). The real end of that use is
-unknown, but it cannot be later than now. So `idle-names --older-than` never frees such a name too early.
+COMPAT(0.3.0, stored): that release and 0.2.0 may have stored the time at which a name's last use started
+instead of the time at which it ended (see `IDLE_LABEL`). The real end is unknown, but it cannot be later than
+now. So the idle time of such a name restarts now, and `idle-names --older-than` never frees it too early.
 """
 
 from __future__ import annotations
@@ -18,7 +19,9 @@ from weaveipam.errors import DiskFullError
 
 def with_idle_dates(opened: Opened) -> Opened:
     """
-    The store in which all idle names have a reliable date. If the disk is full, the next start does this.
+    Gives every idle name a reliable timestamp, and returns the store with its updated records.
+
+    If the disk is full, the store is returned unchanged, and the next start tries again.
 
     Raises:
         StorageError: the disk has failed.

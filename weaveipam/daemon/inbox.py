@@ -1,8 +1,8 @@
 """
-The packets that wait for the driver.
+The bounded queue of received packets that are waiting for the driver.
 
-If a daemon cannot keep up, it drops the oldest. Their senders have given up or repeated them by now, and an
-answer to each would only cause more packets.
+A daemon that cannot keep up drops its oldest packets. By then their senders have given up or retransmitted,
+so responding to each one would only cause more packets.
 """
 
 from __future__ import annotations
@@ -16,15 +16,16 @@ from weaveipam.core.protocol.values import Endpoint
 
 PACKETS_PER_BATCH_MAX = 64
 """
-Packets in one batch, so that a request never waits for more than these.
+The most packets in one batch, which limits how long a client's request waits behind packets.
 
-At 0.1 to 0.2 ms each, this is about 10 ms.  With smaller batches fewer packets share a commit.
+At 0.1 to 0.2 ms per packet, a batch takes about 10 ms. With smaller batches, fewer packets would share a
+commit.
 """
 PACKETS_MAX = 4096
 BYTES_MAX = 4 * STREAM_BYTES_MAX
-"""Limits of the packets that wait. The newest one is always kept."""
+"""The limits on the number and total size of queued packets. The newest packet is always kept."""
 WAIT_MAX_S = 1.0
-"""Packets that have waited longer are dropped, except for one batch. So a slow disk alone loses none."""
+"""Seconds after which a queued packet is dropped. One batch is exempt, so a slow disk alone loses none."""
 
 
 def _loop_time() -> float:
@@ -33,12 +34,14 @@ def _loop_time() -> float:
 
 class Inbox:
     """
-    A queue of packets. It exists before the transport and the driver, so that neither needs the other first.
+    The queue between the transport and the driver.
+
+    It is created before both, so that neither has to be constructed before the other.
 
     Args:
-        packets_max: As `PACKETS_MAX`.
-        bytes_max: As `BYTES_MAX`.
-        clock: Returns seconds on the clock of the node.
+        packets_max: The most packets to queue.
+        bytes_max: The most bytes to queue.
+        clock: Returns the time in seconds on the node's clock.
     """
 
     def __init__(
@@ -51,18 +54,18 @@ class Inbox:
         self._bytes_max = bytes_max
         self._clock = clock
         self._packets: deque[tuple[float, bytes, Endpoint]] = deque()
-        """When each arrived, the packet, and its source; oldest first."""
+        """The arrival time, content and source of each packet, oldest first."""
         self._bytes = 0
         self._closed = False
         self.on_arrival: Callable[[], None] | None = None
-        """Called by `deliver` after each packet that is kept. Set by the driver."""
+        """Called after each packet that `deliver` queues. The driver sets it."""
         self.dropped_count = 0
 
     def __len__(self) -> int:
         return len(self._packets)
 
     def deliver(self, packet: bytes, source: Endpoint) -> None:
-        """Keeps a packet for the driver. Call it in the event loop's thread. Ignored after `close`."""
+        """Queues a packet, unless the inbox is closed. Call it in the event loop's thread."""
         if self._closed:
             return
         self._packets.append((self._clock(), packet, source))
@@ -75,18 +78,18 @@ class Inbox:
             self.on_arrival()
 
     def take(self, count_max: int = PACKETS_PER_BATCH_MAX) -> Iterator[tuple[bytes, Endpoint]]:
-        """Removes and returns the oldest packets that are not too old, with their sources."""
+        """Drops stale packets, and then removes and yields the oldest packets with their sources."""
         while len(self._packets) > PACKETS_PER_BATCH_MAX and self.has_before(self._clock() - WAIT_MAX_S):
             self._drop()
         for _ in range(min(count_max, len(self._packets))):
             yield self._pop()
 
     def has_before(self, moment: float) -> bool:
-        """Whether a packet waits that arrived before this time."""
+        """Returns whether any queued packet arrived before `moment`."""
         return bool(self._packets) and self._packets[0][0] < moment
 
     def close(self) -> None:
-        """Accepts no more packets. Those that wait can still be taken."""
+        """Stops accepting packets. Packets that are already queued can still be taken."""
         self._closed = True
 
     def _pop(self) -> tuple[bytes, Endpoint]:

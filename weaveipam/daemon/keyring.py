@@ -1,7 +1,8 @@
 """
-The file with a daemon's key ring, and changes to it while the daemon runs.
+Reads and writes the file with the gossip encryption keys, and changes the keys at run time.
 
-A change is written before it is used, so a daemon that is killed meanwhile starts with the new keys.
+A change is written to the file before it takes effect, so a daemon that is killed in between restarts with
+the new keys.
 """
 
 from __future__ import annotations
@@ -21,14 +22,14 @@ from weaveipam.errors import ConfigError
 from weaveipam.system import files
 
 FILE_BYTES_MAX = 1 << 16
-"""Most bytes of the file. A full key ring with a page of comments is far smaller."""
+"""The most bytes that are read from the file. A full key ring with a page of comments is far smaller."""
 COPY_NAME = "kubernetes-keys"
-"""Name of the file in the data directory with the keys that a daemon has from Kubernetes."""
+"""The file in the data directory in which a daemon caches the keys that it got from Kubernetes."""
 _OTHERS = 0o007
 
 
 def new_key() -> Key:
-    """A random key."""
+    """Generates a random encryption key."""
     return Key(secrets.token_bytes(KEY_BYTES[0]))
 
 
@@ -43,8 +44,7 @@ class KeyringFile:
         Reads the key ring.
 
         Raises:
-            ConfigError: the file cannot be read, is not a key ring, or can be read by every user of this
-                host.
+            ConfigError: the file is unreadable, invalid, or accessible to every user of this host.
         """
         try:
             with self.path.open("rb") as file:
@@ -61,7 +61,7 @@ class KeyringFile:
 
     def write(self, ring: KeyRing) -> None:
         """
-        Replaces the key ring on stable storage. Only its owner can read the file. Comments are lost.
+        Durably replaces the file with one that only its owner can read. Comments are not preserved.
 
         Raises:
             ConfigError: the file cannot be written, and is unchanged.
@@ -78,10 +78,10 @@ class KeyringFile:
 
 class KeyringEditor:
     """
-    Changes a daemon's key ring: first the file, then the node, one change at a time.
+    Changes a running daemon's key ring, one change at a time: first in the file, and then in the node.
 
     Args:
-        file: None if the daemon has no key ring. Then all changes are refused.
+        file: The key ring file. If it is None, the daemon has no key ring and all changes are rejected.
         ask: Sends requests to the node.
     """
 
@@ -92,27 +92,27 @@ class KeyringEditor:
 
     def ids(self) -> tuple[str, ...]:
         """
-        The ids of the keys in the file; none without a file.
+        Returns the IDs of the keys in the file, or an empty tuple if the daemon has no key ring.
 
         Raises:
-            ConfigError: as `KeyringFile.read`.
+            ConfigError: `KeyringFile.read` has failed.
         """
         return () if self._file is None else tuple(key.id for key in self._file.read().keys)
 
     async def add(self, line: str) -> Response:
-        """Accepts one more key, given as a line of a key ring file."""
+        """Adds a key to the accepted keys. `line` has the format of a line in the key ring file."""
         return await self._change(lambda ring: ring.adding(parse_key(line.partition("#")[0].strip())))
 
     async def use(self, key_id: str) -> Response:
-        """Sends with this key, which must be accepted already."""
+        """Encrypts outgoing packets with this key, which must already be in the key ring."""
         return await self._change(lambda ring: ring.using(key_id))
 
     async def remove(self, key_id: str) -> Response:
-        """No longer accepts a key."""
+        """Removes a key from the accepted keys."""
         return await self._change(lambda ring: ring.removing(key_id))
 
     async def reload(self) -> Response:
-        """Uses the keys that the file has now."""
+        """Rereads the file, and applies its keys to the node."""
         return await self._change(lambda ring: ring)
 
     async def _change(self, change: Callable[[KeyRing], KeyRing]) -> Response:

@@ -1,4 +1,4 @@
-"""Saves memory and time when the daemon imports its libraries."""
+"""Context managers that reduce the daemon's startup time and memory use."""
 
 from __future__ import annotations
 
@@ -9,16 +9,17 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 _NO_AUTHORITIES = {"SSL_CERT_FILE": os.devnull, "SSL_CERT_DIR": os.devnull}
-"""Makes OpenSSL find no certificate authorities of the host."""
+"""Environment variables that stop OpenSSL from loading the host's CA certificates."""
 
 
 @contextmanager
 def lean_imports() -> Iterator[None]:
     """
-    Imports in this context take 4 MiB less, and a fifth less processor time, for which new pods wait.
+    Makes the daemon's imports use 4 MiB less memory and 20% less CPU time, during which new pods wait.
 
-    structlog would import rich to draw stack traces, which the daemon logs as text.  aiohttp would read all
-    certificate authorities of the host, twice; the daemon only trusts those that it names itself.
+    It prevents structlog from importing rich to format stack traces, because the daemon logs them as plain
+    text. It also prevents aiohttp from loading all of the host's CA certificates twice, because the daemon
+    only trusts CAs that it specifies explicitly.
     """
     hides_rich = "rich" not in sys.modules
     before = {name: os.environ.get(name) for name in _NO_AUTHORITIES}
@@ -40,10 +41,10 @@ def lean_imports() -> Iterator[None]:
 @contextmanager
 def lasting() -> Iterator[None]:
     """
-    The garbage collector ignores all objects that exist when this context ends.
+    Disables the garbage collector while long-lived objects are created, and then freezes all objects.
 
-    Otherwise it would look through all allocations again and again while they are read, and later now and
-    then. With a million allocations that takes a second, in which the daemon answers no request.
+    Otherwise the collector would scan all allocations repeatedly while they are loaded, and periodically
+    afterwards. With a million allocations, a scan takes a second, during which the daemon serves no requests.
     """
     gc.disable()
     try:

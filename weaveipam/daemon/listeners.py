@@ -1,4 +1,4 @@
-"""Opens the daemon's sockets for clients: CNI and the HTTP API on unix sockets, and HTTP on TCP."""
+"""Opens the daemon's client-facing servers: CNI and HTTP on Unix sockets, and optionally HTTP on TCP."""
 
 from __future__ import annotations
 
@@ -42,14 +42,16 @@ from weaveipam.system import files
 
 SPOOL_NAME = "spool"
 """
-Name of the directory where the CNI program records deletions while no daemon runs, and of the link to it.
+The name of the directory in which the CNI plugin queues DEL calls while the daemon is down.
+
+The symbolic link to that directory, next to the daemon's socket, has the same name.
 """
-TOKEN_NAME = "http.token"  # noqa: S105 - of the file
+TOKEN_NAME = "http.token"  # noqa: S105 - a file name, not a secret
 TOKENS_NAME = "http-tokens.json"
 
 
 class LongPolls(NamedTuple):
-    """The sources for the HTTP routes that can wait, and for checks."""
+    """The data sources for the HTTP API's long-polling routes and for its checks."""
 
     turned: Turned
     announcements: PollAnnouncements
@@ -76,9 +78,9 @@ async def open_listeners(
     pods: PodCache | None = None,
 ) -> CniServer:
     """
-    Opens all sockets, which close when the stack ends. Returns the server of CNI calls.
+    Starts all client-facing servers, and returns the CNI server. They are closed when `stack` exits.
 
-    `pods` describes the pods of this node; None if this is not Kubernetes.
+    `pods` is the cache of this node's pods, or None outside Kubernetes.
     """
     config = reloader.running
     tokens, certificate = Tokens(config.data_dir / TOKENS_NAME, reporter), None
@@ -137,7 +139,7 @@ def _warn_of_missing(bound: str, http: Endpoint, reporter: Reporter) -> None:
 
 def read_or_make(path: Path) -> str:
     """
-    Returns the token in a file. If the file is missing or empty, writes a new token to stable storage.
+    Returns the token in a file. If the file is missing or empty, generates a token and stores it durably.
 
     Raises:
         ConfigError: the file cannot be read or written.

@@ -1,9 +1,9 @@
 """
 Prevents two daemons on one host from using the same data directory or the same name.
 
-One lock is in the data directory.  Two more are in the run directory, for the path of the data directory and
-for the name: if the data directory was deleted, other processes cannot see the lock in it.  The locks are
-those of flock: they end with the process, and the files stay.
+One lock file is in the data directory. Other processes cannot see that file if the directory is deleted, so
+the run directory has two more: one for the data directory's path, and one for the daemon's name. All three
+use flock(2), so the locks are released when the process exits, and the files are left in place.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from weaveipam.errors import ConfigError
 
 
 class DaemonLock(contextlib.ExitStack):
-    """Held from `acquire` until `close`, the end of its `with` block, or the end of the process."""
+    """A daemon's locks. They are held until `close`, the end of the `with` block, or process exit."""
 
     def __init__(self, run_dir: Path) -> None:
         super().__init__()
@@ -30,11 +30,11 @@ class DaemonLock(contextlib.ExitStack):
         Locks a data directory. Call `hold_name` as soon as the daemon's name is known.
 
         Args:
-            data_dir: Created with its parents if missing.
-            run_dir: The directory of the sockets, the same for all daemons of one host. Created if missing.
+            data_dir: The data directory. It is created with its parents if it is missing.
+            run_dir: The socket directory, which all daemons on a host share. It is created if it is missing.
 
         Raises:
-            ConfigError: another process has the lock, or the files cannot be created.  Nothing is locked.
+            ConfigError: another process holds a lock, or the files cannot be created. Nothing stays locked.
         """
         lock = cls(run_dir)
         try:
@@ -53,10 +53,10 @@ class DaemonLock(contextlib.ExitStack):
 
     def hold_name(self, name: str) -> None:
         """
-        Locks a daemon's name too.
+        Also locks the daemon's name.
 
         Raises:
-            ConfigError: another process has the lock, or its file cannot be created.
+            ConfigError: another process holds the lock, or the lock file cannot be created.
         """
         path = self._run_dir / f"name-{_digest(name)}.lock"
         try:
@@ -75,11 +75,11 @@ class DaemonLock(contextlib.ExitStack):
             raise ConfigError(
                 f"another daemon runs {purpose}: {owner}, which holds {path}. Stop it first"
             ) from None
-        with contextlib.suppress(OSError):  # the disk may be full, and the text is only for error messages
+        with contextlib.suppress(OSError):  # the disk may be full, and the PID is only for error messages
             os.ftruncate(descriptor, 0)
             os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
 
 
 def _digest(text: str) -> str:
-    """A short file name for any text."""
+    """Returns a short hash of `text` that is safe to use in a file name."""
     return hashlib.sha256(text.encode("utf-8", "surrogateescape")).hexdigest()[:16]

@@ -1,8 +1,8 @@
 """
-Writes reports to the log, and counts them.
+Writes reports to the daemon's log, with a rate limit for each event, and counts them for the metrics.
 
-Only this module imports structlog.  Each line has `ts` (RFC 3339, UTC), `level`, `event`, the bound fields
-(`node`), and then the report's fields.  Python's global logging stays unchanged.
+This is the only module that imports structlog. Each line has `ts` (RFC 3339, UTC), `level`, `event`, the
+bound fields (`node`), and then the report's fields. Python's global logging configuration is not changed.
 """
 
 from __future__ import annotations
@@ -21,24 +21,26 @@ from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.daemon.events import RecentEvents
 
 WINDOW_S = 10.0
-"""Seconds over which repeats of one event are counted."""
+"""The length in seconds of the window in which an event's lines are counted."""
 LINES_PER_WINDOW_MAX = 20
 """
-Lines of one event in this time. Further ones are only counted.
+The most lines that one event may log in a window. Further lines are suppressed and counted.
 
-The event's next line has their number in `suppressed`.  journald's own limit (10,000 lines in 30 s for the
-whole service) is too high to keep a log readable.
+The event's next line reports that count in its `suppressed` field. journald's own limit (10,000 lines in 30 s
+for the whole service) is too high to keep a log readable.
 """
 FLOOD_WINDOW_S = 60.0
-"""After a window with too many lines, an event gets only one line in this time, until it becomes rarer."""
+"""Once an event exceeds its limit, it logs only one line in this many seconds, until it subsides."""
 FIELD_CHARACTERS_MAX = 8192
-"""Characters of one field in a line. Our longest ones are stack traces. Texts of peers can be much longer."""
+"""The length at which a field is truncated. Stack traces fit, but text from peers can be much longer."""
 
 _RESERVED = frozenset({"ts", "level", "event", "suppressed", "self", "exc_info", "stack_info"})
 
 
 @dataclass(slots=True)
 class _Window:
+    """The rate-limiting state of one event."""
+
     started_at: float
     lines_max: int = LINES_PER_WINDOW_MAX
     length_s: float = WINDOW_S
@@ -47,7 +49,7 @@ class _Window:
 
 
 def _in_order(_logger: object, _method: str, line: structlog.typing.EventDict) -> structlog.typing.EventDict:
-    """Puts the keys that every line has first."""
+    """Moves the keys that every line has to the front."""
     first = {key: line[key] for key in ("ts", "level", "event") if key in line}
     return {**first, **line}
 
@@ -78,13 +80,14 @@ def _bound_logger(style: Literal["json", "console"], stream: TextIO) -> Filterin
 
 class Reporter:
     """
-    Writes reports to the log. Call it in the event loop's thread. It never raises.
+    A callable that writes reports to the log. Call it in the event loop's thread. It never raises.
 
     Args:
-        style: `json`: one object on each line; `console`: for people, with colours on a terminal.
+        style: `json` writes one object per line. `console` writes human-readable lines, which are coloured on
+            a terminal.
         level: Reports below this level are counted, but not written.
-        stream: Where to write. Its errors are ignored.
-        clock: Monotonic, in seconds.
+        stream: The output stream. Write errors are ignored.
+        clock: Returns the monotonic time in seconds.
     """
 
     def __init__(
@@ -96,24 +99,24 @@ class Reporter:
     ) -> None:
         self._logger = _bound_logger(style, stream)
         self.level = level
-        """Reports below this level are counted, but not written. May change at any time."""
+        """Reports below this level are counted, but not written. It can be changed at any time."""
         self._clock = clock
         self._windows: dict[str, _Window] = {}
         self._counts: Counter[str] = Counter()
         self.recent = RecentEvents()
-        """The latest events that operators need to see, written or not."""
+        """The latest operator-facing events, including those that were not written to the log."""
 
     @property
     def counts(self) -> dict[str, int]:
-        """How often each event was reported, written or not. A copy."""
+        """A copy of the number of reports of each event, including those that were not written."""
         return dict(self._counts)
 
     def bind(self, **fields: str | int) -> None:
-        """Adds fields to all later lines, such as `node` when the name is known."""
+        """Adds fields to all subsequent lines, such as `node` once the daemon's name is known."""
         self._logger = self._logger.bind(**fields)
 
     def __call__(self, report: Report) -> None:
-        """Counts and keeps a report, and writes it unless there were too many of its event."""
+        """Counts and records a report, and writes it unless the log level or rate limit prevents that."""
         self._counts[report.event] += 1
         self.recent.add(report)
         if report.level < self.level:
@@ -130,27 +133,27 @@ class Reporter:
         self._write(report.level, report.event, fields)
 
     def write(self, report: Report) -> None:
-        """Only writes a report, whatever the level and however many there are."""
+        """Writes a report regardless of the log level and rate limit, without counting or recording it."""
         self._write(report.level, report.event, dict(report.fields))
 
     def flush(self) -> None:
-        """Writes how many lines were suppressed since the last time."""
+        """Logs the number of suppressed lines for each event that has an unreported count."""
         for event, window in self._windows.items():
             if window.suppressed_count:
                 self._write(max(Level.INFO, self.level), event, {"suppressed": window.suppressed_count})
                 window.suppressed_count = 0
 
     def _write(self, level: Level, event: str, fields: Mapping[str, str | int]) -> None:
-        # A full disk or a closed pipe must not affect the daemon. ValueError: the stream is closed, or its
-        # encoding lacks a character.
+        # A full disk or a closed pipe must not affect the daemon. ValueError means that the stream is closed,
+        # or cannot encode a character.
         with suppress(OSError, ValueError):
             self._logger.log(int(level), event, **fields)
 
     def _window(self, event: str) -> _Window:
         """
-        The present window of an event.
+        Returns an event's current window, and starts a new one if the previous window has expired.
 
-        A new window keeps the count of suppressed lines, and has a lower limit if the last was full.
+        A new window inherits the count of suppressed lines. If there are any, it has a stricter limit.
         """
         now = self._clock()
         window = self._windows.setdefault(event, _Window(now))
@@ -164,7 +167,7 @@ class Reporter:
 
 
 def _short(value: str | int) -> str | int:
-    """The value, shortened if it is a very long text."""
+    """Returns a field value, truncated if it is a very long string."""
     if isinstance(value, int) or len(value) <= FIELD_CHARACTERS_MAX:
         return value
     return f"{value[:FIELD_CHARACTERS_MAX]}... ({len(value)} characters)"

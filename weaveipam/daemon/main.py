@@ -1,4 +1,9 @@
-"""Puts one daemon together from its parts, and runs it until it is told to stop."""
+"""
+Assembles a daemon from its components, and runs it until it receives a stop signal.
+
+Startup locks the data directory, opens the store, restores the node from it, and opens the sockets. It then
+runs the driver and the background tasks. Shutdown closes the components in reverse order.
+"""
 
 from __future__ import annotations
 
@@ -78,14 +83,14 @@ from weaveipam.kube.access import from_pod
 
 
 class WrongPoolsError(ConfigError):
-    """The configuration has `pool_problems`, and the daemon has no cluster whose pools it could serve."""
+    """The configured pools are invalid, and the daemon has no cluster whose pools it could serve instead."""
 
 
 class Read(Protocol):
-    """Reads the configuration again. A ConfigError has one line for each problem."""
+    """A function that rereads the configuration. It raises a ConfigError with one line per problem."""
 
     def __call__(self, *, host_name: str | None = None, at_start: bool = False) -> Config:
-        """`host_name` replaces the host's own name. `at_start` is as in `load`."""
+        """Returns the configuration. `host_name` overrides the host's name; for `at_start`, see `load`."""
 
 
 def run(config: Config, read: Read) -> None:
@@ -93,15 +98,15 @@ def run(config: Config, read: Read) -> None:
     Runs a daemon until SIGTERM or SIGINT.
 
     Args:
-        config: Its configuration.
-        read: Reads the configuration again for a reload.
+        config: The initial configuration.
+        read: Rereads the configuration for a reload.
 
     Raises:
         ConfigError: the daemon cannot run with this configuration. Nothing was changed.
         StorageError: the disk failed, and the daemon has stopped.
         WeaveipamError: the daemon has stopped because of a bug.
     """
-    # Programs start with a limit of 1,024 open files, and may raise it.
+    # The soft limit on open files is usually only 1,024, so raise it to the hard limit.
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     if config.kubernetes:
@@ -128,7 +133,7 @@ def _loop_factory(config: Config) -> Callable[[], asyncio.AbstractEventLoop] | N
 
 
 async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter) -> None:
-    """Runs one daemon. Its parts end in the reverse order of their start."""
+    """Starts the daemon's components, runs them until shutdown, and closes them in reverse order."""
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(lambda _, context: reporter(_fault(context)))
     stop_signal, reload_signal = _event_of(signal.SIGTERM, signal.SIGINT), _event_of(signal.SIGHUP)
@@ -171,11 +176,11 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         driver.on_revision, driver.on_losses = kubernetes.note_revision, stored.add
         polls = _long_polls(driver, kubernetes)
         cni = await open_listeners(stack, reloader, metrics, editor, reporter, polls, kubernetes.pods)
-        # Ready means that the process has started: the node may need peers that only containers connect, and
-        # container runtimes start after this unit.
+        # Tell systemd that the daemon is ready before it has joined a cluster. Its peers may only be
+        # reachable through containers, and container runtimes start after this unit.
         notifier.ready("not ready: calls wait until the daemon is part of a cluster")
-        # After the sockets are open: a daemon that cannot serve must not join a cluster, and a ready one must
-        # serve.
+        # Start the driver only after the sockets are open, because a daemon that cannot serve clients must
+        # not join a cluster or become ready.
         driving = loop.create_task(driver.run(), name="driver")
         stack.push_async_callback(_finish, driver, driving)
         beside = {
@@ -190,7 +195,7 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         await _until_stopped(driving, stop_signal, beside)
         _announce_stop(notifier, reporter)
         cni.retire()
-        # Before the sockets close, so that waiting clients get an answer.
+        # Stop the driver before the sockets close, so that waiting clients get a response.
         await _finish(driver, driving)
     reporter.flush()
     _raise_fault(driving.exception(), reporter)
@@ -210,16 +215,17 @@ async def _open_store(
     stop_signal: asyncio.Event,
 ) -> Opened | None:
     """
-    Opens the store. On Kubernetes, first sets aside the state of another node or cluster.
+    Opens the store. On Kubernetes, state that belongs to another node or cluster is first set aside.
 
-    Returns None if the daemon is told to stop while it waits for the API server.
+    Returns None if the daemon receives a stop signal while it waits for the API server.
     """
     if config.kubernetes and set_aside.is_requested(config.data_dir):
         _set_state_aside(config, set_aside.REQUESTED, reporter)
     with lasting():
         opened = Store.open(config.data_dir / STORE_NAME)
     stack.callback(opened.store.close)
-    if opened.has_lost_commits:  # now, because writing to the store or closing it destroys the evidence
+    # Record the loss now, because writing to the store or closing it destroys the evidence.
+    if opened.has_lost_commits:
         found_at = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         findings.add([Loss("store-cut", f"at least {opened.cut_commits:,} commits, found at {found_at}")])
         opened.store.discard_cut()
@@ -252,9 +258,10 @@ def _identified(
     opened: Opened, config: Config, read: Read, lock: DaemonLock, reporter: Reporter
 ) -> tuple[Config, Read, Opened, Peer]:
     """
-    Takes the daemon's name and identity from the store.
+    Determines the daemon's name and identity from the store, and locks the name.
 
-    Labels and seeds depend on the name, so the configuration is read again if the host has another one.
+    Labels and seeds depend on the name, so the configuration is reread if the host has been renamed. Returns
+    the updated configuration, its reader and the store, followed by the identity.
     """
     machine = machine_hash()
     name = name_in_force(config, opened.records, machine)
@@ -284,13 +291,13 @@ def _long_polls(driver: Driver, kubernetes: KubernetesParts) -> LongPolls:
 def _findings(
     stored: Findings, guard: Guard, kubernetes: KubernetesParts, polls: LongPolls, metrics: Metrics
 ) -> list[Problem]:
-    """The problems of this node that only the daemon can see, and not its state machine."""
+    """Returns this node's problems that are known to the daemon but not to its state machine."""
     causes = [*kubernetes.findings(), *polls.netbox.problems(), *stored.problems(), *guard.problems()]
     return [*causes, *metrics.controller_report.problems(), *metrics.refusals.problems()]
 
 
 def _check_pools(config: Config, records: Sequence[Record], reporter: Reporter) -> None:
-    """Reports wrong pools. They stop only a daemon that might begin a cluster with them."""
+    """Logs invalid pools, or raises WrongPoolsError if the daemon might form a new cluster with them."""
     if not config.pool_problems:
         return
     if not any(isinstance(record, Born | Left) for record in records):
@@ -300,7 +307,7 @@ def _check_pools(config: Config, records: Sequence[Record], reporter: Reporter) 
 
 
 def _event_of(*signals: signal.Signals) -> asyncio.Event:
-    """An event that is set when the process gets one of these signals."""
+    """Returns an event that is set when the process receives one of these signals."""
     event = asyncio.Event()
     for number in signals:
         asyncio.get_running_loop().add_signal_handler(number, event.set)
@@ -310,7 +317,7 @@ def _event_of(*signals: signal.Signals) -> asyncio.Event:
 async def _until_stopped(
     driving: asyncio.Task[Any], stop_signal: asyncio.Event, beside: Mapping[str, Work]
 ) -> None:
-    """Runs these tasks, by name, until `driving` ends or the daemon is told to stop."""
+    """Runs background tasks, given by name, until the main task ends or a stop signal arrives."""
     tasks = [start_task(work, name) for name, work in beside.items()]
     stopping = asyncio.get_running_loop().create_task(stop_signal.wait(), name="signals")
     try:
@@ -323,7 +330,7 @@ async def _until_stopped(
 def _node(
     me: Peer, settings: NodeSettings, ring: KeyRing, records: Sequence[Record], now: float
 ) -> StateMachine:
-    """Restores the node from the records of a store, with a new session for packets."""
+    """Restores the node from the stored records, with a new random session for its packets."""
     allocation = replace(settings.allocation, clock_offset_s=time.time() - now)
     settings = replace(
         settings, allocation=allocation, keyring=ring, session=secrets.token_bytes(SESSION_BYTES)
@@ -341,7 +348,7 @@ def _raise_fault(error: BaseException | None, reporter: Reporter) -> None:
     """
     Raises the error that ended the driver, if any.
 
-    A bug becomes a short message, and the log gets the details.
+    An unexpected exception is logged with its stack trace, and replaced by an error with a short message.
     """
     if isinstance(error, WeaveipamError):
         raise error
@@ -351,13 +358,13 @@ def _raise_fault(error: BaseException | None, reporter: Reporter) -> None:
 
 
 async def _finish(driver: Driver, driving: asyncio.Task[None]) -> None:
-    """Waits until the driver has finished its queue."""
+    """Stops the driver, and waits until it has processed its queue."""
     driver.stop()
     await asyncio.wait((driving,))
 
 
 async def _reload_on_signal(reloader: Reloader, reload_signal: asyncio.Event) -> None:
-    """Reloads after each signal. Signals during a reload cause one more."""
+    """Reloads the configuration after each SIGHUP. Signals during a reload trigger one more reload."""
     while True:
         await reload_signal.wait()
         reload_signal.clear()
@@ -372,13 +379,13 @@ async def _reload_on_signal(reloader: Reloader, reload_signal: asyncio.Event) ->
 
 
 def _follow(reporter: Reporter, advertised: AdvertisedEndpoint, running: Config) -> None:
-    """Applies changed options that the parts started here use."""
+    """Applies reloaded options to the components that this module has created."""
     advertised.join = running.join
     reporter.level = Level[running.log_level.upper()]
 
 
 def _warn_of_open_packets(ring: KeyRing, reporter: Reporter) -> None:
-    """Warns at every start that any host can change such a cluster."""
+    """Logs a warning if the daemon accepts unencrypted packets, with which any host can alter its state."""
     if ring.used == PLAIN:
         detail = (
             "packets are not sealed: any host that reaches this daemon can change the owners of addresses. "
@@ -402,7 +409,7 @@ def _dispatch(
     guard: Guard,
     news: Notification,
 ) -> None:
-    """Passes a notification of the node to the part that it concerns."""
+    """Forwards a notification from the node to the components that need it."""
     match news:
         case Ready():
             notifier.status("ready")
@@ -421,7 +428,7 @@ def _dispatch(
 
 
 def _fault(context: dict[str, Any]) -> Report:
-    """The report of an uncaught error."""
+    """Returns the log report for an uncaught error, given the context from asyncio's exception handler."""
     error = context.get("exception")
     trace = "".join(traceback.format_exception(error)) if isinstance(error, BaseException) else ""
     return Report.error("internal-error", detail=str(context.get("message")), error=repr(error), trace=trace)

@@ -1,8 +1,9 @@
 """
-Prometheus metrics: the node's status, the daemon's counters, and the duration of allocations.
+Exports Prometheus metrics for the node's status, the daemon's counters, and allocation latency.
 
-All except the durations are collected when metrics are requested.  Labels are pools, states, reasons and
-events, but never addresses, keys or peers, because their number has no limit.
+Allocation results and latencies are recorded as they occur, and everything else is collected at scrape time.
+Labels identify pools, states, reasons and events. They never identify addresses, keys or peers, because that
+would make their cardinality unbounded.
 """
 
 from __future__ import annotations
@@ -37,13 +38,13 @@ CONTENT_TYPE = CONTENT_TYPE_LATEST
 """The HTTP content type of `Metrics.exposition`."""
 
 ALLOCATE_BUCKETS_S = (0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
-"""From less than a local allocation to more than one that waits for another daemon."""
+"""Latency buckets, from faster than a local allocation to slower than one that waits for another daemon."""
 POOLS_AT_ONCE = 50
-"""Pools whose metrics are written before other clients get their turn."""
+"""The number of pools whose metrics are formatted before yielding to other clients."""
 RESULTS = ("ok", *sorted(Reason))
-"""Values of the label `result`."""
+"""The values of the `result` label."""
 STATES = ("forming", "joining", "syncing", "ready", "leaving", "left")
-"""Values of the label `state` of the daemon."""
+"""The values of the `state` label of `weaveipam_state`."""
 
 
 _COUNTERS: Sequence[tuple[str, str, str, Sequence[str]]] = (
@@ -60,11 +61,11 @@ _COUNTERS: Sequence[tuple[str, str, str, Sequence[str]]] = (
     ("network_errors", "Network errors.", "errors", ("errno",)),
     ("events", "Log events.", "events", ("event",)),
 )
-"""For each metric: name, documentation, prefix of the names in `counts_of`, and its labels."""
+"""The name, help text, key prefix in `counts_of`, and label names of each counter metric."""
 
 
 def counts_of(driver: Driver, transport: Transport, reporter: Reporter) -> dict[str, float]:
-    """All counters of a daemon's parts, with names such as `packets.in.stream`."""
+    """Returns the counters of all of the daemon's components, with keys such as `packets.in.stream`."""
     seconds = {f"commit_seconds.{key.name.lower()}": spent for key, spent in driver.commit_seconds.items()}
     events = {f"events.{event}": count for event, count in reporter.counts.items()}
     gauges = {"pending": driver.pending_count, "lag_s": driver.timer_lag_s}
@@ -76,15 +77,16 @@ class Metrics:
 
     def __init__(self, ask: Ask, counts: Callable[[], Mapping[str, float]]) -> None:
         self.count_unannounced: Callable[[], int | None] = lambda: None
-        """Counts the addresses of Services that lack a node. None: not known."""
+        """Returns the number of Service addresses that no node announces, or None if it is unknown."""
         self.count_findings: Callable[[], Mapping[str, int] | None] = lambda: None
-        """Counts the problems at the API server by kind. None: this daemon does not report them."""
+        """Returns the number of Kubernetes findings by kind, or None if this daemon does not export them."""
         self.refusals = RefusalTracker()
+        """The rejected allocation requests. They also appear as findings in `weaveipam check`."""
         self.controller_report = ControllerReport()
-        """Both are also sources of findings."""
+        """The objects that the controller cannot serve. They also appear as findings."""
         self._ask = ask
         self.allocate: Callable[[Allocate], Awaitable[Response]] = ask
-        """Receives all allocation requests. On Kubernetes, it is `ServicePledge.allocate`."""
+        """Handles all allocation requests. On Kubernetes, it is replaced by `ServicePledge.allocate`."""
         self._registry = CollectorRegistry()
         self._snapshot = _Snapshot(counts)
         self._registry.register(self._snapshot)
@@ -104,7 +106,7 @@ class Metrics:
             self._allocations.labels(result)
 
     async def ask(self, request: Request) -> Response:
-        """Passes a request to the node, and counts allocations by result and duration."""
+        """Sends a request to the node. For an allocation, it also records the result and the latency."""
         if not isinstance(request, Allocate):
             return await self._ask(request)
         started = time.perf_counter()
@@ -116,9 +118,9 @@ class Metrics:
 
     async def exposition(self) -> bytes:
         """
-        All metrics in the text format of Prometheus.
+        Returns all metrics in the Prometheus text format.
 
-        Without an answer of the node, its status is missing.
+        If the node rejects the queries, the metrics that depend on its status are omitted.
         """
         status = await self._ask(GetStatus())
         report = await self._ask(GetReport(all_pools=True, inspection=Inspection()))
@@ -136,7 +138,7 @@ class Metrics:
 
 
 async def _pool_lines(uses: Sequence[PoolUse], counts: Sequence[PoolCount]) -> list[bytes]:
-    """The text of the metrics of pools. It is written in pieces, and sorted by metric."""
+    """Formats the per-pool metrics in chunks, and returns their text grouped by metric family."""
     lines: dict[str, list[bytes]] = {}
     networks: dict[str, str] = {}
 
@@ -155,6 +157,8 @@ async def _pool_lines(uses: Sequence[PoolUse], counts: Sequence[PoolCount]) -> l
 
 
 class _Single(Collector):
+    """A collector for one metric family, which lets `generate_latest` format that family alone."""
+
     def __init__(self, family: Metric) -> None:
         self._family = family
 
@@ -163,7 +167,7 @@ class _Single(Collector):
 
 
 class _Snapshot(Collector):
-    """Converts the last status and the present counters to metrics."""
+    """A collector that converts the most recently queried status and the current counters to metrics."""
 
     def __init__(self, counts: Callable[[], Mapping[str, float]]) -> None:
         self._counts = counts
@@ -176,7 +180,7 @@ class _Snapshot(Collector):
         self.unserved = 0
 
     def describe(self) -> Iterable[Metric]:
-        """Returns nothing: the names are fixed, and the node cannot answer yet when this is registered."""
+        """Returns nothing, so that the registry does not call `collect` before the node can respond."""
         return ()
 
     def collect(self) -> Iterable[Metric]:
@@ -265,9 +269,10 @@ def _of_pools(uses: Sequence[PoolUse]) -> Iterable[Metric]:
 
 def _of_families(networks: Mapping[str, str], counts: Iterable[PoolCount]) -> Iterable[Metric]:
     """
-    The addresses of each pool, by family.
+    Yields the address counts of each pool by IP family. `networks` maps pool names to network names.
 
-    Prometheus adds them up for the cluster: asking all members in each scrape would cost far more.
+    The counts by state cover only this daemon. Prometheus sums them for the cluster, because querying all
+    members in each scrape would be far more expensive.
     """
     labels = ["pool", "network", "family"]
     about = "Allocatable addresses in the whole cluster, by IP family."
@@ -276,7 +281,7 @@ def _of_families(networks: Mapping[str, str], counts: Iterable[PoolCount]) -> It
     by_state = GaugeMetricFamily("weaveipam_pool_family_addresses", about, labels=[*labels, "state"])
     for count in counts:
         if count.pool not in networks:
-            continue  # for names, or created since the status was read
+            continue  # a pool for names, or one that was created after the status was read
         values = [count.pool, networks[count.pool], str(int(count.family))]
         capacity.add_metric(values, count.size)
         states = {"used": count.used, "cooling": count.cooling, "free": count.free}
@@ -292,7 +297,7 @@ def _gauge(name: str, documentation: str, value: float) -> Metric:
 
 
 def _gauges(name: str, documentation: str, label: str, values: Mapping[str, float]) -> Metric:
-    """A gauge with a sample for each value of a label."""
+    """Returns a gauge with one sample for each value of `label`."""
     family = GaugeMetricFamily(f"weaveipam_{name}", documentation, labels=[label])
     for text, value in values.items():
         family.add_metric([text], value)

@@ -1,8 +1,12 @@
 """
-Asks the routes process for the state of this node's network, and tells the node.
+Runs the network inspections of `weaveipam check`, and reports their results to the node.
 
-The daemon has no capabilities, and cannot inspect it. It asks at a unix socket beside its own: one line of
-JSON in each direction. The socket stays when the process ends, and so shows that routes were kept here.
+The daemon has no Linux capabilities, so it cannot inspect the host's network itself. It queries the routes
+process instead, over a Unix socket next to its own, with one line of JSON in each direction. The socket file
+remains when that process exits, which shows that this node is supposed to run one.
+
+An inspection's `Depth` determines how much work it does, from returning cached findings to sending probe
+packets to other nodes.
 """
 
 from __future__ import annotations
@@ -34,21 +38,21 @@ from weaveipam.core.retry import Retry
 from weaveipam.daemon.probe_targets import choose, targets_of
 
 INTERVAL_S = 10.0
-"""Seconds between two requests for the last findings, which cost the routes process nothing."""
+"""Seconds between polls for the cached findings, which cost the routes process almost nothing."""
 ANSWER_S = 12.0
-"""Seconds for the routes process to answer."""
+"""Seconds to wait for a response from the routes process."""
 RESTART_S = 3.0
-"""Seconds for the routes process to come back, as when it starts together with the daemon."""
+"""Seconds to wait for the routes process to accept a connection, in case it is still starting."""
 PATIENCE_S = 15.0
-"""Seconds for which a client waits for an inspection. After that it gets the last findings."""
+"""Seconds that a client waits for an inspection before it gets the previous findings instead."""
 PROBE_AGAIN_S = 60.0
-"""Seconds between two probes while packets are lost, so that the finding ends with its cause."""
+"""Seconds between probes while there is packet loss, so that the finding clears once the loss stops."""
 _ADDRESSES_S = 5.0
-"""Seconds for which a probe waits for the addresses of its targets."""
+"""Seconds that a probe waits for its targets to report their addresses."""
 _MEMBERS_PER_S = 1000
-"""Limits repeated requests in a large cluster."""
+"""The rate at which members are polled again, which limits the load in a large cluster."""
 _PAUSES_S = (0.02, 0.5)
-"""The first and the longest pause before a request is repeated."""
+"""The initial and the maximum delay in seconds before a request is repeated."""
 _ANSWER_BYTES_MAX = 1 << 20
 
 _STOPPED = (
@@ -59,16 +63,16 @@ _STOPPED = (
 
 
 def new_inspection(depth: Depth) -> Inspection:
-    """An inspection that no node has done yet."""
+    """Returns an inspection with a new random number, so that no node regards it as already done."""
     return Inspection(depth, secrets.randbits(63))
 
 
 async def inspect_here(ask: Ask) -> None:
-    """Returns when this node has looked at its host again, or `PATIENCE_S` is over."""
+    """Makes this node inspect its host again, and waits for up to `PATIENCE_S` until it has finished."""
     request = GetReport(inspection=new_inspection(Depth.HOST))
     with suppress(TimeoutError):
         async with asyncio.timeout(PATIENCE_S):
-            while isinstance(response := await ask(request), MemberReport) and response.inspecting:  # noqa: ASYNC110 - the node has no signal
+            while isinstance(response := await ask(request), MemberReport) and response.inspecting:  # noqa: ASYNC110 - the node offers no event to wait for
                 await asyncio.sleep(_PAUSES_S[0])
 
 
@@ -76,10 +80,10 @@ async def inspect_members(
     ask: Ask, asked: AskMembers, patience_s: float = PATIENCE_S
 ) -> MemberResponses | Refusal:
     """
-    Asks members for their reports, and asks those again whose inspection is not done.
+    Requests reports from members, and polls those that are still inspecting until they have finished.
 
-    A member that is silent at first is not asked again. One that falls silent later, or is not done after
-    `patience_s`, has its last answer in the result.
+    A member that does not respond to the first request is not asked again. If a member stops responding
+    later, or has not finished after `patience_s` seconds, the result contains its last response.
     """
     loop = asyncio.get_running_loop()
     until, retry = loop.time() + patience_s, Retry(*_PAUSES_S)
@@ -110,31 +114,32 @@ def _inspecting(responses: MemberResponses) -> tuple[str, ...]:
 
 
 class Inspector:
-    """Does the inspections that the node wants, and keeps its findings up to date."""
+    """Runs the inspections that the node requests, and keeps the node's network findings up to date."""
 
     def __init__(self, socket: Path, restart_s: float = RESTART_S) -> None:
-        """`socket` is the daemon's own."""
+        """Creates an inspector. `socket` is the path of the daemon's own API socket."""
         self._restart_s = restart_s
         self._path = socket.with_name(ROUTES_SOCKET_NAME)
         self._wanted: dict[Depth, list[Inspection]] = {depth: [] for depth in Depth}
         self._due = {depth: asyncio.Event() for depth in Depth}
         self._probing = asyncio.Lock()
         self._probed_at = -math.inf
-        """When the last probe began."""
+        """When the last probe started, on the event loop's clock."""
 
     def want(self, inspection: Inspection) -> None:
-        """Does an inspection as soon as possible."""
+        """Schedules an inspection to run as soon as possible."""
         self._wanted[inspection.depth].append(inspection)
         self._due[inspection.depth].set()
 
     async def run(self, ask: Ask, more: Callable[[], Iterable[Problem]] = tuple) -> None:
-        """Runs until it is cancelled. `more` returns findings that are added to each report."""
-        self._probed_at = asyncio.get_running_loop().time()  # at first, no other member is known
-        # Each depth has its own task, because two nodes that send probes wait for each other's addresses.
+        """Runs inspections until cancelled. `more` returns additional findings for each report."""
+        self._probed_at = asyncio.get_running_loop().time()  # delay the first probe: no peer is known yet
+        # Each depth has its own task. Otherwise two nodes that probe each other would block, each waiting for
+        # the other's addresses.
         await asyncio.gather(*(self._serve(ask, depth, more) for depth in Depth))
 
     async def _serve(self, ask: Ask, depth: Depth, more: Callable[[], Iterable[Problem]]) -> None:
-        """Does one inspection for all that are wanted when it begins."""
+        """Runs the inspections of one depth. Each run satisfies all requests that were queued before it."""
         due = self._due[depth]
         while True:
             if depth is not Depth.LAST:
@@ -147,7 +152,12 @@ class Inspector:
                 await asyncio.sleep(INTERVAL_S)
 
     async def _inspect(self, ask: Ask, depth: Depth) -> NodeNetwork:
-        """Probes that were lost are sent again at each check, and from time to time."""
+        """
+        Runs one inspection, and returns the state of this node's network.
+
+        If earlier probes were lost, they are repeated in each explicit check, and otherwise every
+        `PROBE_AGAIN_S` seconds.
+        """
         began_at = asyncio.get_running_loop().time()
         first = Depth.HOST if depth is Depth.PACKETS else depth
         network = await self._ask_routes({"depth": first.name.lower()})
@@ -156,7 +166,7 @@ class Inspector:
             return network
         status = await ask(GetStatus(only_pools=()))
         if depth is not Depth.PACKETS and not (isinstance(status, Status) and status.ready):
-            return network  # without members, a probe would end the findings
+            return network  # without known members, a probe would wrongly clear the findings
         async with self._probing:
             if self._probed_at >= began_at - (PROBE_AGAIN_S if depth is Depth.LAST else 0):
                 return await self._ask_routes({"depth": "last"})
@@ -165,7 +175,12 @@ class Inspector:
             return await self._ask_routes({"depth": "packets", "targets": targets})
 
     async def _ask_routes(self, request: Mapping[str, object]) -> NodeNetwork:
-        """The answer of the routes process. Without one, the finding says so, if the process has run here."""
+        """
+        Sends a request to the routes process, and returns its response.
+
+        If the process does not respond, the result has a `routes-stopped` finding. If the process has no
+        socket on this host, the result is empty.
+        """
         if not self._path.is_socket():
             return NodeNetwork()
         try:
@@ -195,7 +210,11 @@ class Inspector:
 
 
 async def _targets(ask: Ask) -> list[dict[str, object]]:
-    """Lets this node and some others take addresses for a probe. No client has a say in which."""
+    """
+    Chooses the members to probe, has them and this node obtain probe addresses, and returns the targets.
+
+    Clients cannot influence which members are probed.
+    """
     known = await ask(GetMembers())
     members = known.members if isinstance(known, MemberList) else ()
     names = tuple(choose(members))

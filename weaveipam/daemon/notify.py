@@ -1,8 +1,8 @@
 """
-Tells systemd the state of the daemon, and feeds its watchdog.
+Reports the daemon's state to systemd, and sends its watchdog keep-alives.
 
-The protocol is that of sd_notify: lines of `NAME=value` in one datagram to the unix socket `$NOTIFY_SOCKET`.
-Without this variable nothing happens.
+This implements the sd_notify protocol, in which each message is a datagram with `NAME=value` lines, sent to
+the Unix socket `$NOTIFY_SOCKET`. If that variable is not set, nothing is sent.
 """
 
 from __future__ import annotations
@@ -15,31 +15,31 @@ from collections.abc import Mapping
 
 
 class Notifier:
-    """Sends notifications. Errors of the socket are ignored, because systemd notices silence itself."""
+    """An sd_notify client. It ignores socket errors, because systemd detects missing messages itself."""
 
     def __init__(self, environ: Mapping[str, str]) -> None:
         """
-        Reads the variables that systemd sets.
+        Reads the environment variables that systemd sets.
 
         Args:
-            environ: `NOTIFY_SOCKET`: a path, or a name after `@` (abstract).
-                `WATCHDOG_USEC`: microseconds without a notification after which systemd kills the daemon.
-                `WATCHDOG_PID`: the process that has the watchdog; this one if it is missing.
+            environ: The process environment. `NOTIFY_SOCKET` is a path, or `@` and the name of an abstract
+                socket. `WATCHDOG_USEC` is the watchdog timeout in microseconds. `WATCHDOG_PID` is the process
+                that the watchdog applies to, and defaults to this process.
         """
         path = environ.get("NOTIFY_SOCKET", "")
         self._address = "\0" + path[1:] if path.startswith("@") else path
         usec = environ.get("WATCHDOG_USEC", "")
         ours = environ.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
         self.watchdog_s: float | None = int(usec) / 1e6 if ours and usec.isdecimal() and int(usec) else None
-        """Seconds after which the watchdog kills a silent daemon; None without a watchdog."""
+        """Seconds without a keep-alive after which systemd kills the daemon, or None if it never does."""
 
     def ready(self, status: str) -> None:
-        """Says that the daemon accepts calls, so that systemd starts the units after it."""
+        """Reports that the daemon accepts requests, so that systemd starts the units ordered after it."""
         self.status(status)
         self._send("READY=1")
 
     def stopping(self) -> None:
-        """Says that the daemon is stopping."""
+        """Reports that the daemon is shutting down."""
         self._send("STOPPING=1")
 
     def status(self, text: str) -> None:
@@ -48,9 +48,9 @@ class Notifier:
 
     async def feed_watchdog(self) -> None:
         """
-        Notifies the watchdog three times in each period, until cancelled.
+        Sends three keep-alives per watchdog period, until cancelled.
 
-        Returns at once without a watchdog.
+        Returns immediately if the watchdog is disabled.
         """
         while self.watchdog_s is not None:
             self._send("WATCHDOG=1")

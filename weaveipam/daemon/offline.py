@@ -1,4 +1,9 @@
-"""Computes the answers of a stopped daemon from its configuration and its disk."""
+"""
+Reconstructs the API responses of a stopped daemon from its configuration and its store.
+
+Support bundles use this when the daemon is down. It restores a node from a copy of the store and queries that
+node directly, without any network access.
+"""
 
 from __future__ import annotations
 
@@ -33,21 +38,21 @@ from weaveipam.errors import ConfigError
 
 def stored_answers(config: Config, why: str) -> Mapping[str, Any]:
     """
-    The answers to HTTP requests, by path. There are fewer than those of a running daemon.
+    Returns the JSON documents that the daemon would serve, by URL path. Only some routes are covered.
 
     Args:
-        config: Of the daemon.
-        why: Why it does not answer itself, for its status.
+        config: The daemon's configuration.
+        why: Why the daemon is not responding, which is shown in its status.
 
     Raises:
-        StorageError, OSError: the disk cannot be read.
+        StorageError, OSError: the store cannot be read.
     """
     records = _records(config.data_dir / STORE_NAME)
     identity = identity_record(records)
     if identity is None:
         return {"/v1/config": config_document(config, None)}
     endpoint = config.advertise or config.bind
-    # A daemon that listens on any free port (0) advertised another one.
+    # Port 0 (any free port) cannot be advertised, and the real port is unknown, so use the default.
     settings = config.settings(endpoint._replace(port=endpoint.port or 6783))
     settings = replace(settings, keyring=_keys(config), session=bytes(SESSION_BYTES))
     node = restore(identity.peer, settings, Random(0), records, now=0.0)
@@ -79,7 +84,7 @@ def _list(document: Document) -> list[Any]:
 
 
 def _records(path: Path) -> Sequence[Record]:
-    """All records of a store. Reads a copy, because opening a store can change it."""
+    """Returns all records in a store. It reads a copy, because opening a store can modify it."""
     with tempfile.TemporaryDirectory() as directory:
         for file in (path, path.with_name(f"{path.name}-wal")):
             if file.exists():
@@ -90,7 +95,7 @@ def _records(path: Path) -> Sequence[Record]:
 
 
 def _ask(node: StateMachine, request: Request) -> Response:
-    """The answer of a node to a request that changes nothing."""
+    """Returns the node's response to a read-only request."""
     return next(effect.response for effect in node.request(0, request, 0.0) if isinstance(effect, Reply))
 
 

@@ -1,7 +1,8 @@
 """
-Asks the node for long answers page by page, so that other clients are served in between.
+Fetches large responses from the node page by page, so that other clients are served in between.
 
-Such an answer is no snapshot. It has each pool or allocation that exists from its first page to its last.
+The combined response is not an atomic snapshot. But it contains every pool or allocation that existed for the
+whole time between the first and the last page.
 """
 
 from __future__ import annotations
@@ -29,19 +30,19 @@ T = TypeVar("T")
 
 POOLS = 200
 ALLOCATIONS = 2000
-"""Entries of a page. It takes the node about 10 ms."""
+"""The number of pools or allocations per page. The node takes about 10 ms to produce a page."""
 TURNS = 8
-"""Turns of the event loop in which a new connection is accepted, and its request is read and answered."""
+"""Enough event loop iterations to accept a new connection, read its request, and respond to it."""
 
 
 async def give_way() -> None:
-    """Lets the clients go first that have come meanwhile."""
+    """Yields to the event loop for long enough to serve clients that have connected in the meantime."""
     for _ in range(TURNS):
         await asyncio.sleep(0)
 
 
 async def pieces(items: Sequence[T], size: int) -> AsyncIterator[Sequence[T]]:
-    """Some items, `size` at a time. Other clients are served between two pieces."""
+    """Yields `items` in chunks of `size`, and lets other clients be served between chunks."""
     for start in range(0, len(items), size):
         if start:
             await give_way()
@@ -49,7 +50,11 @@ async def pieces(items: Sequence[T], size: int) -> AsyncIterator[Sequence[T]]:
 
 
 async def ask_in_pages(ask: Ask, request: Request) -> Response:
-    """As `ask`. If the node refuses a page, that is the answer."""
+    """
+    Sends a request to the node like `ask`, but fetches potentially large responses in pages.
+
+    If the node rejects the request for any page, that refusal is returned.
+    """
     match request:
         case GetStatus(only_pools=None) | GetPools(only=None):
             return await _pools(ask, request)
@@ -121,7 +126,7 @@ async def _reports(ask: Ask, request: AskMembers, query: GetReport) -> Response:
             if not isinstance(page, MemberReport):
                 done.append(response)
             elif after and peer not in pages:
-                due.setdefault("", []).append(peer.name)  # it has taken a new identity meanwhile
+                due.setdefault("", []).append(peer.name)  # the member has taken a new identity: start over
             elif page.last_pool > after:
                 pages.setdefault(peer, []).append(page)
                 due.setdefault(page.last_pool, []).append(peer.name)
@@ -133,6 +138,7 @@ async def _reports(ask: Ask, request: AskMembers, query: GetReport) -> Response:
 
 
 def _after(query: GetReport, pool: str) -> GetReport:
+    """Returns the query for the page that follows `pool`. Only the first page starts an inspection."""
     return replace(query, page=PoolPage(pool, POOLS), inspection=None if pool else query.inspection)
 
 

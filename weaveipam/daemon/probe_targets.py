@@ -1,4 +1,8 @@
-"""Chooses the members to which this node sends probes, and finds out their addresses. Without I/O."""
+"""
+Chooses the members that this node probes for `weaveipam check --network`, and extracts their addresses.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -9,15 +13,16 @@ from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import MemberState
 
 TARGETS_MAX = 6
-"""With one node more than this, each still tries all others."""
+"""The most members that one node probes. In a cluster of up to seven nodes, each probes all the others."""
 
 
 def choose(members: Sequence[MemberView]) -> list[str]:
     """
-    The names of this node and of its targets, if `members` are sorted by name.
+    Returns the names of this node and of the members that it probes. `members` must be sorted by name.
 
-    The targets are its neighbours in that order, and some far from it, which are likely to be in other zones.
-    All nodes choose by this rule, so each is tried by as many others, and each pair in both directions.
+    The targets are the two members next to this node in that order, and a few distant ones, which are likely
+    to be in other zones. All nodes use the same rule, so every node is probed equally often, and every chosen
+    pair is probed in both directions.
     """
     living = [member for member in members if member.is_self or member.state is MemberState.ALIVE]
     names = list(dict.fromkeys(member.peer.name for member in living if not member.removed))
@@ -32,7 +37,7 @@ def choose(members: Sequence[MemberView]) -> list[str]:
 
 
 def targets_of(responses: MemberResponses, me: str) -> Iterator[dict[str, object]]:
-    """The targets as the routes process takes them, from the answers to `Depth.ADDRESSES`."""
+    """Converts the responses to a `Depth.ADDRESSES` inspection to probe targets for the routes process."""
     for response in responses.responses:
         name, report = response.peer.name, response.response
         network = report.network if isinstance(report, MemberReport) else None

@@ -1,8 +1,9 @@
 """
-Chooses the records that a damaged store passes on to its replacement.
+Chooses which records of a damaged store are carried over to its replacement.
 
-The replacement always has a new identity, because the old one may have lost a vote or a transfer. It keeps
-what an identity change keeps (`weaveipam.core.forming.new_identity`), above all the allocations.
+The replacement always gets a new identity, because the old identity may have lost a vote or a transfer. It
+keeps the same records as any other identity change (see `weaveipam.core.forming.new_identity`), most
+importantly the allocations.
 """
 
 from __future__ import annotations
@@ -40,17 +41,17 @@ from weaveipam.daemon.salvage import OPTIONAL_COLUMNS, Row, Salvage
 from weaveipam.errors import OtherReleaseError, StorageError
 
 _PAGE_RECORDS_MAX = 100
-"""About the most records in a page of 4 KiB."""
+"""An estimate of the most records that fit in a 4 KiB database page."""
 
 _CONFIG = (ConfigRecord, ConfigHead, ConfigPool, ConfigNetwork)
 _NAMES = (StoredName, EndedName, NamesListed)
-"""The records of an elector. In a cluster of one, they are the only source of idle sticky names."""
+"""An elector's records of sticky names. In a single-node cluster, they are the only copy of idle names."""
 
 _UNRELATED_KINDS = frozenset(
     b"Acquaintance Admitted Adopting Cooled Departing EndedName Identity Leased Lent Noted OnRoster".split()
     + b"Outgoing Promised Recalled Resting StoredName".split()
 )
-"""Kinds, as in `RecordKey`, whose loss leaves the configuration and the rings complete."""
+"""The record kinds (`RecordKey.kind`) whose loss leaves the configuration and the rings complete."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,29 +59,29 @@ class Recovery:
     """The result of reading a damaged store."""
 
     records: tuple[Record, ...]
-    """The content of the new store. It has a new `Identity`, or none if the old one is unreadable."""
+    """The records for the new store. They include a new `Identity`, unless the old one is unreadable."""
     intact: int
-    """The number of readable records, including those that end with the old identity."""
+    """The number of readable records, including those that are discarded with the old identity."""
     lost: int
     """The number of records that may be lost. An upper estimate if whole pages are unreadable."""
 
 
 def recover(salvage: Salvage) -> Recovery:
-    """Calls `choose_records` with this host's clock and random numbers, and raises the same errors."""
+    """Calls `choose_records` with the system's clock and random numbers, and raises the same errors."""
     return choose_records(salvage, time.time_ns() // 1_000_000 << INCARNATION_RANDOM_BITS, SystemRandom())
 
 
 def choose_records(salvage: Salvage, incarnation: int, rng: Random) -> Recovery:
     """
-    Verifies the rows of a damaged store, and chooses the records of the new one, without any I/O.
+    Verifies the rows of a damaged store, and chooses the records for the new store. Performs no I/O.
 
     Args:
         salvage: The rows that could be read.
-        incarnation: The current time as an incarnation number. The new identity has a higher one.
+        incarnation: The current time as an incarnation number. The new identity gets a higher number.
         rng: Supplies the random bits of the new identity.
 
     Raises:
-        OtherReleaseError: an intact record was written by a release that this one cannot read.
+        OtherReleaseError: an intact record was written by another release, in an unsupported format.
     """
     intact: dict[RecordKey, Record] = {}
     lost: list[Row] = []
@@ -103,7 +104,7 @@ def choose_records(salvage: Salvage, incarnation: int, rng: Random) -> Recovery:
         if row_owner == owner or not owner:
             intact.setdefault(record.record_key, record)
         else:
-            lost.append((record.record_key.kind.encode(),))  # it is outdated, or its identity is damaged
+            lost.append((record.record_key.kind.encode(),))  # the row is stale, or its identity is damaged
     if salvage.unread_pages or any(not row or row[0] == b"StoredName" for row in lost):
         intact.pop(NamesListed(0).record_key, None)  # a partial list must not supersede other replicas
     found = list(intact.values())
@@ -118,13 +119,17 @@ def choose_records(salvage: Salvage, incarnation: int, rng: Random) -> Recovery:
 
 
 def identity_text(records: Iterable[Record]) -> str:
-    """The peer of the first `Identity`, as the rows of optional records name it; empty if there is none."""
+    """Returns the first `Identity` in the format of the `optional_records` table, or "" if there is none."""
     peers = (record.peer for record in records if isinstance(record, Identity))
     return next((f"{peer.name} {peer.incarnation}" for peer in peers), "")
 
 
 def _verified(row: Row) -> Record | None:
-    """The record in a row if its digest matches. A record contains its own key, so that may be damaged."""
+    """
+    Returns the record in a row, or None if its digest does not match.
+
+    The row's key columns may be damaged. They are ignored, because each record contains its own key.
+    """
     try:
         return decode_record(row[2]) if row else None
     except OtherReleaseError:
@@ -140,11 +145,12 @@ def _successor(old: Identity, incarnation: int, rng: Random) -> Identity:
 
 def _cluster_state(records: Sequence[Record], *, is_complete: bool) -> list[Record]:
     """
-    The records that describe the cluster.
+    Returns the records about the cluster that are safe to keep.
 
-    A daemon fills the gaps of a stored ring with statements that nobody made, and would spread them. So if
-    a part of the rings or of the configuration may be missing, it gets both from the other members again,
-    as a new member does. Only a daemon without other members keeps the configuration in that case.
+    A daemon fills any gaps in a stored ring with ownership entries that no member ever wrote, and would then
+    gossip them. So if part of the rings or of the configuration may be missing, both are discarded, and the
+    daemon fetches them from the other members as a new member does. In that case, only a daemon that has no
+    other members keeps the configuration.
     """
     if not any(isinstance(record, Born) for record in records):
         return []
@@ -157,7 +163,7 @@ def _cluster_state(records: Sequence[Record], *, is_complete: bool) -> list[Reco
 
 
 def _member_names(records: Iterable[Record]) -> set[str]:
-    """The names of all daemons that the records mention as members, including this one."""
+    """Returns the names of all daemons that the records mention as members, including this daemon."""
     names: set[str] = set()
     for record in records:
         if isinstance(record, Identity | KnownPeer):
@@ -168,7 +174,11 @@ def _member_names(records: Iterable[Record]) -> set[str]:
 
 
 def _allocations(records: Sequence[Record]) -> list[Leased]:
-    """The stored allocations, and those in unacknowledged grants, which return as in `Donor.end_grants`."""
+    """
+    Returns the allocations to keep, skipping any whose key or addresses are already taken.
+
+    Allocations in unacknowledged grants return to this daemon, as they do in `Donor.end_grants`.
+    """
     stored = [record for record in records if isinstance(record, Leased)]
     grants = [record for record in records if isinstance(record, PendingGrant) and not record.acknowledged]
     returned = [Leased(lease) for grant in grants for lease in grant.allocations if not lease.waits]

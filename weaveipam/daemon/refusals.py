@@ -1,8 +1,10 @@
 """
-Tracks the allocation requests that this daemon refuses, and reports those that persist.
+Tracks the allocation requests that this daemon rejects, and reports clients that keep failing.
 
-The finding `requests-refused` needs no knowledge of the cause, so it also covers causes that have no finding
-of their own. Nothing is stored on disk, because clients that are still waiting retry after a restart.
+The resulting `requests-refused` finding does not depend on the cause, so it also covers causes that have no
+finding of their own. Rejections are grouped by reason and by *place*, which is a description of the pools or
+ranges that the client requested. Nothing is stored on disk, because clients that are still waiting will retry
+after a restart.
 """
 
 from __future__ import annotations
@@ -24,26 +26,28 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
 
 EXHAUSTED_S = 10.0
-"""Seconds after which a single refusal for a full range is reported, because it is never a typo."""
+"""Seconds after which even one rejection for a full range is reported, because a typo cannot cause it."""
 REPEATED_S, REPEATED_MIN = 30.0, 3
-"""Other refusals are reported once they span this many seconds, and have happened this many times."""
+"""Other rejections are reported once they span this many seconds and have occurred this many times."""
 FORGET_S = 60.0
 """Seconds after which a client that has not retried is forgotten. The kubelet retries much sooner."""
 GROUPS_MAX = CLIENTS_MAX = 100
-"""Limits the groups, and the clients in each group. The least recently refused are dropped first."""
+"""The most groups, and the most clients per group. The least recently rejected are evicted first."""
 
 _REPORTED_ELSEWHERE = (CNI, NODE, "service/", "claim/")
-"""Key prefixes. The CNI plugin records whole calls, and the other processes have findings of their own."""
+"""
+Key prefixes to ignore. The CNI server tracks whole calls, and other processes report their own findings.
+"""
 _NAME_CHARACTERS_MAX, _MESSAGE_CHARACTERS_MAX = 150, 600
 
 
 class Rejection(NamedTuple):
-    """One refused request."""
+    """One rejected request."""
 
     client: str
     """Identifies the client across its retries, such as `pod default/web-0 (eth0)`."""
     place: str
-    """The pools or ranges that it asked for."""
+    """A description of the pools or ranges that the client requested."""
     reason: str
     message: str
 
@@ -57,15 +61,15 @@ class _Client(NamedTuple):
 
 @dataclass(slots=True)
 class _Group:
-    """The refused clients with the same place and reason, ordered by their latest refusal."""
+    """The clients that were rejected for the same place and reason, least recently rejected first."""
 
     clients: dict[str, _Client] = field(default_factory=dict)
     served_at: float = -math.inf
-    """When another client last got an address in this place."""
+    """When any client last got an address from this place."""
 
     def evict(self, now: float) -> None:
         """
-        Drops the least recently refused client, and adds its first time and its count to the next one.
+        Evicts the least recently rejected client, and merges its start time and count into the next one.
 
         Otherwise a group whose clients are all evicted before they retry would never span `REPEATED_S`.
         """
@@ -77,12 +81,16 @@ class _Group:
             )
 
     def waiting(self) -> list[_Client]:
-        """The clients, except those that have never retried although the place has served others since."""
+        """
+        Returns the clients that are probably still waiting for an address.
+
+        A client is omitted if it has never retried and the same place has served another client since.
+        """
         return [it for it in self.clients.values() if it.refusals > 1 or it.last_at > self.served_at]
 
 
 class RefusalTracker:
-    """The recent refusals of one daemon, grouped by place and reason."""
+    """The recent rejections of one daemon, grouped by place and reason."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
@@ -108,7 +116,7 @@ class RefusalTracker:
             self.note_success(client, place)
 
     def note_rejection(self, rejection: Rejection) -> None:
-        """Records a refused request."""
+        """Records a rejected request."""
         now, key = self._clock(), (rejection.place, rejection.reason)
         group = self._groups.pop(key, _Group())
         self._groups[key] = group
@@ -122,21 +130,21 @@ class RefusalTracker:
             del self._groups[next(iter(self._groups))]
 
     def note_success(self, client: str, place: str) -> None:
-        """Records that a client got its addresses, which ends its refusals in every place."""
+        """Records that a client got its addresses, which clears its rejections in every group."""
         for (refused_place, _), group in self._groups.items():
             group.clients.pop(client, None)
             if refused_place == place:
                 group.served_at = self._clock()
 
     def counts(self) -> Counter[str]:
-        """The number of refusals in all findings, by reason."""
+        """Returns the number of rejections in all current findings, by reason."""
         counts: Counter[str] = Counter()
         for clients in self._persistent():
             counts[clients[0].latest.reason] += _count(clients)
         return counts
 
     def problems(self) -> list[Problem]:
-        """One finding for each place and reason, starting with the most refusals."""
+        """Returns one finding for each place and reason, starting with the most rejections."""
         groups = sorted(self._persistent(), key=_count, reverse=True)
         details = [_describe(clients) for clients in groups[: symptoms.FINDINGS_MAX]]
         if omitted := len(groups) - len(details):
@@ -144,7 +152,7 @@ class RefusalTracker:
         return [Problem(symptoms.REQUESTS_REFUSED, detail) for detail in details]
 
     def _persistent(self) -> list[list[_Client]]:
-        """The waiting clients of each group that is a finding. Forgets clients that have given up."""
+        """Forgets clients that have given up, and returns the waiting clients of each group to report."""
         now = self._clock()
         for group in self._groups.values():
             group.clients = {name: it for name, it in group.clients.items() if now - it.last_at < FORGET_S}
@@ -154,7 +162,7 @@ class RefusalTracker:
 
 
 def describe_place(wants: Sequence[Want]) -> str:
-    """The ranges or pools that a request specifies. Empty if it leaves the choice to the daemon."""
+    """Describes the ranges or pools that a request specifies. Returns "" if the daemon may choose."""
     ranges = [format_range(want.family, part) for want in wants if want.family for part in want.within]
     if ranges:
         return listed(ranges)
@@ -169,7 +177,11 @@ def _count(clients: Sequence[_Client]) -> int:
 
 
 def _found_full(rejection: Rejection) -> bool:
-    """Whether a requested range is full. `pool-full` reports a whole pool, even if no client retries."""
+    """
+    Returns whether a request failed because a range was full, as opposed to a whole pool.
+
+    A full pool has its own finding, `pool-full`, which appears even if no client retries.
+    """
     is_of_pool = rejection.message.startswith(("pool ", "pools ")) or symptoms.OVERSIZED in rejection.message
     return rejection.reason == Reason.EXHAUSTED and not is_of_pool
 

@@ -1,8 +1,8 @@
 """
-The configuration that a daemon runs with, and changing it without a restart.
+Holds the daemon's running configuration, and reloads it without a restart.
 
-A reload first reads and checks everything. If there is an error, it changes nothing.  Only one reload runs at
-a time.
+A reload first reads and validates the whole configuration, and changes nothing if it finds an error. It then
+applies the local options, and proposes any pool changes to the cluster. Only one reload runs at a time.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ from weaveipam.daemon.keyring import KeyringEditor
 from weaveipam.errors import ConfigError
 
 _LOGGED = ("created", "changed", "refused", "unlisted", "ignored")
-"""Outcomes for which the log lists the pools."""
+"""The outcomes whose pools are listed in the `reloaded` log line."""
 WAIT_S = 60.0
-"""Seconds in which the members must agree on the pools, if no client waits for the reload."""
+"""Seconds that a reload waits for the members to agree on pool changes, unless a client specifies a time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,25 +46,25 @@ class Reloaded:
     """The result of a reload."""
 
     applied: tuple[str, ...]
-    """Options that were changed."""
+    """The names of the options that were changed."""
     restart: tuple[str, ...]
-    """Options whose new value needs a restart."""
+    """The names of the options whose new value takes effect only after a restart."""
     pools: tuple[PoolOutcome, ...]
-    """Sorted by name."""
+    """The outcome for each pool, sorted by name."""
     options: tuple[Difference, ...] = field(default=(), compare=False)
-    """The old and new values of both. Only in a preview."""
+    """The old and new values of the options in `applied` and `restart`. Only a preview sets them."""
 
 
 class Reloader:
     """
-    Keeps the present configuration, and reloads it.
+    Holds the running configuration, and reloads it on request.
 
     Args:
-        config: The configuration at the daemon's start.
-        read: Reads the configuration again. Raises ConfigError with a line for each problem.
+        config: The configuration that the daemon started with.
+        read: Rereads the configuration. It raises a ConfigError with one line per problem.
         ask: Sends requests to the node.
-        editor: Changes the key ring.
-        report: Gets results and problems.
+        editor: Reloads the key ring.
+        report: Receives log reports about results and problems.
     """
 
     def __init__(
@@ -77,7 +77,7 @@ class Reloader:
     ) -> None:
         self.running = config
         self.restart: tuple[str, ...] = ()
-        """Options whose new value, seen by the last reload, needs a restart."""
+        """The options that need a restart to take effect, as of the last reload."""
         self.on_change: Callable[[Config], None] = lambda _: None
         """Called with the new configuration after each change."""
         self._read = read
@@ -86,10 +86,10 @@ class Reloader:
         self._report = report
         self._turn = asyncio.Lock()
         self._edited: set[str] = set()
-        """The pools that were edited in the file, and that no reload has applied or confirmed since."""
+        """The pools that were edited in the file, and that no reload has applied or confirmed yet."""
 
     async def pools_in_force(self) -> tuple[Pool, ...] | None:
-        """The pools of the cluster but automatic ones, sorted by name; None while there is no cluster."""
+        """Returns the cluster's non-automatic pools, sorted by name, or None if there is no cluster yet."""
         status, response = await self._ask(GetStatus()), await self._ask(GetPools())
         if not isinstance(status, Status) or not isinstance(response, PoolList) or not status.cluster_id:
             return None
@@ -97,17 +97,17 @@ class Reloader:
 
     async def reload(self, wait_s: float = WAIT_S) -> Reloaded | Refusal:
         """
-        Reads the configuration, and applies the changes that need no restart.
+        Rereads the configuration, and applies the changes that do not need a restart.
 
         Args:
-            wait_s: Seconds to wait for another reload, and then as many for the members to agree on all
-                pools. Pools without an agreement by then are refused.
+            wait_s: Seconds to wait for a concurrent reload to finish, and then again for the members to agree
+                on all pool changes. Changes that are not decided by then are reported as refused.
 
         Returns:
-            The result, or a refusal if the other reload did not end.
+            The result, or a refusal if a concurrent reload did not finish in time.
 
         Raises:
-            ConfigError: one line for each problem. Nothing was changed.
+            ConfigError: the configuration is invalid, with one line per problem. Nothing was changed.
         """
         try:
             async with asyncio.timeout(wait_s):
@@ -127,10 +127,10 @@ class Reloader:
         """
         Returns what a reload would do, without changing anything.
 
-        It cannot predict whether the members agree, or whether addresses to remove are in use.
+        It cannot predict whether the members will agree, or whether removed addresses are still in use.
 
         Raises:
-            ConfigError: one line for each problem that a reload would be refused for.
+            ConfigError: a reload would be rejected. The message has one line per problem.
         """
         read = await asyncio.to_thread(self._read)
         running = self.running
@@ -152,7 +152,8 @@ class Reloader:
         todo = await asyncio.to_thread(plan, self.running, read, in_force)
         applied = todo.applied + await self._take_keys(todo)
         taken = todo.applied if in_force is None else (*todo.applied, "pool")
-        # First, because the client may cancel this reload, and the next one must see the change.
+        # Update the node first. The client may cancel this reload, and the next reload must then still detect
+        # these changes.
         if "join" in todo.applied:
             await self._ask(SetJoin(read.join))
         if "init" in todo.applied:
@@ -160,8 +161,8 @@ class Reloader:
         before, after = self.running, applied_to(self.running, read, taken)
         if in_force is not None:
             self._edited |= edited_pools(before, read)
-        # Stored now, so that a pool removed from the file is still known as removed if this reload is
-        # cancelled or refused.
+        # Remember the previous pool definitions now, so that a pool that was removed from the file is still
+        # recognized as removed if this reload is cancelled or rejected.
         self.running = with_former(after, before, [pool.name for pool in read.pools])
         self.restart = todo.restart
         self.on_change(self.running)
@@ -173,7 +174,7 @@ class Reloader:
         return done
 
     async def _take_keys(self, todo: ReloadPlan) -> tuple[str, ...]:
-        """Returns `keyring` if its file has other keys than before."""
+        """Reloads the key ring file. Returns `("keyring",)` if the keys have changed, and otherwise `()`."""
         if self.running.keyring is None or "keyring" in todo.restart:
             return ()
         before = await self._ask(GetKeyring())
@@ -185,6 +186,7 @@ class Reloader:
     async def _change_pools(
         self, todo: ReloadPlan, in_force: Sequence[Pool], wait_s: float
     ) -> tuple[PoolOutcome, ...]:
+        """Creates and changes pools as planned, and returns the outcome for every pool."""
         clock = asyncio.get_running_loop().time
         deadline = clock() + wait_s
         outcomes = await self._confirmed(todo.others, in_force, wait_s)
@@ -193,7 +195,8 @@ class Reloader:
         if len(fresh) > 1 and not isinstance(await self._create(fresh, wait_s), Refusal):
             outcomes += [PoolOutcome(step.wanted.name, "created") for step in fresh]
             steps = steps[len(fresh) :]
-        # If they cannot be created together, try each, to report which ones fail.
+        # If the new pools could not be created in one decision, try each separately to find out which ones
+        # fail.
         for index, step in enumerate(steps):
             left_s = max(0.0, deadline - clock())
             if index and not left_s:
@@ -207,9 +210,10 @@ class Reloader:
         self, outcomes: Sequence[PoolOutcome], in_force: Sequence[Pool], wait_s: float
     ) -> list[PoolOutcome]:
         """
-        The outcomes, after a quorum has confirmed the edited pools that seem to need no change.
+        Has a quorum confirm each edited pool that seems to be unchanged, and returns the updated outcomes.
 
-        This daemon may have missed a decision. A file that was not edited needs no quorum.
+        This daemon may have missed a decision, so its own copy of a pool may be outdated. Pools that were not
+        edited in the file need no quorum.
         """
         clock = asyncio.get_running_loop().time
         deadline, by_name = clock() + wait_s, {each.name: each for each in outcomes}
@@ -227,7 +231,7 @@ class Reloader:
         """
         Changes or creates one pool.
 
-        It is no error if other daemons make the same change at the same time.
+        It also succeeds if other daemons make the same change concurrently.
         """
         name = step.wanted.name
         if step.base is None:
@@ -239,7 +243,7 @@ class Reloader:
         return PoolOutcome(name, "created" if step.base is None else "changed")
 
     async def _create(self, steps: Sequence[PoolStep], wait_s: float) -> Response:
-        """Creates pools in one decision, all or none, and before that their networks."""
+        """Creates the pools' networks, and then creates all the pools atomically in one decision."""
         first, *others = [step.wanted for step in steps]
         for network in sorted({pool.network for pool in (first, *others)} - {DEFAULT_NETWORK}):
             response = await self._ask(ChangeNetwork(network, exists=True, wait_s=wait_s))
@@ -267,7 +271,7 @@ def _refused(name: str, refusal: Refusal) -> PoolOutcome:
 
 
 def _expected(step: PoolStep) -> PoolOutcome:
-    """The probable result for a pool, without asking the members."""
+    """Predicts the outcome of a pool change without consulting the members."""
     name, differences = step.wanted.name, pool_differences(step.base, step.wanted)
     if step.taken_by:
         why = f"{Reason.CONFLICT.value}: pool {step.taken_by} has some of its addresses"

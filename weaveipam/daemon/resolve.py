@@ -1,8 +1,8 @@
 """
-Resolves names of peers without blocking the event loop.
+Resolves the host names of peers without blocking the event loop.
 
-Numeric addresses are returned at once.  Names are looked up in threads and cached. A name with several
-addresses gives them in turn, as a headless service has one for each peer.
+IP addresses are returned immediately. Names are looked up in threads and cached. If a name has several
+addresses, they are returned round-robin, because a headless Service has one address for each peer.
 """
 
 from __future__ import annotations
@@ -20,38 +20,38 @@ from typing import TypeAlias
 
 Lookup: TypeAlias = Callable[[str, socket.AddressFamily], tuple[str, ...]]
 """
-A blocking function that returns the numeric addresses of a name, at least one.
+A blocking function that returns at least one IP address for a name.
 
-Raises OSError or ValueError if there is none.
+It raises OSError or ValueError if the name has no address.
 """
 
 FRESH_S = 30.0
 """
-Seconds for which an answer is used before the name is looked up again.
+Seconds for which a result is cached before the name is looked up again.
 
-DNS in clusters usually allows 5 to 30.
+Cluster DNS servers usually set a TTL of 5 to 30 seconds.
 """
 RETRY_S = 2.0
-"""Seconds between two attempts at a name that cannot be resolved."""
+"""Seconds between attempts to resolve a name after a failure."""
 NAMES_MAX = 1024
 """
-Names in the cache.
+The most names in the cache. When it is full, the oldest name is evicted.
 
-When it is full, the oldest is removed.  Names come from peers, so there must be a limit.
+The cache needs a limit because the names come from peers.
 """
 LOOKUPS_MAX = 4
-"""Look-ups at a time. Further names count as unresolved, and their packets are sent again later."""
+"""The most concurrent lookups. Further names count as unresolved, and their packets are retransmitted."""
 WAITING_MAX = 64
-"""Callers that wait for one name. If there are more, the oldest gets no address."""
+"""The most callers that can wait for one name. Beyond that, the oldest caller gets None."""
 
 
 def system_lookup(host: str, family: socket.AddressFamily) -> tuple[str, ...]:
     """
-    Asks the host's resolver, which may block for a long time.
+    Resolves a name with the system resolver, which may block for a long time.
 
     Raises:
-        OSError: there is no such name, or no answer.
-        ValueError: this cannot be a name (UnicodeError is a ValueError).
+        OSError: the name does not exist, or no DNS server responded.
+        ValueError: `host` is not a valid name (UnicodeError is a ValueError).
     """
     found = socket.getaddrinfo(host, None, family=family, type=socket.SOCK_DGRAM)
     return tuple(dict.fromkeys(str(entry[4][0]) for entry in found))
@@ -59,7 +59,7 @@ def system_lookup(host: str, family: socket.AddressFamily) -> tuple[str, ...]:
 
 @functools.lru_cache(maxsize=8192)
 def numeric_family(host: str) -> socket.AddressFamily | None:
-    """The family of a numeric address; None for a name."""
+    """Returns the family of an IP address, or None if `host` is a name."""
     try:
         version = ipaddress.ip_address(host).version
     except ValueError:
@@ -69,12 +69,14 @@ def numeric_family(host: str) -> socket.AddressFamily | None:
 
 @dataclass(slots=True, eq=False)
 class _Name:
+    """The cache entry for one host name."""
+
     addresses: tuple[str, ...] = ()
     turn: int = 0
     stale_at: float = 0.0
     looking: bool = False
     failed: bool = False
-    """Whether the last look-up failed."""
+    """Whether the last lookup failed."""
     waiting: deque[Callable[[str | None], None]] = field(default_factory=deque)
 
     def next_address(self) -> str | None:
@@ -85,7 +87,7 @@ class _Name:
 
 
 class Resolver:
-    """Resolves names for sockets of one family. Belongs to the event loop in which it was created."""
+    """A caching resolver for one address family. It is bound to the event loop that created it."""
 
     def __init__(
         self,
@@ -95,13 +97,14 @@ class Resolver:
         on_failure: Callable[[str], None] = lambda _host: None,
     ) -> None:
         """
-        Starts with an empty cache.
+        Creates a resolver with an empty cache.
 
         Args:
-            family: The family of the addresses.
-            lookup: Called in threads.
-            clock: Monotonic, in seconds.
-            on_failure: Called once when a name cannot be resolved, and again only after it could be.
+            family: The address family to resolve names to.
+            lookup: Performs a lookup. It is called in a separate thread.
+            clock: Returns the monotonic time in seconds.
+            on_failure: Called when a name fails to resolve. It is not called again for that name until a
+                lookup has succeeded.
         """
         self._family = family
         self._lookup = lookup
@@ -114,10 +117,10 @@ class Resolver:
 
     def resolve(self, host: str, then: Callable[[str | None], None]) -> None:
         """
-        Calls `then` with a numeric address of the host, or with None if there is none.
+        Calls `then` with an IP address of the host, or with None if the host has none.
 
-        The call comes at once for a numeric host and for a cached name, even if the address is old. Otherwise
-        it comes after the look-up, or never if the resolver is closed before that.
+        The callback runs immediately for an IP address and for a cached name, even if the entry has expired.
+        Otherwise it runs after the lookup, or never if the resolver is closed first.
         """
         family = numeric_family(host)
         if family is not None:
@@ -135,7 +138,7 @@ class Resolver:
             name.waiting.popleft()(None)
 
     def close(self) -> None:
-        """Empties the cache. Results of running look-ups are ignored."""
+        """Empties the cache, and ignores the results of lookups that are still running."""
         self._closed = True
         self._names.clear()
 
@@ -149,12 +152,12 @@ class Resolver:
     def _look_up(self, host: str, name: _Name) -> None:
         name.looking = True
         self._lookups_running += 1
-        # Daemon threads instead of an executor: at exit the interpreter would wait for an executor's threads,
-        # and a resolver without an answer takes half a minute.
+        # Use a daemon thread instead of an executor. The interpreter waits for an executor's threads at exit,
+        # and a lookup takes half a minute if DNS does not respond.
         asking = threading.Thread(target=self._ask_system, args=(host, name), daemon=True, name="resolve")
         try:
             asking.start()
-        except RuntimeError:  # no more threads are possible: continue as after a failed look-up
+        except RuntimeError:  # the thread limit is reached, which counts as a failed lookup
             self._loop.call_soon(self._found, host, name, ())
 
     def _ask_system(self, host: str, name: _Name) -> None:
@@ -166,7 +169,7 @@ class Resolver:
             try:
                 self._loop.call_soon_threadsafe(self._found, host, name, addresses)
             except RuntimeError:
-                return  # the loop was closed meanwhile, because the daemon has ended
+                return  # the daemon has exited and closed the loop in the meantime
 
     def _found(self, host: str, name: _Name, addresses: tuple[str, ...]) -> None:
         self._lookups_running -= 1
@@ -176,7 +179,7 @@ class Resolver:
         if not addresses and not name.failed:
             self._on_failure(host)
         name.failed = not addresses
-        # A name that cannot be resolved any more keeps its last addresses, because the peer may still be
+        # A name that no longer resolves keeps its last addresses, because the peer may still be reachable
         # there.
         name.addresses = addresses or name.addresses
         name.stale_at = self._clock() + (FRESH_S if addresses else RETRY_S)

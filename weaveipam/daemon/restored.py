@@ -1,7 +1,9 @@
 """
-Gives a daemon a new identity at its start, if an operator has marked its data directory as restored.
+Gives a daemon a new identity at startup if an operator has marked its data directory as restored.
 
-The mark is an empty file. So an operator can also set it on a host without the program, or in a disk image.
+A data directory from a snapshot may lack votes and transfers that the daemon made later, so the old identity
+must not continue. The marker is an empty file, so an operator can also create it in a disk image, or on a
+host that does not have the `weaveipam` binary.
 """
 
 from __future__ import annotations
@@ -27,16 +29,18 @@ from weaveipam.errors import StorageError
 from weaveipam.system import files
 
 RESTORED_NAME = "restored"
-"""The name of the mark in the data directory."""
+"""The name of the marker file in the data directory."""
 _WHY = "its data directory is marked as restored"
 
 
 def renewed(config: Config, opened: Opened, reporter: Reporter) -> Opened:
     """
-    The store with a new identity if it is marked, and otherwise as it is. The mark is deleted last.
+    Gives the store a new identity if it is marked as restored, and returns it with its current records.
+
+    The marker is deleted last, so that a crash cannot skip the identity change.
 
     Raises:
-        StorageError: the store cannot be written, or the mark cannot be deleted.
+        StorageError: the store cannot be written, or the marker cannot be deleted.
     """
     mark = config.data_dir / RESTORED_NAME
     if not mark.exists():
@@ -61,13 +65,13 @@ def renewal_effects(
     peer: Peer, settings: NodeSettings, records: Sequence[Record], incarnation: int, rng: Random
 ) -> Sequence[Effect]:
     """
-    The writes and reports that give a restored store a new identity. This function performs no I/O.
+    Returns the writes and reports that give a restored store a new identity. Performs no I/O.
 
     Args:
         peer: The identity in the store.
-        settings: The settings of the daemon.
-        records: The content of the store.
-        incarnation: The current time as an incarnation number. The new identity has a higher one, because
+        settings: The daemon's settings.
+        records: All records in the store.
+        incarnation: The current time as an incarnation number. The new identity gets a higher number, because
             the daemon may have taken other identities since the snapshot.
         rng: Supplies the random bits of the new identity.
     """

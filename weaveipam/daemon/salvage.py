@@ -1,8 +1,9 @@
 """
-Reads the surviving rows of a damaged store directly from its pages.
+Reads the surviving rows of a damaged store by parsing its SQLite pages directly.
 
-SQLite stops at the first damaged page, and opens no file with a damaged header. This reader skips what it
-cannot parse and never writes. It does not verify rows, because each record has its own digest.
+SQLite stops at the first damaged page, and cannot open a file with a damaged header. This reader skips
+whatever it cannot parse, and never writes. It does not verify rows, because each record has its own digest.
+
 Source of all offsets and formulas: https://www.sqlite.org/fileformat2.html
 """
 
@@ -22,19 +23,19 @@ _ROOT = 2
 _COLUMNS, OPTIONAL_COLUMNS = 3, 4
 """The number of columns in `records` and in `optional_records`."""
 _INTERIOR, _LEAF = 2, 10
-"""The page types of a table WITHOUT ROWID. Both contain rows."""
+"""The page types of a WITHOUT ROWID table. Both interior and leaf pages contain rows."""
 _PAGE_SIZES = frozenset(1 << bits for bits in range(9, 16))
 _DEFAULT_PAGE_BYTES = 4096
 _PAGES_MAX = 1 << 20
 """Limits the page count that is taken from a header, which may be damaged."""
 _WAL_HEADER_BYTES, _FRAME_HEADER_BYTES = 32, 24
 _FIRST_STRING_TYPE = 12
-"""Lower serial types are numbers or NULL, which no column of a store contains."""
+"""Lower serial types denote numbers or NULL, which no column of a store contains."""
 
 
 @dataclass(frozen=True, slots=True)
 class Salvage:
-    """What is left of the tables `records` and `optional_records`."""
+    """The rows that could be read from the tables `records` and `optional_records`."""
 
     rows: tuple[Row, ...]
     """A key can occur twice if the tree is damaged. The first occurrence is the more reliable one."""
@@ -47,21 +48,21 @@ class _Node(NamedTuple):
 
     rows: list[Row]
     children: list[int]
-    """Empty for a leaf. Child `n` has the keys before row `n`, and the last child those after all rows."""
+    """The child pages; empty for a leaf. Child `n` has the keys before row `n`, and the last has the rest."""
     is_whole: bool
-    """Whether its cells and its free space fill the page exactly, so that no cell is missing."""
+    """Whether the cells and the free space fill the page exactly, which shows that no cell is missing."""
 
 
 class _Tree(NamedTuple):
-    """What the root of `records` leads to."""
+    """The result of traversing the B-tree of the `records` table from its root."""
 
     rows: list[Row]
-    """In the order of the tree."""
+    """The rows in tree order."""
     visited: set[int]
     unread: set[int]
-    """The pages that are not fully read."""
+    """The pages that could not be read completely."""
     is_intact: bool
-    """Whether it is a valid B-tree of that table, so that no link can have skipped a page."""
+    """Whether the pages form a valid B-tree of that table, so that no damaged link has skipped a page."""
 
 
 def salvage(path: Path) -> Salvage:
@@ -74,11 +75,11 @@ def salvage(path: Path) -> Salvage:
     pages = _Pages(path)
     free = pages.freelist()
     tree = _walk(pages, set())
-    doubtful = tree.visited & (free or set())  # either a link or the freelist is wrong
+    doubtful = tree.visited & (free or set())  # for these pages, either a link or the freelist is wrong
     if doubtful and not tree.is_intact:
         tree = _walk(pages, doubtful)
-    # The other pages belong to `optional_records`, or lie below a damaged page. Free pages look the same but
-    # contain deleted rows, so the other pages can be used only if the freelist is intact.
+    # Unvisited pages either belong to `optional_records` or are descendants of a damaged page. Free pages
+    # look the same but contain deleted rows, so unvisited pages can only be used if the freelist is intact.
     rows, unread = [*tree.rows], {*tree.unread}
     others = set(range(_ROOT, pages.count + 1)) - tree.visited - (free or set())
     if free is not None:
@@ -87,7 +88,8 @@ def salvage(path: Path) -> Salvage:
                 continue
             is_missing = not tree.is_intact
             if tree.is_intact and any(len(row) == _COLUMNS for row in node.rows):
-                # If both pages fit into one place, nothing shows which of them has the deleted rows.
+                # If this page could replace a doubtful page in the tree, there is no way to tell which of the
+                # two contains the deleted rows.
                 is_missing = any(_walk(pages, set(), {page: number}).is_intact for page in doubtful)
                 unread.update(doubtful if is_missing else ())
             rows += [row for row in node.rows if len(row) != _COLUMNS or is_missing]
@@ -109,15 +111,15 @@ class _Pages:
         stated = min(_number(self._header, 28), _PAGES_MAX)
         self.count = max(len(self._content) // self.size, stated, *self._logged)
         self.overflow: set[int] = set()
-        """The pages that were read as the continuation of a long row."""
+        """The overflow pages that have been read as the continuation of a long row."""
 
     def get(self, number: int) -> bytes:
-        """The content of a page; empty if it does not exist. The first page is 1."""
+        """Returns the content of a page, or no bytes if it does not exist. Page numbers start at 1."""
         page = self._logged.get(number) or self._content[(number - 1) * self.size : number * self.size]
         return page if number > 0 and len(page) == self.size else b""
 
     def freelist(self) -> set[int] | None:
-        """The free pages; None if their list is damaged."""
+        """Returns the numbers of the free pages, or None if the freelist is damaged."""
         trunk, expected = _number(self._header, 32), _number(self._header, 36)
         free: set[int] = set()
         while trunk and trunk not in free and (page := self.get(trunk)):
@@ -128,7 +130,11 @@ class _Pages:
 
 
 def _committed_pages(wal: bytes, page_bytes: int) -> dict[int, bytes]:
-    """The newest content of each page in the commits before the first wrong checksum, as SQLite reads it."""
+    """
+    Returns the latest committed content of each page in a WAL, by page number.
+
+    Like SQLite, it ignores everything from the first frame with a wrong checksum onwards.
+    """
     order = ">" if _number(wal, 0) & 1 else "<"
     checksum = _number(wal, 24), _number(wal, 28)
     committed: dict[int, bytes] = {}
@@ -144,14 +150,18 @@ def _committed_pages(wal: bytes, page_bytes: int) -> dict[int, bytes]:
         if checksum != struct.unpack_from(">II", wal, start + 16):
             break
         pending[_number(wal, start)] = page
-        if _number(wal, start + 4):  # only the last frame of a commit has the size of the database
+        if _number(wal, start + 4):  # only the last frame of a commit records the database size
             committed |= pending
             pending = {}
     return committed
 
 
 def _walk(pages: _Pages, skipped: set[int], replaced: dict[int, int] | None = None) -> _Tree:
-    """Follows the links from the root, except to `skipped`. `replaced` redirects links to other pages."""
+    """
+    Traverses the tree from its root, without reading the pages in `skipped`.
+
+    `replaced` maps page numbers to the pages to read in their place.
+    """
     rows: list[Row] = []
     visited: set[int] = set()
     unread: set[int] = set()
@@ -183,7 +193,7 @@ def _walk(pages: _Pages, skipped: set[int], replaced: dict[int, int] | None = No
 
 
 def _node(pages: _Pages, number: int) -> _Node | None:
-    """Parses a page of a B-tree; None if it is not one. A wrong page type alone does not lose the page."""
+    """Parses a B-tree page, or returns None if it is not one. A corrupt page type alone is tolerated."""
     page = pages.get(number)
     if not page:
         return None
@@ -197,7 +207,7 @@ def _node(pages: _Pages, number: int) -> _Node | None:
         return None
     if page[0] == _INTERIOR:
         return stated
-    # The cell count may be wrong, so what cannot be parsed need not be a row.
+    # The cell count may be corrupt, so a cell that cannot be parsed is not necessarily a lost row.
     return stated._replace(rows=[row for row in stated.rows if row])
 
 
@@ -208,7 +218,7 @@ def _parse(pages: _Pages, page: bytes, *, is_interior: bool) -> _Node:
     children: list[int] = []
     used = 0
     for offset in struct.unpack_from(f">{count}H", page, header_bytes):
-        if not offset:  # the unused space behind the cell pointers
+        if not offset:  # this is the unused space after the cell pointers
             break
         if is_interior:
             children.append(_number(page, offset))
@@ -221,7 +231,7 @@ def _parse(pages: _Pages, page: bytes, *, is_interior: bool) -> _Node:
 
 
 def _free_bytes(page: bytes) -> int:
-    """The size of the fragments and freeblocks between the cells of a page."""
+    """Returns the total size of the fragments and freeblocks between the cells of a page."""
     total, before, block = page[7], 0, _number(page, 1, 2)
     while block > before:
         total += _number(page, block + 2, 2)
@@ -230,7 +240,7 @@ def _free_bytes(page: bytes) -> int:
 
 
 def _payload(pages: _Pages, page: bytes, offset: int) -> tuple[bytes, int]:
-    """The payload of the cell at an offset, including its overflow pages, and where the cell ends."""
+    """Returns the payload of the cell at `offset`, including overflow pages, and the cell's end offset."""
     size, start = _varint(page, offset)
     local_max, local_min = ((len(page) - 12) * share // 255 - 23 for share in (64, 32))
     if size <= local_max:
@@ -258,7 +268,7 @@ def _columns(payload: bytes) -> Row:
 
 
 def _varint(content: bytes, offset: int) -> tuple[int, int]:
-    """A variable-length integer of up to 35 bits, and the offset behind it."""
+    """Decodes a variable-length integer of up to 35 bits. Returns its value and the offset after it."""
     value = 0
     for byte in content[offset : offset + 5]:
         value, offset = value << 7 | byte & 0x7F, offset + 1
@@ -268,5 +278,5 @@ def _varint(content: bytes, offset: int) -> tuple[int, int]:
 
 
 def _number(content: bytes, offset: int, size_bytes: int = 4) -> int:
-    """A big-endian integer; 0 beyond the end of the content."""
+    """Decodes a big-endian integer. Returns 0 if `offset` is beyond the end of the content."""
     return int.from_bytes(content[offset : offset + size_bytes], "big")

@@ -1,9 +1,9 @@
 """
-Moves the state of a daemon into a subdirectory of its data directory, so that the daemon starts as a new one.
+Moves a daemon's state into a subdirectory of its data directory, so that it starts as a new member.
 
-The files go into `set-aside`, which is renamed to `set-aside-1`, `set-aside-2`, ... when it has all of them.
-A daemon that finds `set-aside` at startup completes the move. So a crash never leaves half of the state in
-use, and an operator can request the move by creating that directory.
+The files are moved into `set-aside`, which is renamed to `set-aside-1`, `set-aside-2` and so on once it has
+all of them. A daemon that finds `set-aside` at startup completes the move. So a crash never leaves half of
+the state in use, and an operator can request the move by creating that directory.
 """
 
 from __future__ import annotations
@@ -25,23 +25,23 @@ from weaveipam.errors import StorageError
 from weaveipam.system import files
 
 REQUESTED = f"the data directory contains the directory {SET_ASIDE_NAME}"
-"""The reason for the move if `is_requested`."""
+"""The reason that is logged for the move when `is_requested` is true."""
 
 _STATE = (
     *(f"{STORE_NAME}*", f"{history.FILE_NAME}*", RESTORED_NAME, TOKENS_NAME, lastroutes.NAME),
     *(COPY_NAME, PEERS_NAME, ORIGIN_NAME, UID_NAME, LABELS_NAME, POD_CIDRS_NAME, cache.FILE_NAME),
 )
-"""Glob patterns. Other files stay, because operators keep key files and certificates in this directory."""
+"""Glob patterns for the state files. Other files stay, because operators keep keys and certificates here."""
 
 
 def is_requested(data_dir: Path) -> bool:
-    """Whether the state must be set aside before the daemon uses it."""
+    """Returns whether the state must be set aside before the daemon starts."""
     return (data_dir / SET_ASIDE_NAME).is_dir()
 
 
 def request(data_dir: Path) -> None:
     """
-    Durably marks the state, so that no daemon uses it again.
+    Durably marks the state to be set aside, so that no daemon uses it again.
 
     Raises:
         StorageError: the data directory cannot be written.

@@ -1,4 +1,4 @@
-"""Opens the sockets for clients, and finds the address at which peers reach this host."""
+"""Helpers that bind the daemon's sockets and find the address at which peers can reach this host."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from weaveipam.errors import ConfigError
 from weaveipam.system.files import remove_stale_socket
 
 _FREEBIND = {socket.AF_INET: (socket.IPPROTO_IP, 15), socket.AF_INET6: (socket.IPPROTO_IPV6, 78)}
-"""Options to bind an address that the host does not have yet (linux/in.h, linux/in6.h)."""
+"""The socket options for binding an address that the host does not have yet (linux/in.h, linux/in6.h)."""
 
 _ELSEWHERE = ("192.0.2.1", "2001:db8::1")
 """
-Addresses for documentation (RFC 5737, RFC 3849).
+Documentation addresses (RFC 5737, RFC 3849) that stand for an arbitrary remote host.
 
-The kernel chooses a source address for them, and nothing is sent.
+They are only used to make the kernel choose a source address. Nothing is sent to them.
 """
 
 
 class UnixListener(NamedTuple):
-    """A bound unix socket, and the inode of its file."""
+    """A bound Unix socket, and the inode number of its file."""
 
     socket: socket.socket
     inode: int
@@ -35,12 +35,13 @@ class UnixListener(NamedTuple):
 
 def listen_unix(path: Path) -> UnixListener:
     """
-    Opens a unix socket that only its owner may use (mode 0600). Creates its directory.
+    Binds a Unix socket that only its owner can use (mode 0600), and creates its directory if necessary.
 
-    A socket that an earlier daemon has left is removed.
+    A stale socket from an earlier daemon is removed.
 
     Raises:
-        ConfigError: another program listens there, the path is another kind of file, or the host refuses.
+        ConfigError: another process is listening on the path, the path is not a socket, or a system call
+            fails.
     """
     try:
         path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
@@ -48,7 +49,8 @@ def listen_unix(path: Path) -> UnixListener:
             raise ConfigError(f"cannot listen on {path}: {why}, or set --socket")
         with contextlib.ExitStack() as unless_bound:
             listening = unless_bound.enter_context(socket.socket(socket.AF_UNIX))
-            # Linux gives the file the mode of the socket, so other users cannot connect at any moment.
+            # Linux creates the file with the socket's mode, so there is no moment at which other users can
+            # connect.
             os.fchmod(listening.fileno(), 0o600)
             listening.bind(str(path))
             path.chmod(0o600)
@@ -60,7 +62,7 @@ def listen_unix(path: Path) -> UnixListener:
 
 
 def unlink_unix(path: Path, inode: int) -> None:
-    """Deletes the file of a unix socket, unless another program has replaced it."""
+    """Deletes the file of a Unix socket, unless another process has replaced it."""
     with contextlib.suppress(OSError):
         if path.stat().st_ino == inode:
             path.unlink()
@@ -70,13 +72,13 @@ def bind(
     family: socket.AddressFamily, kind: socket.SocketKind, address: tuple[Any, ...], *, missing: bool = False
 ) -> socket.socket:
     """
-    Opens a bound socket. One for IPv6 accepts no IPv4 packets.
+    Creates and binds a socket. An IPv6 socket does not accept IPv4 packets.
 
     Args:
         family: AF_INET or AF_INET6.
         kind: SOCK_STREAM or SOCK_DGRAM.
-        address: Where to bind it.
-        missing: Whether the host may get the address later.
+        address: The address to bind to.
+        missing: Whether to allow an address that the host does not have yet.
 
     Raises:
         OSError, OverflowError: the address is in use or invalid, or the host does not have it.
@@ -84,8 +86,8 @@ def bind(
     with contextlib.ExitStack() as unless_bound:
         sock = unless_bound.enter_context(socket.socket(family, kind))
         if kind == socket.SOCK_STREAM:
-            # Old connections must not delay a restart. With UDP two daemons could share the port, and each
-            # would miss the packets that the other gets.
+            # Lingering connections must not delay a restart. On a UDP socket, this option would let two
+            # daemons share the port, and each would miss the packets that the other receives.
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
@@ -99,11 +101,11 @@ def bind(
 
 def listen_tcp(endpoint: Endpoint, *, missing: bool = False) -> socket.socket:
     """
-    Opens a bound TCP socket.
+    Opens a listening TCP socket for the HTTP API.
 
     Args:
-        endpoint: Its host and port.
-        missing: Whether the host may get the address later.
+        endpoint: The host and port to listen on.
+        missing: Whether to allow an address that the host does not have yet.
 
     Raises:
         ConfigError: the address is in use, or the host does not have it.
@@ -124,13 +126,13 @@ def listen_tcp(endpoint: Endpoint, *, missing: bool = False) -> socket.socket:
 
 def reachable(bound: Endpoint, join: Iterable[Endpoint]) -> Endpoint:
     """
-    The endpoint at which peers reach a daemon that listens on `bound`.
+    Returns the endpoint at which peers can reach a daemon that listens on `bound`.
 
-    If that is a wildcard, the address is the one from which this host sends to the first numeric address in
-    `join` that has a route, or else to any other host.
+    If `bound` is a wildcard address, the result has the source address of the route to the first routable IP
+    address in `join`. If there is none, it has the source address of the default route.
 
     Raises:
-        ConfigError: the host has no such route.
+        ConfigError: the host has none of these routes.
     """
     wildcard = ipaddress.ip_address(bound.host)
     if not wildcard.is_unspecified:
@@ -141,7 +143,7 @@ def reachable(bound: Endpoint, join: Iterable[Endpoint]) -> Endpoint:
     for target in (*targets, _ELSEWHERE[family == socket.AF_INET6]):
         with socket.socket(family, socket.SOCK_DGRAM) as asking:
             try:
-                # Sends nothing, as this is UDP: the kernel only chooses a source.
+                # Connecting a UDP socket sends no packet. It only makes the kernel choose a source address.
                 asking.connect((target, bound.port))
             except OSError as error:
                 why = error.strerror or str(error)

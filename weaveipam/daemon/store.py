@@ -1,14 +1,14 @@
 """
-The daemon's records, in one SQLite file in WAL mode.
+Persists the daemon's records in one SQLite file in WAL mode.
 
-A store is read once, as a whole, when it is opened.  A damaged store is not repaired: it is renamed, so that
-an operator can examine it, and a new store with its intact allocations replaces it (see `recovery`).  If
-another release has written the store in a format that this one cannot read, the store stays unchanged, and
-the daemon does not start.
+The whole store is read once, when it is opened. A damaged store is not repaired. It is renamed so that an
+operator can examine it, and is replaced by a new store with its intact allocations (see `recovery`). If
+another release has written the store in an unsupported format, the store is left unchanged and the daemon
+does not start.
 
-Records of `OPTIONAL_KINDS` are in a second table, where a release skips the kinds that it does not know.
-It cannot delete them when it takes a new identity. So each row names its identity, and is valid only
-while the store has that identity.
+Records of `OPTIONAL_KINDS` are kept in a second table, in which a release skips the kinds that it does not
+know. Such a release cannot delete those records when it takes a new identity. So each row is tagged with an
+identity, and is valid only while the store has that identity.
 
 A large `ConfigRecord` is stored in parts; see `config_parts`.
 """
@@ -34,13 +34,13 @@ from weaveipam.errors import DiskFullError, OtherReleaseError, StorageError
 from weaveipam.system import files
 
 STORE_NAME = "weaveipam.db"
-"""Name of the store in the data directory."""
+"""The file name of the store in the data directory."""
 
 _APPLICATION_ID = 0x77697061
-"""The application id in the file's header, `wipa`, which other programs that use SQLite do not have."""
+"""The application ID in the file header (`wipa`), which distinguishes a store from other SQLite files."""
 
 _SCHEMA_VERSION = 1
-"""SQLite's `user_version` in the file's header: the version of the tables below."""
+"""The version of the tables below, which is stored in SQLite's `user_version`."""
 
 _TABLE = "CREATE TABLE records (kind TEXT, key TEXT, value BLOB, PRIMARY KEY (kind, key)) WITHOUT ROWID"
 
@@ -48,35 +48,38 @@ _OPTIONAL_TABLE = (
     "CREATE TABLE IF NOT EXISTS optional_records"
     " (kind TEXT, key TEXT, value BLOB, identity TEXT, PRIMARY KEY (kind, key)) WITHOUT ROWID"
 )
-"""Created by the first write that needs it, as a store must also open on a full disk."""
+"""This table is created by the first write that needs it, because a store must also open on a full disk."""
 
 _SYNCHRONOUS = {Durability.PROCESS: "NORMAL", Durability.HOST: "FULL"}
 """
-SQLite's name for each durability.
+The value of `PRAGMA synchronous` for each durability.
 
-With NORMAL a commit is written to the WAL. With FULL the WAL is also synced, with all earlier commits.
-Source: https://www.sqlite.org/pragma.html#pragma_synchronous
+With NORMAL, a commit is only written to the WAL. With FULL, the WAL is also synced, including all earlier
+commits. Source: https://www.sqlite.org/pragma.html#pragma_synchronous
 """
 
 _CHECKPOINT_PAGES = {Durability.PROCESS: 8000, Durability.HOST: 1000}
 """
-Pages of 4 KiB in the WAL from which on a commit also moves them into the database, which syncs both.
+The WAL size, in 4 KiB pages, at which a commit also runs a checkpoint, by durability.
 
-This takes about 20 ms, and a commit with PROCESS takes tens of microseconds. So it is left to commits that
-wait for the disk anyway (1000 is SQLite's default), unless there are none for a long time.
+A checkpoint syncs both the WAL and the database and takes about 20 ms, whereas a PROCESS commit takes tens of
+microseconds. So checkpoints are left to HOST commits, which wait for the disk anyway (1000 is SQLite's
+default), unless there has been none for a long time.
 """
 
 _FRAME_HEADER_BYTES = 24
-"""Bytes in the WAL before each page."""
+"""The size of the header that precedes each page in the WAL."""
 
 _SIDE_FILES = ("", "-wal", "-shm", "-journal")
 """Suffixes of the files that belong to a database."""
 
 _RECOVERED = ".recovered-"
-"""Stands between the name of a store and the number of the damaged one that this file will replace."""
+"""
+The infix in the file name of a recovered store, followed by the number of the damaged store it replaces.
+"""
 
 _DAMAGE = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR})
-"""Result codes that mean a damaged file if they come while reading. ERROR means a missing table or column."""
+"""The result codes that indicate a damaged file during a read. ERROR means a missing table or column."""
 
 _ADVICE = {
     sqlite3.SQLITE_FULL: "free some space on its file system",
@@ -91,43 +94,43 @@ _ADVICE_OTHERWISE = "make sure that its directory exists and this user can write
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """An open store, and its records."""
+    """An open store, with the records that it contained and any damage that was found."""
 
     store: Store
     records: tuple[Record, ...]
-    """Sorted by key."""
+    """All records, sorted by key."""
     set_aside: Path | None
-    """The new path of a damaged store, with SQLite's other files beside it; None if there was none."""
+    """The path to which a damaged store and its side files were moved, or None if there was no damage."""
     damage: Damage | None = None
-    """What was wrong with that store, and how much was recovered; None if that is not known."""
+    """What was wrong with the damaged store and how much was recovered, or None if that is unknown."""
     cut_commits: int = 0
-    """How many commits at the end of the WAL could not be read, as after a power cut or on a bad disk."""
+    """The number of unreadable commits at the end of the WAL, caused by a power failure or a bad disk."""
 
     @property
     def cut(self) -> bool:
-        """Whether any commit could not be read."""
+        """Whether the WAL ends with at least one unreadable commit."""
         return self.cut_commits > 0
 
     @property
     def has_lost_commits(self) -> bool:
         """
-        Whether a commit was lost that a client may have been told of.
+        Whether a commit was lost that may have been acknowledged to a client.
 
-        A power cut can tear the last commit before it is complete. But a commit that another one follows was
-        complete.
+        A power failure can tear the last commit before it completes, which is harmless. But a commit that is
+        followed by another one must have completed.
         """
         return self.cut_commits > 1
 
 
 class _DamagedError(Exception):
-    """The file's content is not what this module writes."""
+    """The file is not a valid store."""
 
 
 class Store:
     """
-    The records of one daemon.
+    The persistent records of one daemon.
 
-    Any thread may use it, but only one at a time.  No other process can open the file meanwhile.
+    Only one thread at a time may use a store. No other process can open the file while it is open.
     """
 
     def __init__(
@@ -143,9 +146,9 @@ class Store:
         self._connection = connection
         self._optional = optional
         self._identity = identity
-        """That of the stored `Identity`; empty if there is none."""
+        """The stored `Identity` as formatted by `identity_text`, or "" if there is none."""
         self._has_tidied = False
-        """Whether the table of optional records exists, and had no outdated rows after an earlier write."""
+        """Whether an earlier write has created `optional_records` and deleted its stale rows."""
         self._durability: Durability | None = None
         self._failed = False
         self._was_full = False
@@ -154,21 +157,19 @@ class Store:
     @classmethod
     def open(cls, path: Path, optional: frozenset[str] = OPTIONAL_KINDS) -> Opened:
         """
-        Opens the store at `path`. Creates it, and its directory, if there is none.
+        Opens the store at `path`, and creates the store and its directory if necessary.
 
-        A damaged store is renamed to the first free name of `path` with `.corrupt-1`, `.corrupt-2`, ...
-        The new store has the records that `recover` chooses, and never the old identity.
+        A damaged store is renamed by appending the first unused suffix of `.corrupt-1`, `.corrupt-2` and so
+        on. Its replacement has the records that `recover` chooses, and never has the old identity. Reading
+        100,000 records takes a second or two.
 
         Args:
             path: The database file.
             optional: The kinds of optional records that this release knows.
 
         Raises:
-            OtherReleaseError: another release has written it. Nothing was changed.
-            StorageError: the host does not let us read or write there. A damaged store may have been renamed
-                already.
-
-        Reading 100,000 records takes a second or two.
+            OtherReleaseError: another release wrote the store in an unsupported format. Nothing was changed.
+            StorageError: the files cannot be read or written. A damaged store may already have been renamed.
         """
         try:
             _make_directory(path.parent)
@@ -193,17 +194,16 @@ class Store:
 
     def write(self, persists: Sequence[Persist]) -> None:
         """
-        Writes all changes in one transaction, in order, with the strongest durability among them.
+        Writes all changes in order and in one transaction, with the strongest durability among them.
 
-        Each `Persist` first deletes and then puts.
+        The deletes of each `Persist` are applied before its puts. A write takes tens of microseconds, or as
+        long as an fsync with HOST durability.
 
         Raises:
-            DiskFullError: the disk is full, and nothing was written. The store refuses further writes until
-                `resume`.
-            StorageError: the disk failed. When the store is opened again, it has all of the changes or none.
-                It refuses all further writes.
-
-        This takes tens of microseconds, or with HOST as long as the disk needs to sync.
+            DiskFullError: the disk is full, and nothing was written. The store rejects further writes until
+                `resume` is called.
+            StorageError: the disk failed, and the store rejects all further writes. When it is reopened, it
+                has either all of the changes or none.
         """
         if self._failed:
             raise StorageError(f"the store {self._path} has failed before. Restart the daemon")
@@ -218,8 +218,7 @@ class Store:
         try:
             self._commit(last, config, durability, identity or self._identity)
         except (OSError, sqlite3.Error) as error:
-            # After a failed sync, another one may succeed although data was lost. So there is no second
-            # attempt.
+            # Never retry after a failed fsync, because the next fsync can succeed even though data was lost.
             self._failed = True
             with suppress(sqlite3.Error):
                 self._connection.rollback()
@@ -238,12 +237,10 @@ class Store:
 
     def read(self) -> tuple[Record, ...]:
         """
-        Reads all records, sorted by key.
+        Reads all records, sorted by key. This takes as long as `open`.
 
         Raises:
-            StorageError: the store cannot be read, or it is damaged.
-
-        This takes as long as `open`.
+            StorageError: the store is unreadable or damaged.
         """
         try:
             records, self._config = joined(_read(self._connection, self._optional))
@@ -252,10 +249,10 @@ class Store:
         return records
 
     def close(self) -> None:
-        """Moves everything into the database file, syncs it, and closes it."""
+        """Folds the configuration's parts into one record, checkpoints the WAL, and closes the file."""
         config, self._config = self._config, StoredConfig()
         if config.has_parts and not self._failed:
-            with suppress(OSError, sqlite3.Error):  # the parts stay, and this release reads them
+            with suppress(OSError, sqlite3.Error):  # on failure the parts remain, which this release can read
                 self._commit({}, config.write_whole(config.current), Durability.HOST, self._identity)
         self._connection.close()
 
@@ -267,7 +264,8 @@ class Store:
         identity: str,
     ) -> None:
         records = records if config is None else records | config.records
-        # Encoded first, so that an invalid record, which is a bug of the caller, changes nothing.
+        # Encode before the transaction starts, so that an invalid record (a bug in the caller) changes
+        # nothing.
         puts = [(*key, encode_record(record)) for key, record in records.items() if record is not None]
         deletes = [key for key, record in records.items() if record is None]
         execute = self._connection.execute
@@ -293,12 +291,12 @@ class Store:
         self._config = self._config if config is None else config.after
         self._has_tidied |= has_optional
         if durability is Durability.HOST and self._connection.total_changes == changes_before:
-            _settle(self._path)  # in this mode SQLite syncs nothing, not even earlier commits
+            _settle(self._path)  # SQLite syncs nothing for an empty transaction, not even earlier commits
 
     def _write_optional(
         self, puts: list[tuple[str, str, bytes]], deletes: list[RecordKey], identity: str
     ) -> None:
-        """Writes the optional records among these. Those of known kinds pass to a new identity."""
+        """Applies the changes to optional records. Records of known kinds carry over to a new identity."""
         connection = self._connection
         if not self._has_tidied:
             connection.execute(_OPTIONAL_TABLE)
@@ -312,7 +310,7 @@ class Store:
 
 
 def _net_changes(persists: Sequence[Persist]) -> dict[RecordKey, Record | None]:
-    """The record that each key has in the end. None: it is deleted."""
+    """Returns the final record for each key that the writes affect, or None if the key is deleted."""
     last: dict[RecordKey, Record | None] = {}
     for persist in persists:
         last.update(dict.fromkeys(persist.delete))
@@ -321,7 +319,7 @@ def _net_changes(persists: Sequence[Persist]) -> dict[RecordKey, Record | None]:
 
 
 def _connect(path: Path) -> sqlite3.Connection:
-    """A connection without automatic transactions, which excludes other processes and waits for no lock."""
+    """Opens an exclusive connection in autocommit mode, which fails instead of waiting for a lock."""
     connection = sqlite3.connect(path, timeout=0, isolation_level=None, check_same_thread=False)
     connection.text_factory = bytes  # a damaged name may not be valid text
     connection.execute("PRAGMA locking_mode = EXCLUSIVE")
@@ -331,14 +329,15 @@ def _connect(path: Path) -> sqlite3.Connection:
 
 def _load(path: Path, optional: frozenset[str]) -> tuple[sqlite3.Connection, tuple[Record, ...]]:
     """
-    Opens an existing file, and reads and checks all of it.
+    Opens an existing store, and reads and verifies all its records.
 
     Raises:
         _DamagedError: the file is damaged.
-        OtherReleaseError: another release has written it.
-        OSError, sqlite3.Error: it cannot be read.
+        OtherReleaseError: another release wrote the store in an unsupported format.
+        OSError, sqlite3.Error: the file cannot be read.
     """
-    # Opened for writing, to get a clear error about permissions. SQLite would only report a failed lock.
+    # Open the file for writing to get a clear error about permissions. SQLite would only report a locking
+    # failure.
     with path.open("r+b") as file:
         header = file.read(20)
     if header[:16] != b"SQLite format 3\0" or header[18:] != b"\2\2":
@@ -357,7 +356,7 @@ def _load(path: Path, optional: frozenset[str]) -> tuple[sqlite3.Connection, tup
 
 
 def _read(connection: sqlite3.Connection, optional: frozenset[str]) -> tuple[Record, ...]:
-    """Checks the header, and returns all records."""
+    """Verifies the header and the file's integrity, and returns all records."""
     for pragma, expected in (
         ("application_id", _APPLICATION_ID),
         ("user_version", _SCHEMA_VERSION),
@@ -373,14 +372,14 @@ def _read(connection: sqlite3.Connection, optional: frozenset[str]) -> tuple[Rec
         records = [_decoded(*row) for row in rows]
     if more := list(_read_optional(connection, optional, identity_text(records))):
         records = sorted((*records, *more), key=lambda record: record.record_key)
-    # Shows at the start, and not at the first write, whether the file can be written.
+    # Check that the file is writable now, instead of failing at the first write.
     connection.execute("BEGIN IMMEDIATE")
     connection.execute("ROLLBACK")
     return tuple(records)
 
 
 def _read_optional(connection: sqlite3.Connection, known: frozenset[str], identity: str) -> Iterator[Record]:
-    """The optional records of these kinds that belong to this identity. The others are checked too."""
+    """Yields the optional records of the known kinds that belong to `identity`, and verifies all rows."""
     if not connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'optional_records'").fetchone():
         return
     kinds = {kind.encode() for kind in known}
@@ -397,7 +396,7 @@ def _read_optional(connection: sqlite3.Connection, known: frozenset[str], identi
 
 
 def _decoded(kind: object, key: object, value: object) -> Record:
-    """The record in a row. Raises as `_load`."""
+    """Decodes the record in a row and verifies its key. Raises _DamagedError or OtherReleaseError."""
     try:
         record = decode_record(value if type(value) is bytes else b"")
     except OtherReleaseError:
@@ -412,11 +411,12 @@ def _decoded(kind: object, key: object, value: object) -> Record:
 
 def _count_cut(path: Path, connection: sqlite3.Connection) -> int:
     """
-    The number of commits in the WAL after the last one that SQLite could read.
+    Returns the number of commits in the WAL that follow the last commit that SQLite could read.
 
-    SQLite stops at the first wrong checksum without an error, because no client was told of later commits in
-    most cases. The count ends at a frame that was never written in this use of the file. A power cut leaves
-    such gaps among commits that were not synced, while a flipped bit does not.
+    SQLite silently stops at the first wrong checksum, because later commits have usually not been
+    acknowledged to any client. Counting stops at the first frame that has not been written since the WAL was
+    last reset. A power failure leaves such gaps among unsynced commits, whereas a flipped bit does not.
+
     Source: https://www.sqlite.org/fileformat2.html#the_write_ahead_log
     """
     wal = path.with_name(path.name + "-wal")
@@ -424,7 +424,7 @@ def _count_cut(path: Path, connection: sqlite3.Connection) -> int:
         return 0
     try:
         _, read_count, _ = connection.execute("PRAGMA wal_checkpoint").fetchone()
-    except sqlite3.OperationalError:  # the disk is full, and the file can still be read
+    except sqlite3.OperationalError:  # the disk is full, but the file can still be read
         return 0
     (page_bytes,) = connection.execute("PRAGMA page_size").fetchone()  # the WAL's header may be damaged
     count = 0
@@ -432,17 +432,18 @@ def _count_cut(path: Path, connection: sqlite3.Connection) -> int:
         header = file.read(32)
         file.seek(read_count * (_FRAME_HEADER_BYTES + page_bytes), os.SEEK_CUR)
         while len(frame := file.read(_FRAME_HEADER_BYTES)) == _FRAME_HEADER_BYTES:
-            # Each use of the file changes both salts, so a frame with one wrong salt is damaged.
+            # Each reset of the WAL changes both salts. So a frame with two wrong salts is left over from
+            # before the reset, and a frame with only one wrong salt is damaged.
             if frame[8:12] != header[16:20] and frame[12:16] != header[20:24]:
                 break
             if len(file.read(page_bytes)) < page_bytes:
-                break  # the disk was full, the commit failed, and no client was told of it
-            count += any(frame[4:8])  # the size of the database after a commit; 0 for all other pages
+                break  # the commit failed on a full disk, so it was never acknowledged
+            count += any(frame[4:8])  # only the last frame of a commit has a nonzero database size
     return count
 
 
 def _create(path: Path, records: Sequence[Record] = ()) -> None:
-    """Creates a store at `path`. At every moment there is either no file or a complete one."""
+    """Atomically creates a store at `path` that contains `records`."""
     fresh = path.with_name(path.name + ".new")
     for suffix in _SIDE_FILES:
         fresh.with_name(fresh.name + suffix).unlink(missing_ok=True)
@@ -471,10 +472,11 @@ def _create(path: Path, records: Sequence[Record] = ()) -> None:
 
 def _settle(path: Path) -> None:
     """
-    Syncs the files that are about to be read.
+    Syncs the WAL of the database at `path`, if it has one.
 
-    If a process is killed while its last commit waits for the disk, this commit is only in the kernel's
-    memory. The next process reads it there and answers by it, but a power cut could still remove it.
+    If a process is killed while its last commit is waiting for the disk, that commit is only in the kernel's
+    page cache. The next process would read the commit and respond based on it, even though a power failure
+    could still undo it.
     """
     wal = path.with_name(path.name + "-wal")
     if wal.exists():
@@ -482,16 +484,16 @@ def _settle(path: Path) -> None:
 
 
 def files_of(path: Path) -> list[Path]:
-    """The existing files of a database, beginning with the main one."""
+    """Returns the existing files that belong to a database, starting with the main file."""
     return [file for suffix in _SIDE_FILES if (file := path.with_name(path.name + suffix)).exists()]
 
 
 def _set_aside(path: Path, cause: str) -> None:
     """
-    Writes the replacement of a damaged database beside it, and then renames the database.
+    Writes the replacement for a damaged database next to it, and then renames the damaged database.
 
-    The rename is the commit point. After a crash before it, the next start repeats the recovery. After a
-    crash behind it, `_replace` finds the replacement.
+    The rename is the commit point. If the daemon crashes before it, the next start repeats the recovery. If
+    the daemon crashes after it, `_replace` finds the replacement.
     """
     recovery, number = recover(salvage(path)), _free_number(path)
     aside = path.with_name(f"{path.name}{ASIDE}{number}")
@@ -500,16 +502,17 @@ def _set_aside(path: Path, cause: str) -> None:
     _create(path.with_name(f"{path.name}{_RECOVERED}{number}"), recovery.records)
     allocations = sum(isinstance(record, Leased) for record in recovery.records)
     write_summary(aside, Damage(cause, recovery.intact, allocations, recovery.lost))
-    # The database goes first, so that it never remains without its WAL.
+    # Rename the database before its side files, so that it is never left in place without its WAL.
     path.rename(aside)
     files.sync(path.parent)
 
 
 def _replace(path: Path) -> Path | None:
     """
-    Puts the recovered store, or else an empty one, in the place of a missing database.
+    Installs the recovered store, or else an empty store, in place of a missing database.
 
-    Returns the new name of the old database and its side files; None if there were none.
+    Side files that remain from the old database are moved aside. Returns the path to which the old database
+    was set aside, or None if there was neither an old database nor any side file.
     """
     prefix = path.name + _RECOVERED
     numbers = (file.name.removeprefix(prefix) for file in path.parent.glob(f"{prefix}*"))
@@ -518,7 +521,7 @@ def _replace(path: Path) -> Path | None:
     side_files = files_of(path)
     for file in side_files:
         file.rename(file.with_name(aside.name + file.name.removeprefix(path.name)))
-    files.sync(path.parent)  # the old WAL must never meet the new database
+    files.sync(path.parent)  # the old WAL must never be applied to the new database
     if recovered is None:
         if side_files:
             write_summary(aside, Damage("the database is missing, and only its journal is there", 0, 0, None))
@@ -530,7 +533,7 @@ def _replace(path: Path) -> Path | None:
 
 
 def _free_number(path: Path) -> int:
-    """The first number that no damaged store beside `path` has."""
+    """Returns the lowest sequence number that no damaged store next to `path` uses."""
     taken = [file.name for file in path.parent.iterdir() if file.suffix != SUMMARY_SUFFIX]
     number = 1
     while any(name.startswith(f"{path.name}{ASIDE}{number}") for name in taken):
@@ -539,7 +542,7 @@ def _free_number(path: Path) -> int:
 
 
 def _make_directory(directory: Path) -> None:
-    """Creates a directory for its owner only, with its parents, on stable storage."""
+    """Durably creates a directory and its missing parents, accessible only to their owner."""
     missing = [parent for parent in (directory, *directory.parents) if not parent.exists()]
     for folder in reversed(missing):
         folder.mkdir(mode=0o700, exist_ok=True)
@@ -547,17 +550,17 @@ def _make_directory(directory: Path) -> None:
 
 
 def is_damage(error: Exception) -> bool:
-    """Whether an error of SQLite means that the file is damaged."""
+    """Returns whether an SQLite error indicates a damaged file."""
     return _result_code(error) in _DAMAGE
 
 
 def _result_code(error: Exception) -> int:
-    """SQLite's primary result code; 0 for other errors."""
+    """Returns the primary result code of an SQLite error, or 0 for any other error."""
     return getattr(error, "sqlite_errorcode", 0) & 0xFF
 
 
 def _storage_error(verb: str, path: Path, error: Exception) -> StorageError:
-    """The error for the operator, with advice."""
+    """Converts an error to a StorageError whose message includes advice for the operator."""
     code = _result_code(error)
     if isinstance(error, OSError):
         full = error.errno in (errno.ENOSPC, errno.EDQUOT)

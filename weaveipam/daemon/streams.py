@@ -1,10 +1,9 @@
 """
-Sends packets that are too big for a datagram over TCP.
+Sends and receives packets over TCP when they are too big for a datagram.
 
-Each side sends only on connections that it has opened.
-
-On the wire each packet follows its length, 4 bytes in network order.  Connections are kept and reused. When
-one breaks, its packets are lost.  Network errors are counted, and never raised.
+Connections are one-way: a daemon sends only on connections that it has opened, and keeps them open for reuse.
+Each packet is prefixed with its length, as 4 bytes in network byte order. When a connection breaks, its
+queued packets are lost. Network errors are counted and never raised.
 """
 
 from __future__ import annotations
@@ -43,80 +42,89 @@ COUNTERS = (
     "closed.flood",
 )
 """
-Names of the counters.
+The names of the counters that this module updates.
 
-`dropped` counts packets that were not sent. `closed` counts connections from peers that this side has ended:
-because of a wrong length, a packet that could not be opened or took too long, a full buffer, or too many
-connections of its host in a short time.
+`dropped.*` counts packets that were not sent. `closed.*` counts incoming connections that this daemon has
+closed: `garbage` for an invalid length or a packet that could not be decrypted, `slow` for a timeout,
+`crowded` for a connection or memory limit, and `flood` for too many connections from one host in a short
+time.
 """
 
 LENGTH_BYTES = 4
-"""In front of each packet: its length, 1 to STREAM_BYTES_MAX, in network order."""
+"""The size of the length prefix, which holds a value from 1 to `STREAM_BYTES_MAX` in network byte order."""
 READ_AHEAD_BYTES = 1 << 18
-"""Bytes that asyncio buffers for each connection. Big packets are read in pieces of this size."""
+"""The size of asyncio's read buffer for each connection. Large packets are read in chunks of this size."""
 
 assert STREAM_BYTES_MAX < 1 << 8 * LENGTH_BYTES
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StreamLimits:
-    """Limits of sizes, numbers and times. The defaults are for daemons."""
+    """Timeouts and resource limits for TCP connections. Daemons use the defaults."""
 
     connect_s: float = 3.0
     """
-    Seconds to connect, enough for two lost SYNs (1 s and 2 s later).
+    The connect timeout in seconds, after which the queued packets are dropped.
 
-    Then the waiting packets are dropped.
+    It allows for two lost SYNs, which are retransmitted after 1 s and 2 s.
     """
     packet_s: float = 30.0
-    """Seconds for one packet from its first byte to its last, on both sides: 4 MiB at 140 KB/s."""
+    """Seconds allowed for sending or receiving one whole packet, which is enough for 4 MiB at 140 KB/s."""
     idle_s: float = 60.0
     """
-    Seconds after which the opener closes an unused connection.
+    Seconds after which the sender closes an idle connection.
 
-    The other side waits twice as long, so it only closes connections whose peer has disappeared.
+    The receiver waits twice as long, so it only closes connections whose peer has disappeared.
     """
     outgoing_max: int = 64
-    """Connections opened. If there are more, those that are idle for the longest time are closed."""
+    """The soft limit on outgoing connections. Beyond it, the connections that are idle longest are closed."""
     busy_max: int = 256
-    """The same if all have packets, as for a proposal to all members. The oldest then loses its packets."""
+    """
+    The hard limit on outgoing connections.
+
+    It applies when all connections have packets to send, for example during a proposal to all members. The
+    least recently used connection is then closed, and loses its packets.
+    """
     incoming_max: int = 128
     """
-    Connections accepted.
+    The most incoming connections.
 
-    If there are more, the one idle for the longest time is closed, or the new one if all are busy.
+    Beyond the limit, the connection that is idle longest is closed, or the new connection if all are busy.
     """
     queue_max: int = 32
-    """Packets that wait for one peer. If there are more, the oldest is dropped."""
+    """The most packets queued for one peer. Beyond the limit, the oldest packet is dropped."""
     queue_bytes_max: int = STREAM_BYTES_MAX
-    """Bytes of those packets. The newest packet is always kept."""
+    """The most bytes queued for one peer. The newest packet is always kept."""
     outgoing_bytes_max: int = 4 * STREAM_BYTES_MAX
-    """Bytes of the packets that wait for all peers. A packet that would exceed them is dropped."""
+    """The most bytes queued for all peers together. A packet that would exceed the limit is dropped."""
     incoming_bytes_max: int = 4 * STREAM_BYTES_MAX
-    """Bytes of all packets that are being received. A connection that would exceed them is closed."""
+    """The most bytes of all partially received packets. A connection that would exceed it is closed."""
     incoming_host_max: int = 32
-    """Connections accepted from one host. Further ones are treated as those beyond `incoming_max`."""
+    """The most incoming connections from one host. It is enforced in the same way as `incoming_max`."""
     incoming_host_burst: int = 64
     """
-    Connections accepted from one host in a quarter of a second.
+    The most new connections from one host in a quarter of a second.
 
-    If there are more, it is shut out for a second.
-
-    Each READ_AHEAD_BYTES of a packet that could not be opened count as one connection.
+    A host that exceeds the limit is blocked for a second. Every `READ_AHEAD_BYTES` of a packet that could not
+    be decrypted count as one connection.
     """
     incoming_host_bytes_max: int = STREAM_BYTES_MAX
-    """Bytes of `incoming_bytes_max` for one host."""
+    """The share of `incoming_bytes_max` that one host may use."""
     close_s: float = 1.0
-    """Seconds to send what is queued when closing."""
+    """Seconds allowed for sending the queued packets at shutdown."""
 
     def to_close(self, outgoing: Collection[T], idle: Iterable[T]) -> list[T]:
-        """The connections that make room for a new one. Both arguments begin with the one unused longest."""
+        """
+        Returns the outgoing connections to close in order to make room for a new one.
+
+        `outgoing` has all connections and `idle` has the idle ones, both with the least recently used first.
+        """
         closed = list(islice(idle, max(0, len(outgoing) + 1 - self.outgoing_max)))
         return closed or list(islice(outgoing, len(outgoing) >= self.busy_max))
 
 
 class _Outgoing:
-    """The connection to one peer, and the packets that wait for it."""
+    """The outgoing connection to one peer, with its queue of packets."""
 
     def __init__(
         self,
@@ -131,16 +139,16 @@ class _Outgoing:
         self._counters = counters
         self._queue: deque[bytes] = deque()
         self.queue_bytes = 0
-        """Bytes of the waiting packets. Not updated after the end."""
+        """The total size of the queued packets. It is no longer updated once `ended` is true."""
         self._something_to_send = asyncio.Event()
         self._last = False
         self.busy = False
-        """Whether it sends a packet, or has one to send."""
+        """Whether a packet is being sent or is queued."""
         self.ended = False
         """
-        Whether it has ended.
+        Whether the connection has ended.
 
-        Then it must not get packets, because they would be lost without being counted.
+        An ended connection must not be offered packets, because they would be lost without being counted.
         """
         self.task = asyncio.get_running_loop().create_task(self._run(), name=f"stream to {address}")
 
@@ -157,7 +165,7 @@ class _Outgoing:
         self._something_to_send.set()
 
     def finish(self) -> None:
-        """Ends the connection after the waiting packets were sent."""
+        """Closes the connection after the queued packets have been sent."""
         self._last = True
         self._something_to_send.set()
 
@@ -187,13 +195,13 @@ class _Outgoing:
         finally:
             self.ended = True
             if stream is not None:
-                # After an error the unsent bytes are useless, and otherwise there are none.
+                # Aborting is safe: after an error the unsent bytes are useless, and otherwise there are none.
                 stream[1].transport.abort()
                 with contextlib.suppress(OSError):
                     await stream[1].wait_closed()
 
     async def _wait_for_packet(self) -> bool:
-        """True when there is a packet to send, False after the idle time or if this is to end."""
+        """Waits for a packet to send. Returns False after the idle timeout, or once `finish` is complete."""
         if not self._queue and not self._last:
             self.busy = False
             self._something_to_send.clear()
@@ -206,9 +214,10 @@ class _Outgoing:
         host, port = self._address
         async with asyncio.timeout(self._limits.connect_s):
             reader, writer = await asyncio.open_connection(host, port, local_addr=self._local)
-        # So `drain` waits until the kernel has all bytes, and the time limit covers the whole packet.
+        # Without a write buffer, `drain` waits until the kernel has all bytes, so the timeout covers the
+        # whole packet.
         writer.transport.set_write_buffer_limits(high=0)
-        # Otherwise the connection to a peer without power would seem to work for many minutes.
+        # Without this timeout, a connection to a powered-off peer would appear to work for many minutes.
         with contextlib.suppress(OSError):
             writer.get_extra_info("socket").setsockopt(
                 socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(self._limits.packet_s * 1000)
@@ -218,7 +227,7 @@ class _Outgoing:
 
     async def _write(self, writer: asyncio.StreamWriter, packet: bytes) -> None:
         async with asyncio.timeout(self._limits.packet_s):
-            # Not `writelines`: in CPython 3.12 and 3.13.0, `drain` does not wait after it.
+            # Avoid `writelines`, because in CPython 3.12 and 3.13.0 `drain` does not wait after it.
             writer.write(len(packet).to_bytes(LENGTH_BYTES, "big") + packet)
             await writer.drain()
         self._counters["packets.out.stream"] += 1
@@ -226,12 +235,12 @@ class _Outgoing:
 
 
 def _is_over(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
-    """Whether the peer has closed or broken the connection, found out without sending anything."""
+    """Returns whether the peer has closed or reset the connection. Sends nothing."""
     return reader.at_eof() or reader.exception() is not None or writer.is_closing()
 
 
 async def _whole(reader: asyncio.StreamReader, size_bytes: int) -> bytes:
-    """Reads a packet in pieces. `readexactly` copies a big packet at the end, which blocks the event loop."""
+    """Reads a packet in chunks. `readexactly` would block the event loop while it copies a large packet."""
     packet = BytesIO()
     while missing_bytes := size_bytes - packet.tell():
         piece = await reader.read(min(missing_bytes, READ_AHEAD_BYTES))
@@ -243,19 +252,21 @@ async def _whole(reader: asyncio.StreamReader, size_bytes: int) -> bytes:
 
 @dataclass(slots=True, eq=False)
 class _Incoming:
+    """An incoming connection from a peer."""
+
     writer: asyncio.StreamWriter
     task: asyncio.Task[None] | None
     source: Endpoint
     busy: bool = False
     """Whether a packet is being received."""
     claimed_bytes: int = 0
-    """Bytes of that packet."""
+    """The memory that is reserved for the packet being received, in bytes."""
     last_bytes: int = 0
-    """Bytes of the packet before."""
+    """The size of the last complete packet, in bytes."""
 
 
 class Streams:
-    """Sends and receives packets over TCP. Create it with `open`, end it with `close`."""
+    """Sends and receives packets over TCP. Create it with `open`, and call `close` when done."""
 
     def __init__(
         self,
@@ -271,12 +282,12 @@ class Streams:
         self._local_host = local_host
         self._filter = flood_filter
         self._server: asyncio.Server | None = None
-        # The one unused for the longest time comes first.
+        # Keyed by destination, with the least recently used connection first.
         self._outgoing: OrderedDict[tuple[str, int], _Outgoing] = OrderedDict()
-        # Includes connections that have ended, but are still closing their socket.
+        # This includes the tasks of connections that have ended but are still closing their socket.
         self._sending: set[asyncio.Task[None]] = set()
-        # By the `source` object that its packets are delivered with. The one idle for the longest time comes
-        # first.
+        # Keyed by the `id` of the `source` object that is delivered with the connection's packets. The
+        # connection that is idle longest comes first.
         self._incoming: OrderedDict[int, _Incoming] = OrderedDict()
         self._closing = False
 
@@ -291,15 +302,16 @@ class Streams:
         local_host: str | None,
     ) -> Streams:
         """
-        Starts to listen on a bound TCP socket, and closes it at the end.
+        Starts listening on a bound TCP socket, and takes ownership of it.
 
         Args:
-            sock: TCP over IPv4 or IPv6.
-            deliver: Called in the event loop with each packet of 1 to STREAM_BYTES_MAX bytes and its source,
-                whose port is not one to answer to.  Must neither block nor raise.
-            counters: Where the names in COUNTERS are counted.
-            limits: Limits of sizes, numbers and times.
-            local_host: Numeric address that outgoing connections are bound to. None: the kernel chooses.
+            sock: An IPv4 or IPv6 TCP socket.
+            deliver: Called in the event loop with each packet of 1 to `STREAM_BYTES_MAX` bytes and its
+                source. The source port is ephemeral, so replies cannot be sent to it. The callback must
+                neither block nor raise.
+            counters: Receives the counts that are listed in `COUNTERS`.
+            limits: The timeouts and resource limits.
+            local_host: The IP address to bind outgoing connections to, or None to let the kernel choose.
         """
         burst = limits.incoming_host_burst
         flood_filter = FloodFilter(partial(shut_out, sock), asyncio.get_running_loop(), burst, burst + 1)
@@ -311,9 +323,9 @@ class Streams:
 
     def send(self, packet: bytes, address: tuple[str, int]) -> None:
         """
-        Queues one packet for a numeric address of the socket's family and a port of 1 to 65535.
+        Queues a packet. `address` must be an IP address of the socket's family and a port from 1 to 65535.
 
-        An empty packet, or one longer than STREAM_BYTES_MAX, is dropped and counted.
+        A packet that is empty or longer than `STREAM_BYTES_MAX` is dropped and counted.
         """
         if self._closing:
             return
@@ -338,16 +350,17 @@ class Streams:
 
     def hang_up(self, source: Endpoint) -> None:
         """
-        Ends the connection whose packets were delivered with this object as the source.
+        Closes the incoming connection that delivered a packet with this `source`, and drops unread packets.
 
-        Packets that wait are dropped.  An equal object does nothing, as datagrams can have a forged source.
+        `source` is compared by identity. An endpoint that is merely equal has no effect, because the source
+        of a datagram can be spoofed.
         """
         incoming = self._incoming.get(id(source))
         if incoming is None or incoming.writer.transport.is_closing():
             return
         self._counters["closed.garbage"] += 1
         incoming.writer.transport.abort()
-        pieces = incoming.last_bytes // READ_AHEAD_BYTES  # each piece cost as much as a connection
+        pieces = incoming.last_bytes // READ_AHEAD_BYTES  # each chunk costs as much as a connection
         if pieces and not self._filter.admits(source.host, pieces):
             for other in self._incoming.values():
                 if other.source.host == source.host and not other.writer.transport.is_closing():
@@ -355,17 +368,18 @@ class Streams:
                     other.writer.transport.abort()
 
     def reconnect(self) -> None:
-        """Drops all connections that this side has opened, with their waiting packets."""
+        """Closes all outgoing connections and drops their queues, so that later packets use new ones."""
         while self._outgoing:
             self._outgoing.popitem()[1].task.cancel()
 
     async def close(self) -> None:
-        """Stops receiving, sends what is queued (for at most `close_s`), and ends all connections."""
+        """Stops receiving, sends the queued packets for up to `close_s`, and closes all connections."""
         self._closing = True
         self._filter.stop()
         if self._server is not None:
             self._server.close()
-        # Aborted, not cancelled: before Python 3.12, asyncio fails if its own tasks are cancelled.
+        # Abort incoming connections instead of cancelling their tasks, because before Python 3.12 asyncio
+        # fails if its own tasks are cancelled.
         serving = [connection.task for connection in self._incoming.values() if connection.task is not None]
         for incoming in self._incoming.values():
             incoming.writer.transport.abort()
@@ -382,7 +396,7 @@ class Streams:
             await self._server.wait_closed()
 
     def _make_room(self) -> None:
-        """Removes ended connections, and the one unused for the longest time if there are too many."""
+        """Forgets ended connections, and closes the least recently used ones if there are too many."""
         for address in [address for address, connection in self._outgoing.items() if connection.ended]:
             del self._outgoing[address]
         idle = (address for address, connection in self._outgoing.items() if not connection.busy)
@@ -403,7 +417,7 @@ class Streams:
         self._incoming[number] = incoming
         self._counters["connections.in"] += 1
         try:
-            # After an abort, data that has arrived already is ignored.
+            # After an abort, ignore any data that is still buffered.
             while (
                 not writer.transport.is_closing()
                 and (packet := await self._read(reader, incoming)) is not None
@@ -413,13 +427,13 @@ class Streams:
                 self._counters["bytes.in.stream"] += len(packet)
                 incoming.last_bytes = len(packet)
                 self._deliver(packet, source)
-                del packet  # frees the memory before the next packet comes
-                # Otherwise a connection full of small packets would be read to its end before all others.
+                del packet  # free the memory before waiting for the next packet
+                # Yield, so that a connection with many small packets cannot starve the others.
                 await asyncio.sleep(0)
         except TimeoutError:
             self._counters["closed.slow"] += 1
         except (OSError, EOFError):
-            pass  # the connection broke, perhaps inside a packet, which is lost
+            pass  # the connection broke, and any partially received packet is lost
         finally:
             del self._incoming[number]
             writer.transport.abort()
@@ -428,9 +442,9 @@ class Streams:
 
     def _admit(self, host: str) -> bool:
         """
-        Makes room for one more connection of a host.
+        Makes room for a new connection from `host`, by closing an idle connection if necessary.
 
-        False if all that could be closed are receiving a packet.
+        Returns False if a limit is reached and every connection that could be closed is receiving a packet.
         """
         limits = self._limits
         in_the_way = [connection for connection in self._incoming.values() if connection.source.host == host]
@@ -439,7 +453,7 @@ class Streams:
                 return True
             in_the_way = list(self._incoming.values())
         self._counters["closed.crowded"] += 1
-        # Connections that are closing already do not count: each new one needs its own place.
+        # Skip connections that are already closing, because each new connection must free a slot of its own.
         idle = (
             connection
             for connection in in_the_way
@@ -452,7 +466,7 @@ class Streams:
         return True
 
     def _claim(self, incoming: _Incoming, size_bytes: int) -> bool:
-        """Reserves memory for a packet. False if there is not enough."""
+        """Reserves memory for an incoming packet. Returns False if that would exceed a limit."""
         others = self._incoming.values()
         all_bytes = sum(other.claimed_bytes for other in others)
         host_bytes = sum(other.claimed_bytes for other in others if other.source.host == incoming.source.host)
@@ -465,11 +479,11 @@ class Streams:
 
     async def _read(self, reader: asyncio.StreamReader, incoming: _Incoming) -> bytes | None:
         """
-        Returns the next packet; None if the connection has ended or sent a wrong length.
+        Returns the next packet, or None if the peer has closed the connection or the length is rejected.
 
         Raises:
-            TimeoutError: the packet took too long, or did not come.
-            EOFError: the connection ended inside a packet.
+            TimeoutError: the connection was idle for too long, or the packet arrived too slowly.
+            EOFError: the connection ended in the middle of a packet.
             OSError: the connection broke.
         """
         async with asyncio.timeout(2 * self._limits.idle_s):

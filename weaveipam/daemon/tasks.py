@@ -1,4 +1,8 @@
-"""Background tasks whose failure is logged at once. asyncio would log it only when the task is collected."""
+"""
+Starts background tasks whose failures are logged immediately.
+
+By default, asyncio only logs a task's exception when the task is garbage-collected.
+"""
 
 from __future__ import annotations
 
@@ -11,14 +15,14 @@ Work: TypeAlias = Coroutine[Any, Any, None]
 
 
 def start_task(work: Work, name: str) -> asyncio.Task[None]:
-    """Starts a task. If it fails, the exception handler of the event loop gets the error."""
+    """Starts a task. If the task fails, its error is passed to the event loop's exception handler."""
     task = asyncio.get_running_loop().create_task(work, name=name)
     task.add_done_callback(_log_failure)
     return task
 
 
 def run_beside(stack: AsyncExitStack, work: Work, name: str) -> None:
-    """As `start_task`. When the stack ends, it cancels the task and waits for it."""
+    """Starts a task like `start_task`, and cancels and awaits it when `stack` exits."""
     task = start_task(work, name)
     stack.push_async_callback(asyncio.wait, (task,))
     stack.callback(task.cancel)

@@ -1,4 +1,8 @@
-"""Sends and receives packets: datagrams and TCP streams on one address and port. Resolves names of peers."""
+"""
+The gossip transport, which exchanges packets with peers over UDP and TCP on a single port.
+
+It combines `udp` for datagrams, `streams` for large packets, and `resolve` for the host names of peers.
+"""
 
 from __future__ import annotations
 
@@ -19,18 +23,20 @@ from weaveipam.daemon.udp import Datagrams
 from weaveipam.errors import ConfigError
 
 COUNTERS = (*udp.COUNTERS, *streams.COUNTERS, "dropped.unresolved", "dropped.invalid-endpoint")
-"""The names that `Transport.counters` always has. `errors.<errno name>` are added when they occur."""
+"""The counters that are always in `Transport.counters`. `errors.<errno name>` are added as they occur."""
 
 HOST_CHARACTERS_MAX = 253
-"""Most characters of a DNS name (RFC 1035, section 2.3.4)."""
+"""The maximum length of a DNS name (RFC 1035, section 2.3.4)."""
 PORT_MAX = 65535
-"""asyncio closes its socket if asked to send to a higher port, and peers tell us the ports to send to."""
+"""
+The highest valid port. Ports come from peers, and sending to a higher one makes asyncio close the socket.
+"""
 PORT_ATTEMPTS = 16
-"""Attempts to find a port that is free for both TCP and UDP."""
+"""The number of attempts to find a port that is free for both TCP and UDP."""
 
 
 class Transport:
-    """Datagrams and streams on one bound address. Create it with `open`, end it with `close`."""
+    """A UDP socket and a TCP listener on one address. Create it with `open`, and call `close` when done."""
 
     def __init__(
         self,
@@ -41,7 +47,7 @@ class Transport:
         counters: Counter[str],
     ) -> None:
         self.bound = bound
-        """The numeric host, which may be a wildcard, and the port."""
+        """The bound IP address, which may be a wildcard, and the port."""
         self._datagrams = datagrams
         self._streams = streams
         self._resolver = resolver
@@ -60,22 +66,22 @@ class Transport:
         on_unresolved: Callable[[str], None] = lambda _host: None,
     ) -> Transport:
         """
-        Listens for datagrams and streams on one host and port.
+        Listens for datagrams and TCP connections on one address and port.
 
         Args:
-            bind: A numeric address or a name of this host, which also sets the family (`::` is only IPv6).
-                Port 0: one that is free for both.
-            deliver: Called in the event loop with each packet and its source. Packets are not empty, and
-                within the size limit of their channel.  Must neither block nor raise, and must limit what it
-                stores.
-            missing: Whether the host may get the address later.
-            limits: Limits of streams.
-            lookup: Resolves names. Called in threads.
-            on_unresolved: Called once when a peer's name cannot be resolved, and again only after it could
-                be.
+            bind: An IP address or a name of this host, which also determines the family (`::` is IPv6 only).
+                Port 0 selects a port that is free for both UDP and TCP.
+            deliver: Called in the event loop with each packet and its source. Packets are never empty, and
+                never exceed the size limit of their channel. The callback must neither block nor raise, and
+                must limit how much it buffers.
+            missing: Whether to allow an address that the host does not have yet.
+            limits: The limits for TCP connections, or None for the defaults.
+            lookup: Resolves a name. It is called in a separate thread.
+            on_unresolved: Called when a peer's name fails to resolve. It is not called again for that name
+                until a lookup has succeeded.
 
         Raises:
-            ConfigError: it cannot listen there. All sockets are closed.
+            ConfigError: the transport cannot listen on that address. All sockets have been closed.
         """
         family, host = await _resolve_bind(bind)
         udp_socket, tcp_socket = _bind_both(family, host, bind, missing=missing)
@@ -88,7 +94,8 @@ class Transport:
                 tcp_socket, deliver, counters, limits=limits or StreamLimits(), local_host=local_host
             )
         except OSError as error:
-            # bind succeeds for UDP and TCP even if another program listens. Only listen fails.
+            # Both sockets can be bound while another process is about to listen on the port, and then only
+            # `listen` fails.
             tcp_socket.close()
             await datagrams.close()
             raise ConfigError(
@@ -99,15 +106,15 @@ class Transport:
 
     @property
     def counters(self) -> dict[str, int]:
-        """A copy of all counts. The names in COUNTERS are always there."""
+        """A copy of all counters. The names in `COUNTERS` are always present."""
         self._datagrams.refresh_counters()
         return dict(self._counters)
 
     def send(self, effect: Send) -> None:
         """
-        Sends a packet soon, or drops and counts it. Never waits or raises.
+        Queues a packet for sending, or drops and counts it. Never blocks or raises.
 
-        A name is resolved first. If it has several addresses, they are used in turn.
+        A host name is resolved first. If it has several addresses, they are used round-robin.
         """
         host, port = effect.target
         if not 0 < len(host) <= HOST_CHARACTERS_MAX or not 0 < port <= PORT_MAX:
@@ -117,21 +124,21 @@ class Transport:
 
     def readdress(self, *, alone: bool) -> None:
         """
-        Opens new connections when needed, because the host's addresses have changed.
+        Closes the outgoing connections after the host's addresses have changed, so that new ones are opened.
 
         Args:
-            alone: Whether the host only has loopback addresses, so that other hosts must not be asked to
-                answer.
+            alone: Whether the host has only loopback addresses. If so, packets to other hosts are dropped,
+                because those hosts could not reply.
         """
         self._alone = alone
         self._streams.reconnect()
 
     def hang_up(self, source: Endpoint) -> None:
-        """As `Streams.hang_up`. Does nothing for the source of a datagram."""
+        """Closes the TCP connection on which a packet arrived. Does nothing if it was a datagram."""
         self._streams.hang_up(source)
 
     async def close(self) -> None:
-        """Sends what is queued, for at most about a second, and closes the sockets."""
+        """Sends the queued packets for up to about a second, and closes the sockets."""
         self._resolver.close()
         await self._streams.close()
         await self._datagrams.close()

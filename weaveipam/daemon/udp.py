@@ -1,9 +1,9 @@
 """
 Sends and receives datagrams on one UDP socket, with asyncio or uvloop.
 
-Only this module imports asyncio_dgram, and works around its problems: its receive queue has no limit, the
-error of one send is raised by the next call (which then sends nothing), and an unclosed stream complains at
-exit. Network errors are counted by errno, and never raised.
+This is the only module that imports asyncio_dgram, and it works around three problems of that library: its
+receive queue is unbounded, the error from one send is raised by the next call (which then sends nothing), and
+an unclosed stream prints a warning at exit. Network errors are counted by errno and never raised.
 """
 
 from __future__ import annotations
@@ -38,40 +38,41 @@ COUNTERS = (
     "dropped.kernel",
 )
 """
-Names of the counters, besides `errors.<errno name>`.
+The names of the counters that this module updates, in addition to `errors.<errno name>`.
 
-`dropped.kernel`: the receive buffer was full, or the source was shut out.
+`dropped.kernel` counts datagrams that the kernel dropped because the receive buffer was full or because the
+flood filter had blocked their source.
 """
 
 RECEIVE_BUFFER_BYTES = 4 << 20
-"""Requested from the kernel, which allows at most net.core.rmem_max.  They hold about 2,000 datagrams."""
+"""The requested socket receive buffer, for about 2,000 datagrams. The kernel caps it at net.core.rmem_max."""
 RECEIVE_BYTES_MAX = 2048
 """
-Size of asyncio's buffer for a datagram, instead of 256 KiB, which makes receiving several times cheaper.
+The size of asyncio's buffer for one datagram, which uvloop ignores.
 
-It is above DATAGRAM_BYTES_MAX, so that a longer datagram, which is cut off, can be recognised. uvloop ignores
-it.
+Receiving is several times cheaper than with the default of 256 KiB. The size exceeds `DATAGRAM_BYTES_MAX`, so
+that an oversized datagram can still be recognized after it has been truncated.
 """
 OUTBOUND_MAX = 4096
 """
-Datagrams that wait to be sent.
+The most datagrams in the send queue.
 
-If there are more, the oldest is dropped, because the newest is the most current.
+Beyond the limit, the oldest datagram is dropped, because newer ones carry more current information.
 """
 SEND_S = 1.0
-"""Seconds that one send may wait for the kernel before the next datagram is sent."""
+"""Seconds that a send may block in the kernel before the sender moves on to the next datagram."""
 CLOSE_S = 1.0
-"""Seconds to send what is queued when closing."""
+"""Seconds allowed for sending the queued datagrams at shutdown."""
 
-_SO_MEMINFO = 55  # asm-generic/socket.h; the socket module has no name for it
-_SK_MEMINFO_DROPS = 8  # linux/sock_diag.h: index of the datagrams that found the buffer full
+_SO_MEMINFO = 55  # asm-generic/socket.h; the socket module does not define it
+_SK_MEMINFO_DROPS = 8  # linux/sock_diag.h: the index of the drop counter
 _SK_MEMINFO_VARS = 9
 
 assert DATAGRAM_BYTES_MAX < RECEIVE_BYTES_MAX
 
 
 def kernel_drops_count(sock: socket.socket | asyncio.trsock.TransportSocket) -> int:
-    """Datagrams for this socket that the kernel has dropped; 0 if the kernel does not count them."""
+    """Returns how many datagrams the kernel has dropped for this socket, or 0 if it does not report that."""
     try:
         info = sock.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, 4 * _SK_MEMINFO_VARS)
     except OSError:
@@ -82,7 +83,7 @@ def kernel_drops_count(sock: socket.socket | asyncio.trsock.TransportSocket) -> 
 
 
 class Datagrams:
-    """Sends and receives datagrams. Create it with `open`, end it with `close`."""
+    """Sends and receives datagrams. Create it with `open`, and call `close` when done."""
 
     def __init__(
         self,
@@ -104,14 +105,14 @@ class Datagrams:
         cls, sock: socket.socket, deliver: Callable[[bytes, Endpoint], None], counters: Counter[str]
     ) -> Datagrams:
         """
-        Uses a bound, unconnected socket, and closes it at the end.
+        Starts sending and receiving on a bound, unconnected socket, and takes ownership of it.
 
         Args:
-            sock: UDP over IPv4 or IPv6.
-            deliver: Called in the event loop with each datagram of 1 to DATAGRAM_BYTES_MAX bytes and its
-                source.  Must neither block nor raise, and must limit what it stores: asyncio_dgram's own
-                queue only stays short because nothing else delays the task that empties it.
-            counters: Where the names in COUNTERS are counted.
+            sock: An IPv4 or IPv6 UDP socket.
+            deliver: Called in the event loop with each datagram of 1 to `DATAGRAM_BYTES_MAX` bytes and its
+                source. The callback must neither block nor raise, and must limit how much it buffers.
+                asyncio_dgram's own queue only stays short because nothing delays the task that drains it.
+            counters: Receives the counts that are listed in `COUNTERS`.
         """
         sock.setblocking(False)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
@@ -124,9 +125,9 @@ class Datagrams:
 
     def send(self, packet: bytes, address: tuple[str, int]) -> None:
         """
-        Queues one datagram for a numeric address of the socket's family and a port of 1 to 65535.
+        Queues a datagram. `address` must be an IP address of the socket's family and a valid port.
 
-        An empty datagram, or one longer than DATAGRAM_BYTES_MAX, is dropped and counted.
+        A datagram that is empty or longer than `DATAGRAM_BYTES_MAX` is dropped and counted.
         """
         if self._closing:
             return
@@ -140,13 +141,13 @@ class Datagrams:
         self._outbound.put_nowait((packet, address))
 
     def refresh_counters(self) -> None:
-        """Adds the kernel's drops, and errors of the last sends, which are only known by asking."""
+        """Updates the counters that have to be polled: kernel drops, and errors from recent sends."""
         if not self._closing:
             self._drain_errors()
             self._counters["dropped.kernel"] = kernel_drops_count(self._stream.socket)
 
     async def close(self) -> None:
-        """Sends what is queued (for at most CLOSE_S), and closes the socket."""
+        """Sends the queued datagrams for up to `CLOSE_S`, and closes the socket."""
         self.refresh_counters()
         self._closing = True
         self._filter.stop()
@@ -161,7 +162,7 @@ class Datagrams:
         await asyncio.wait((self._sender, self._receiver))
 
     async def _receive(self) -> None:
-        """Delivers each datagram at once. It never waits for anything else, or the queue would grow."""
+        """Delivers each datagram immediately. Awaiting anything else would let the receive queue grow."""
         while True:
             try:
                 packet, address = await self._stream.recv()
@@ -192,17 +193,17 @@ class Datagrams:
         """
         Sends a datagram.
 
-        After an error it tries once more, because the error may be that of an earlier send to another peer.
+        It retries once after an error, because the error may belong to an earlier send to another peer.
         """
         for _ in range(2):
             self._drain_errors()
             try:
-                # No other task runs between draining, sending and draining again. So an error after the send
-                # belongs to it, and the datagram was not sent.
+                # No other task runs between draining the errors, sending, and draining them again. So an
+                # error after the send belongs to this datagram, and means that it was not sent.
                 async with asyncio.timeout(SEND_S):
                     await self._stream.send(packet, address)
             except TimeoutError:
-                # The transport may still send it. The next datagram must not wait for that.
+                # The transport may still send this datagram, but the next one must not wait for it.
                 self._counters["dropped.datagram-stalled"] += 1
                 return
             except (OSError, ValueError) as error:
@@ -219,14 +220,14 @@ class Datagrams:
 
     def _drain_errors(self) -> bool:
         """
-        Counts the errors that the stream would raise from its next call.
+        Consumes and counts the errors that the stream would raise from its next call.
 
         Returns whether there were any.
         """
         found = False
         while True:
             try:
-                self._stream.exception  # noqa: B018 - this property raises what it finds
+                self._stream.exception  # noqa: B018 - reading this property raises a queued error
             except OSError as error:
                 self._count_error(error)
                 found = True

@@ -1,6 +1,7 @@
 """
-Protects the durable allocations in state that a daemon sets aside, because machines may still use them.
+Protects the durable allocations of a previous cluster, because machines may still use their addresses.
 
-`export` writes them to a backup file in the data directory, and `guard` holds their addresses in the pools of
-the new cluster. `weaveipam check` reports the file until an operator deletes it.
+A daemon sets its state aside when that state belongs to another node or cluster. `export` first writes the
+durable allocations to a backup file in the data directory, and `guard` then withholds their addresses in the
+new cluster's pools. `weaveipam check` reports the file until an operator deletes it.
 """

@@ -1,4 +1,8 @@
-"""Writes the durable allocations of a store to a file that `weaveipam backup restore` reads."""
+"""
+Exports the durable allocations of a store before the daemon sets that store aside.
+
+The export is a partial backup in the format that `weaveipam backup restore` reads.
+"""
 
 from __future__ import annotations
 
@@ -31,13 +35,13 @@ from weaveipam.errors import StorageError
 from weaveipam.system import files
 
 PREFIX, SUFFIX = "previous-cluster-", ".json"
-"""The name of the file has the cluster ID between these."""
+"""The export's file name consists of this prefix, the cluster ID, and this suffix."""
 _RENAMED = "-previous"
 
 
 def export_allocations(config: Config, records: Sequence[Record]) -> None:
     """
-    Writes the file to the data directory, unless the store has no allocation that a machine may still use.
+    Writes the export to the data directory, unless the store has no allocation that may still be in use.
 
     Raises:
         StorageError: the file cannot be written.
@@ -56,12 +60,12 @@ def export_allocations(config: Config, records: Sequence[Record]) -> None:
 
 def build_backup(records: Sequence[Record], configured: Sequence[Pool], now_s: int) -> dict[str, Any] | None:
     """
-    Returns the content of the file, or None if it would have no allocations.
+    Returns the content of the export, or None if it would have no allocations.
 
     Args:
-        records: All records of the store.
+        records: All records in the store.
         configured: The pools of the new installation, which a restore must not change.
-        now_s: Seconds since 1970.
+        now_s: The current Unix time in seconds.
     """
     genesis = next((record.genesis for record in records if isinstance(record, Born)), None)
     if genesis is None:
@@ -91,7 +95,7 @@ def build_backup(records: Sequence[Record], configured: Sequence[Pool], now_s: i
 
 
 def _list_allocations(records: Sequence[Record]) -> Iterator[tuple[Allocation, str]]:
-    """Yields each allocation with the name of its node: first those of other members, then the local ones."""
+    """Yields each allocation with its node's name: first replicas and grants, then local allocations."""
     runs = by_ring((record.ring, record.run) for record in records if isinstance(record, Owned))
     rings = {ring: Ring.of(its_runs) for ring, its_runs in runs.items()}
     for replica in NameStore.restore(records).all():
@@ -106,7 +110,11 @@ def _list_allocations(records: Sequence[Record]) -> Iterator[tuple[Allocation, s
 
 
 def _surviving_part(allocation: Allocation) -> Allocation | None:
-    """Returns what outlives the Kubernetes cluster. Its nodes, pods and Services have ended with it."""
+    """
+    Returns the allocation or sticky name that outlives the Kubernetes cluster, or None if there is none.
+
+    The allocations of nodes, pods and Services end with their cluster.
+    """
     is_of_kubernetes = (
         allocation.key.startswith((keys.NODE, keys.GATEWAY))
         or allocation.name.startswith(keys.CLAIM)
@@ -121,7 +129,7 @@ def _surviving_part(allocation: Allocation) -> Allocation | None:
 
 
 def _encloses(outer: Pool, inner: Pool) -> bool:
-    """Whether a nested pool lies in another one, without which it cannot be created."""
+    """Returns whether the pool `inner` is nested in `outer`, and so cannot be created without it."""
     if not (outer.kind and inner.kind) or outer.network != inner.network:
         return False
     whole, part = outer.ranges[0], inner.ranges[0]
@@ -129,7 +137,7 @@ def _encloses(outer: Pool, inner: Pool) -> bool:
 
 
 def _fit_pool(pool: Pool, configured: Sequence[Pool]) -> Pool | None:
-    """Returns the pool in a form that can exist beside the configured ones; None if they overlap it."""
+    """Adapts a pool so that it can coexist with the configured pools. Returns None if they overlap it."""
     others = [part for other in configured if other.network == pool.network for part in other.ranges]
     if not pool.kind and any(
         part.family is other.family and part.range.start < other.range.stop
@@ -139,7 +147,7 @@ def _fit_pool(pool: Pool, configured: Sequence[Pool]) -> Pool | None:
     ):
         return None
     if any(other.name == pool.name and other.ranges != pool.ranges for other in configured):
-        # The pool is manual, so that pods do not get addresses of the previous CIDR again.
+        # Make the renamed pool manual, so that new pods do not get addresses from the previous CIDR.
         return replace(pool, name=pool.name[: NAME_CHARACTERS_MAX - len(_RENAMED)] + _RENAMED, manual=True)
     return pool
 

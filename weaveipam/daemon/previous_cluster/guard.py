@@ -1,8 +1,11 @@
 """
-Holds the addresses of exported allocations in every pool that contains them, and reports the exports.
+Keeps the new cluster from allocating the addresses that a previous cluster's export contains.
 
-Each address is held only once, so that a restore or `pool change --clear hold` ends the hold permanently.
-The file `.EXPORT.held` lists the addresses that have been held.
+The guard adds each exported address to the *hold* of every pool that contains it, which withholds the address
+from allocation. It also reports each export in `weaveipam check`.
+
+Each address is added only once, so that a restore or `pool change --clear hold` lifts the hold permanently.
+The file `.EXPORT.held` lists the addresses that have already been added.
 """
 
 from __future__ import annotations
@@ -28,18 +31,18 @@ from weaveipam.daemon.previous_cluster.export import PREFIX, SUFFIX
 from weaveipam.system import files
 
 KIND = "previous-allocations"
-"""The kind of the finding."""
+"""The kind of the finding that reports an export."""
 RETRY_S = 1.0
-"""Seconds between two attempts while the daemon is not ready, or after a hold was rejected."""
+"""Seconds between attempts while the daemon is not ready, or after a pool change was rejected."""
 REVIEW_S = 30.0
-"""Seconds between two comparisons with the pools while no decision is made."""
+"""Seconds between checks of the pools, unless a decision triggers one sooner."""
 
 Addresses: TypeAlias = Mapping[RingId, Sequence[Range]]
-"""Sorted, disjoint ranges."""
+"""Sorted, disjoint address ranges for each ring."""
 
 
 class Export:
-    """One exported file. If it is unreadable, it has no addresses."""
+    """One export file and its addresses. An unreadable file has no addresses."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -55,11 +58,16 @@ class Export:
             self._held = _parse(json.loads(self._held_path.read_bytes()))
 
     def pending(self) -> Addresses:
-        """Returns the addresses that no pool has held yet."""
+        """Returns the addresses that have never been added to a pool's hold."""
         return {ring: subtract(parts, self._held.get(ring, ())) for ring, parts in self.addresses.items()}
 
     def note_holds(self, pools: Iterable[Pool]) -> None:
-        """Records which addresses these pools hold. If the disk is full, a restart holds them again."""
+        """
+        Records which exported addresses these pools hold.
+
+        If the disk is full, the record is only kept in memory, and the addresses are held again after a
+        restart.
+        """
         holds = ((RingId(pool.network, family), held) for pool in pools for family, held in hold_of(pool))
         found = [(ring, part) for ring, held in holds for part in meeting(self.addresses.get(ring, ()), held)]
         found += [(ring, part) for ring, parts in self._held.items() for part in parts]
@@ -74,14 +82,14 @@ class Export:
 
 
 class Guard:
-    """Guards the exports that a data directory contains when the daemon starts, until they are deleted."""
+    """Protects the addresses in the exports that exist at startup, until their files are deleted."""
 
     def __init__(self, data_dir: Path) -> None:
         self._found = [Export(path) for path in sorted(data_dir.glob(f"{PREFIX}*{SUFFIX}"))]
         self._changed = asyncio.Event()
 
     def with_holds(self, settings: NodeSettings) -> NodeSettings:
-        """Returns settings with which a new cluster holds the addresses before it serves any client."""
+        """Adds the holds to the initial pools, so that a new cluster has them before it serves any client."""
         pools = settings.pools
         for export in self._exports():
             pools = _add_holds(pools, export.pending())
@@ -92,7 +100,7 @@ class Guard:
         self._changed.set()
 
     async def run(self, ask: Ask) -> None:
-        """Holds the addresses as soon as a pool contains them. Returns when no export is left."""
+        """Adds addresses to holds as soon as a pool contains them. Returns when no export is left."""
         while self._exports():
             self._changed.clear()
             is_done = await self._reconcile(ask)
@@ -107,7 +115,7 @@ class Guard:
         return [export for export in self._found if export.path.exists()]
 
     async def _reconcile(self, ask: Ask) -> bool:
-        """Returns whether the pools hold all pending addresses that they can."""
+        """Updates the holds. Returns whether every pending address that lies in a pool is now held."""
         status = await ask(GetStatus(only_pools=()))
         if not isinstance(status, Status) or not status.cluster_id:
             return False
@@ -116,13 +124,13 @@ class Guard:
             if export.cluster != status.cluster_id:
                 is_done &= await _hold(export, ask)
                 continue
-            with suppress(OSError):  # a clone has joined its original's cluster, which has the allocations
+            with suppress(OSError):  # a clone has joined its original's cluster, so nothing was lost
                 export.path.unlink()
         return is_done
 
 
 async def _hold(export: Export, ask: Ask) -> bool:
-    """Adds the pending addresses of an export to the holds. Returns whether all changes were made."""
+    """Adds an export's pending addresses to the pools' holds. Returns whether all changes succeeded."""
     if not any(export.pending().values()):
         return True
     if not isinstance(response := await ask(GetPools()), PoolList):
@@ -149,7 +157,7 @@ def _add_hold(pool: Pool, addresses: Addresses) -> Pool:
 
 
 def _parse(entries: Iterable[Sequence[str]]) -> Addresses:
-    """Converts pairs of a network and a range. Raises ValueError."""
+    """Parses pairs of a network name and an address range. Raises ValueError."""
     parsed = ((network, *parse_range(text)) for network, text in entries)
     return _merge((RingId(network, family), part) for network, family, part in parsed)
 

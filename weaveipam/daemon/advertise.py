@@ -53,7 +53,7 @@ class AdvertisedEndpoint:
     ) -> None:
         host = ipaddress.ip_address(bound.host)
         self._bound = bound
-        self._of_node = _address(environ.get(NODE_ADDRESS, ""), host.version)
+        self._node_address = _canonical_address(environ.get(NODE_ADDRESS, ""), host.version)
         self._is_configured = advertise is not None or not host.is_unspecified
         self._can_be_missing = advertise is None
         self._is_routed = False
@@ -82,10 +82,10 @@ class AdvertisedEndpoint:
         host = self.endpoint.host
         if self._is_configured or (self._is_routed and is_here(host) and not self.is_of_service(host)):
             return
-        if (found := self._find()) is not None:
+        if (found := self._choose_endpoint()) is not None:
             self.endpoint, self.alone = found, False
 
-    def _find(self) -> Endpoint | None:
+    def _choose_endpoint(self) -> Endpoint | None:
         """
         Returns the best endpoint to advertise, or None if the host has no suitable address.
 
@@ -93,15 +93,15 @@ class AdvertisedEndpoint:
         address, and any address that the host's neighbours can reach.
         """
         family = socket.AF_INET6 if ":" in self._bound.host else socket.AF_INET
-        of_pods = of_pod_network(family)
+        pod_network = of_pod_network(family)
 
         def is_own(host: str) -> bool:
-            return host not in of_pods and not self.is_of_service(host)
+            return host not in pod_network and not self.is_of_service(host)
 
         self._is_routed = True
         # Virtual machines often have a first interface with the same address on every host.
-        if self._of_node and is_here(self._of_node) and is_own(self._of_node):
-            return self._bound._replace(host=self._of_node)
+        if self._node_address and is_here(self._node_address) and is_own(self._node_address):
+            return self._bound._replace(host=self._node_address)
         with contextlib.suppress(ConfigError):
             if is_own((routed := reachable(self._bound, self.join)).host):
                 return routed
@@ -134,7 +134,7 @@ async def follow(
             advertised.look()
             if missing is not advertised.missing:
                 missing = not missing
-                report(_missing(advertised.endpoint) if missing else Report.info("has-address"))
+                report(_no_address_report(advertised.endpoint) if missing else Report.info("has-address"))
         changed = advertised.endpoint != last
         if changed and not isinstance(await ask(SetEndpoint(advertised.endpoint)), Refusal):
             last = advertised.endpoint
@@ -144,7 +144,7 @@ async def follow(
         await asyncio.sleep(LOOK_S)
 
 
-def _address(text: str, version: int) -> str:
+def _canonical_address(text: str, version: int) -> str:
     """Returns the canonical form of an IP address, or "" if it is invalid or of another IP version."""
     try:
         address = ipaddress.ip_address(text)
@@ -153,7 +153,7 @@ def _address(text: str, version: int) -> str:
     return str(address) if address.version == version else ""
 
 
-def _missing(endpoint: Endpoint) -> Report:
+def _no_address_report(endpoint: Endpoint) -> Report:
     detail = (
         "the host does not have this address, so peers cannot reach the daemon. "
         "It still allocates addresses that it owns"

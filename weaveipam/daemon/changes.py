@@ -38,24 +38,24 @@ class _Feed(Generic[T]):
     """An ordered, bounded log of changes. It records nothing until a client has requested a position."""
 
     def __init__(self, kept_max: int = KEPT_MAX) -> None:
-        self._kept: deque[T] = deque(maxlen=kept_max)
+        self._changes: deque[T] = deque(maxlen=kept_max)
         self._count = 0
-        self._series = ""
+        self._prefix = ""
         """A random prefix of positions that changes with each restart or reset. Empty until requested."""
 
     def position(self) -> str:
         """Returns the position after the latest change, and starts recording if necessary."""
-        self._series = self._series or secrets.token_hex(8)
-        return f"{self._series}-{self._count}"
+        self._prefix = self._prefix or secrets.token_hex(8)
+        return f"{self._prefix}-{self._count}"
 
     def _add(self, changes: Collection[T]) -> None:
-        self._kept.extend(changes)
+        self._changes.extend(changes)
         self._count += len(changes)
 
     def reset(self) -> None:
         """Invalidates all positions. Call it when the state has changed in a way that was not recorded."""
-        self._series = ""
-        self._kept.clear()
+        self._prefix = ""
+        self._changes.clear()
 
     def after(self, position: str, count_max: int) -> tuple[list[T], str] | None:
         """
@@ -63,14 +63,14 @@ class _Feed(Generic[T]):
 
         Returns None if the position is invalid, or if some of the changes are no longer retained.
         """
-        series, _, number = position.partition("-")
-        if not series or series != self._series or not number.isdecimal():
+        prefix, _, number = position.partition("-")
+        if not prefix or prefix != self._prefix or not number.isdecimal():
             return None
         behind = self._count - int(number)
-        if not 0 <= behind <= len(self._kept):
+        if not 0 <= behind <= len(self._changes):
             return None
-        changes = [*islice(reversed(self._kept), behind)][::-1][:count_max]
-        return changes, f"{series}-{int(number) + len(changes)}"
+        changes = [*islice(reversed(self._changes), behind)][::-1][:count_max]
+        return changes, f"{prefix}-{int(number) + len(changes)}"
 
 
 class RecentChanges(_Feed[Change]):
@@ -81,14 +81,14 @@ class RecentChanges(_Feed[Change]):
 
     def note(self, persists: Iterable[Persist]) -> None:
         """Records the allocation changes of one commit."""
-        if not self._series:
+        if not self._prefix:
             return
         for persist in persists:
-            leased = (record for record in persist.put if isinstance(record, Leased))
-            given = [record.allocation for record in leased if record.replicated is None]
+            records = (record for record in persist.put if isinstance(record, Leased))
+            allocated = [record.allocation for record in records if record.replicated is None]
             ended = [record.key.split("/", 1) for record in persist.delete if record.kind == "Leased"]
             self._add([Change(network, key, None) for network, key in ended])
-            self._add([Change(held.network, held.key, held) for held in given])
+            self._add([Change(allocation.network, allocation.key, allocation) for allocation in allocated])
 
 
 class RecentPools(_Feed[str]):
@@ -101,7 +101,7 @@ class RecentPools(_Feed[str]):
                 self.reset()
             case DecisionsApplied() if notification.closed_members or notification.removed_members:
                 self.reset()  # removing a member can change address ownership in any pool
-            case DecisionsApplied() if self._series:
+            case DecisionsApplied() if self._prefix:
                 self._add(
                     notification.created_pools + notification.changed_pools + notification.deleted_pools
                 )

@@ -44,15 +44,17 @@ class ClaimWorker:
         """Executes queued batches until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             while True:
-                tasks.create_task(_perform(ask, await self._queue.get()))
+                tasks.create_task(_execute_batch(ask, await self._queue.get()))
 
 
-async def _perform(ask: Ask, wanted: ClaimsWanted) -> None:
-    refusals = await asyncio.gather(*(_claim(ask, wanted.claims, body) for body in wanted.claims.bodies))
+async def _execute_batch(ask: Ask, wanted: ClaimsWanted) -> None:
+    refusals = await asyncio.gather(
+        *(_execute_claim(ask, wanted.claims, body) for body in wanted.claims.bodies)
+    )
     await ask(ClaimsDone(wanted, ClaimResults(tuple(refusals))))
 
 
-async def _claim(ask: Ask, claims: Claims, body: bytes) -> Refused | None:
+async def _execute_claim(ask: Ask, claims: Claims, body: bytes) -> Refused | None:
     """Executes one claim. Returns the reason if it was rejected, or None if it succeeded."""
     try:
         request = claim_request(parse_body(body))

@@ -90,16 +90,18 @@ def joined(stored: Sequence[Record]) -> tuple[tuple[Record, ...], StoredConfig]:
     """
     kinds = {ConfigRecord, ConfigHead, ConfigPool, ConfigNetwork}
     # Filter once, because a store can hold a million other records.
-    own = [record for record in stored if type(record) in kinds]
-    whole = next((record.config for record in own if isinstance(record, ConfigRecord)), None)
-    head = next((record.config for record in own if isinstance(record, ConfigHead)), None)
+    config_records = [record for record in stored if type(record) in kinds]
+    whole = next((record.config for record in config_records if isinstance(record, ConfigRecord)), None)
+    head = next((record.config for record in config_records if isinstance(record, ConfigHead)), None)
     if whole is None or head is None:
         return tuple(stored), StoredConfig(whole, whole)
-    changed = [record for record in own if isinstance(record, ConfigPool)]
+    changed = [record for record in config_records if isinstance(record, ConfigPool)]
     put = [record.pool for record in changed if record.pool is not None]
     pools = with_changes(whole.pools, put, [record.name for record in changed if record.pool is None])
     exists = dict.fromkeys(whole.networks, True)
-    exists.update((record.name, record.exists) for record in own if isinstance(record, ConfigNetwork))
+    exists.update(
+        (record.name, record.exists) for record in config_records if isinstance(record, ConfigNetwork)
+    )
     current = replace(head, pools=pools, networks=tuple(sorted(name for name in exists if exists[name])))
     records = (
         ConfigRecord(current) if type(record) is ConfigRecord else record

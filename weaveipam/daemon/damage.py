@@ -127,8 +127,8 @@ class Findings:
     def _counts(self, kind: LossKind) -> list[int]:
         """Returns the N of each `STORE.KIND-N` file. A crash in `_write` can leave more than one."""
         prefix = f"{self._store.name}.{kind}-"
-        endings = (file.name.removeprefix(prefix) for file in self._store.parent.glob(f"{prefix}*"))
-        return [int(ending) for ending in endings if ending.isdecimal()]
+        suffixes = (file.name.removeprefix(prefix) for file in self._store.parent.glob(f"{prefix}*"))
+        return [int(suffix) for suffix in suffixes if suffix.isdecimal()]
 
     def _current(self, kind: LossKind) -> _Losses:
         if kind in self._unwritten:

@@ -129,11 +129,11 @@ class RecentEvents:
         if not texts:
             return
         now = self._clock()
-        kept = self._routine if event in ROUTINE else self._notable
+        queue = self._routine if event in ROUTINE else self._notable
         for text in texts:
             # IDs are based on the time in milliseconds, so that they keep increasing after a restart.
             self.last_id = max(self.last_id + 1, int(now * 1000))
-            kept.append(RecentEvent(self.last_id, now, level, event, text))
+            queue.append(RecentEvent(self.last_id, now, level, event, text))
             if len(self._routine) + len(self._notable) > EVENTS_MAX:
                 max(self._routine, self._notable, key=len).popleft()
         self._arrived.set()
@@ -160,7 +160,7 @@ def sentences(report: Report) -> list[str]:
     sentence = SENTENCES.get(report.event)
     if sentence is None:
         return []
-    fields = {name: _plain(name, value) for name, value in report.fields}
+    fields = {name: _format_field(name, value) for name, value in report.fields}
     return [sentence.format_map(defaultdict(lambda: "-", fields)).replace("?.", "?")]
 
 
@@ -179,7 +179,7 @@ def decision_sentences(decided: DecisionsApplied) -> list[str]:
     return [text.format(name) for names, text in templates for name in names if not is_automatic_name(name)]
 
 
-def _plain(name: str, value: str | int) -> str:
+def _format_field(name: str, value: str | int) -> str:
     """Formats a report field for use in a message: strips incarnation numbers and truncates long text."""
     text = str(value)
     if name in {"peer", "detail"}:

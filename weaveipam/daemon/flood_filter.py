@@ -78,13 +78,13 @@ class FloodFilter:
         admitted_max: int = WINDOW_DATAGRAMS_MAX,
         flood: int = FLOOD_DATAGRAMS,
     ) -> None:
-        self._shut = shut
+        self._set_blocked = shut
         self._timers = timers
         self._admitted_max = admitted_max
-        self._flood = flood
+        self._block_threshold = flood
         self._window_ends = -math.inf
         self._counts: dict[str, int] = {}
-        self._closed: dict[str, Timer] = {}
+        self._blocked: dict[str, Timer] = {}
         """The blocked hosts, each with the timer that unblocks it."""
         self._stopped = False
 
@@ -98,24 +98,24 @@ class FloodFilter:
             host = ""
         before = self._counts.get(host, 0)
         count = self._counts[host] = before + weight
-        if before < self._flood <= count and host and len(self._closed) < SHUT_HOSTS_MAX:
-            self._close(host)
+        if before < self._block_threshold <= count and host and len(self._blocked) < SHUT_HOSTS_MAX:
+            self._block(host)
         return count <= self._admitted_max
 
     def stop(self) -> None:
         """Cancels all timers and stops blocking new hosts. The kernel's filter is left as it is."""
         self._stopped = True
-        for timer in self._closed.values():
+        for timer in self._blocked.values():
             timer.cancel()
 
-    def _close(self, host: str) -> None:
-        if host not in self._closed and not self._stopped:
-            self._closed[host] = self._timers.call_later(SHUT_S, self._open, host)
-            self._shut(tuple(self._closed))
+    def _block(self, host: str) -> None:
+        if host not in self._blocked and not self._stopped:
+            self._blocked[host] = self._timers.call_later(SHUT_S, self._unblock, host)
+            self._set_blocked(tuple(self._blocked))
 
-    def _open(self, host: str) -> None:
-        del self._closed[host]
-        self._shut(tuple(self._closed))
+    def _unblock(self, host: str) -> None:
+        del self._blocked[host]
+        self._set_blocked(tuple(self._blocked))
 
 
 def shut_out(sock: socket.socket | TransportSocket, hosts: Sequence[str]) -> None:
@@ -132,27 +132,27 @@ def shut_out(sock: socket.socket | TransportSocket, hosts: Sequence[str]) -> Non
         if not hosts:
             sock.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
             return
-        code = _program(sock.family, hosts)
-        kept = ctypes.create_string_buffer(code)  # the kernel makes a copy
-        program = struct.pack("@HP", len(code) // 8, ctypes.addressof(kept))
+        code = _build_bpf_program(sock.family, hosts)
+        buffer = ctypes.create_string_buffer(code)  # the kernel makes a copy
+        program = struct.pack("@HP", len(code) // 8, ctypes.addressof(buffer))
         sock.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
     except OSError:
         return
 
 
-def _program(family: int, hosts: Sequence[str]) -> bytes:
+def _build_bpf_program(family: int, hosts: Sequence[str]) -> bytes:
     """Returns a classic BPF program that drops a packet if its source is one of the hosts."""
     words = _SOURCE_WORDS[socket.AddressFamily(family)]
     drop = struct.pack("=HBBI", _RETURN, 0, 0, 0)
     code = b""
     for host in hosts:
         packed = ipaddress.ip_address(host.partition("%")[0]).packed
-        for number, at in enumerate(words):
-            left = len(words) - number - 1
+        for number, offset in enumerate(words):
+            remaining = len(words) - number - 1
             value = int.from_bytes(packed[4 * number : 4 * number + 4], "big")
             # If a word differs, jump to the next host by skipping the remaining words (two instructions each)
             # and the drop instruction.
-            code += struct.pack("=HBBI", _LOAD_WORD, 0, 0, _NETWORK_HEADER + at)
-            code += struct.pack("=HBBI", _JUMP_IF_EQUAL, 0, 2 * left + 1, value)
+            code += struct.pack("=HBBI", _LOAD_WORD, 0, 0, _NETWORK_HEADER + offset)
+            code += struct.pack("=HBBI", _JUMP_IF_EQUAL, 0, 2 * remaining + 1, value)
         code += drop
     return code + struct.pack("=HBBI", _RETURN, 0, 0, 0xFFFFFFFF)

@@ -16,7 +16,7 @@ SLOW_S = 0.01
 """The CPU time in seconds above which a full collection is slow, and its survivors are frozen."""
 FREEZES_MAX = 10_000
 """After this many slow collections, all objects are unfrozen, so that frozen cycles cannot accumulate."""
-_OLDEST = 2
+_OLDEST_GENERATION = 2
 
 
 @contextmanager
@@ -28,9 +28,9 @@ def short_collections() -> Iterator[None]:
     """
     began_s, freezes = 0.0, 0
 
-    def note(phase: str, info: dict[str, int]) -> None:
+    def on_collection(phase: str, info: dict[str, int]) -> None:
         nonlocal began_s, freezes
-        if info["generation"] != _OLDEST:
+        if info["generation"] != _OLDEST_GENERATION:
             return
         if phase == "start":
             began_s = time.thread_time()
@@ -38,8 +38,8 @@ def short_collections() -> Iterator[None]:
             freezes += 1
             (gc.freeze if freezes % FREEZES_MAX else gc.unfreeze)()
 
-    gc.callbacks.append(note)
+    gc.callbacks.append(on_collection)
     try:
         yield
     finally:
-        gc.callbacks.remove(note)
+        gc.callbacks.remove(on_collection)

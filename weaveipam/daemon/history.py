@@ -48,8 +48,8 @@ class Historian:
 
     def __init__(self, config: Config, reporter: Reporter) -> None:
         self._report = reporter
-        self._logs = config.log_allocations
-        self._is_kept = bool(config.history_days and config.history_mb)
+        self._logs_allocations = config.log_allocations
+        self._is_enabled = bool(config.history_days and config.history_mb)
         age_max_s, bytes_max = int(config.history_days * DAY_S), int(config.history_mb * 10**6)
         self._file = HistoryFile(config.data_dir / FILE_NAME, age_max_s, bytes_max)
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="history")
@@ -60,12 +60,12 @@ class Historian:
     def note(self, transitions: Sequence[Transition]) -> None:
         """Records the starts and ends of allocations that have just been committed to the store."""
         for transition in transitions:
-            if self._logs:
+            if self._logs_allocations:
                 self._report.write(_line(transition))
-            if transition.ending is None or not self._is_kept:
+            if transition.ending is None or not self._is_enabled:
                 continue
             if not self._unwritten:
-                self._write_in(WRITE_AFTER_S)
+                self._schedule_write(WRITE_AFTER_S)
             entry = HistoryEntry(transition.allocation, int(time.time()), transition.ending.value)
             self._unwritten.append(entry)
 
@@ -78,7 +78,7 @@ class Historian:
     async def make_room(self) -> bool:
         """Deletes the history to free space on a full disk. Returns whether there was a file to delete."""
         self._unwritten.clear()
-        if not await self._loop.run_in_executor(self._thread, self._try, self._file.delete):
+        if not await self._loop.run_in_executor(self._thread, self._try_io, self._file.delete):
             return False
         self._report(Report.warning("history-lost", detail="the disk is full, so the history was deleted"))
         return True
@@ -90,26 +90,26 @@ class Historian:
         self._thread.shutdown()
         self._file.close()
 
-    def _write_in(self, seconds: float) -> None:
+    def _schedule_write(self, seconds: float) -> None:
         self._timer.cancel()
         self._timer = self._loop.call_later(seconds, self._write)
 
     def _write(self) -> None:
         """Flushes the buffered entries in the background, or deletes the file if history is disabled."""
         entries, self._unwritten, now = self._unwritten, [], int(time.time())
-        work = (lambda: self._file.add(entries, now)) if self._is_kept else self._file.delete
-        self._loop.run_in_executor(self._thread, self._try, work)
-        self._write_in(TIDY_S)
+        work = (lambda: self._file.add(entries, now)) if self._is_enabled else self._file.delete
+        self._loop.run_in_executor(self._thread, self._try_io, work)
+        self._schedule_write(TIDY_S)
 
     # The following methods run in the history thread.
 
     def _read(self, effect: ReadHistory) -> HistoryRead:
         now = int(time.time())
-        stored = self._try(lambda: self._file.read(effect.query, now)) if self._is_kept else None
+        stored = self._try_io(lambda: self._file.read(effect.query, now)) if self._is_enabled else None
         found = stored or History((), now)
         return HistoryRead(effect, replace(found, entries=effect.present + found.entries))
 
-    def _try(self, work: Callable[[], T]) -> T | None:
+    def _try_io(self, work: Callable[[], T]) -> T | None:
         """Returns the result of `work`, or logs the error and returns None if the disk fails."""
         try:
             return work()

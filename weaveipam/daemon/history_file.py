@@ -41,7 +41,7 @@ CREATE TABLE IF NOT EXISTS terms
 CREATE INDEX IF NOT EXISTS terms_by_id ON terms (id);
 CREATE TABLE IF NOT EXISTS complete (since INTEGER);
 """
-_SHARE, _WAL_SHARE = 0.88, 0.04
+_DATABASE_SHARE, _WAL_SHARE = 0.88, 0.04
 """The fractions of the size limit for the database, and for its WAL before the next commit."""
 _ENTRIES_PER_MB = 2
 """The entries per commit, for each MB of the size limit. Each entry can add five pages to the WAL."""
@@ -64,7 +64,7 @@ class HistoryFile:
         self._path = path
         self._age_max_s = age_max_s
         self._pages_max = bytes_max // _PAGE_BYTES
-        self._batch = max(1, _ENTRIES_PER_MB * bytes_max // 10**6)
+        self._batch_size = max(1, _ENTRIES_PER_MB * bytes_max // 10**6)
         self._connection: sqlite3.Connection | None = None
         self._gap_at = 0
         """The Unix time at which a failed write last lost entries, or 0."""
@@ -72,10 +72,10 @@ class HistoryFile:
     def add(self, entries: Sequence[HistoryEntry], now: int) -> None:
         """Stores ended allocations, given oldest first, and deletes entries that exceed the limits."""
         try:
-            for start in range(0, len(entries) or 1, self._batch):
+            for start in range(0, len(entries) or 1, self._batch_size):
                 with self._transaction(now) as connection:
                     _note_gap(connection, self._gap_at)
-                    _insert(connection, entries[start : start + self._batch])
+                    _insert(connection, entries[start : start + self._batch_size])
                 while self._drop_oldest(now):
                     pass
         except StorageError:
@@ -88,7 +88,9 @@ class HistoryFile:
         select = "SELECT id FROM terms WHERE term = ? AND until >= ? AND since <= ? ORDER BY id DESC LIMIT ?"
         bounds = (max(query.start, oldest), query.end, ENDED_MAX + 1)
         with self._transaction(now) as connection:
-            found = {row for term in _asked(query) for row in connection.execute(select, (term, *bounds))}
+            found = {
+                row for term in _query_terms(query) for row in connection.execute(select, (term, *bounds))
+            }
             entries = tuple(
                 decode_history(entry)
                 for row in sorted(found, reverse=True)[:ENDED_MAX]
@@ -117,11 +119,13 @@ class HistoryFile:
     def _drop_oldest(self, now: int) -> bool:
         """Deletes one batch of entries that exceed the age or size limit. Returns whether it found any."""
         with self._transaction(now) as connection:
-            is_full = connection.execute("PRAGMA page_count").fetchone()[0] > _SHARE * self._pages_max
+            is_full = (
+                connection.execute("PRAGMA page_count").fetchone()[0] > _DATABASE_SHARE * self._pages_max
+            )
             last, until = connection.execute(
                 "SELECT max(id), max(until) FROM (SELECT id, until FROM entries ORDER BY id LIMIT ?)"
                 " WHERE ? OR until < ?",
-                (self._batch, is_full, now - self._age_max_s),
+                (self._batch_size, is_full, now - self._age_max_s),
             ).fetchone()
             if last is not None:
                 connection.execute("DELETE FROM entries WHERE id <= ?", (last,))
@@ -152,7 +156,9 @@ def _insert(connection: sqlite3.Connection, entries: Sequence[HistoryEntry]) -> 
     for entry in entries:
         row = (entry.until, encode_history(entry))
         number = connection.execute("INSERT INTO entries VALUES (NULL, ?, ?)", row).lastrowid
-        terms = [(term, number, entry.allocation.since, entry.until) for term in _terms(entry.allocation)]
+        terms = [
+            (term, number, entry.allocation.since, entry.until) for term in _index_terms(entry.allocation)
+        ]
         connection.executemany("INSERT INTO terms VALUES (?, ?, ?, ?)", terms)
 
 
@@ -161,13 +167,13 @@ def _note_gap(connection: sqlite3.Connection, at: int) -> None:
     connection.execute("UPDATE complete SET since = :at WHERE since < :at", {"at": at})
 
 
-def _terms(allocation: Allocation) -> set[bytes]:
+def _index_terms(allocation: Allocation) -> set[bytes]:
     """Returns the index terms under which an allocation can be found."""
     blocks = {_block_term(given.family, given.range.start, given.range.size) for given in allocation.given}
     return blocks.union(map(_user_term, search_terms(allocation)))
 
 
-def _asked(query: GetHistory) -> list[bytes]:
+def _query_terms(query: GetHistory) -> list[bytes]:
     """Returns the index terms to search for. An address lies in one aligned block of each size."""
     if query.address is None:
         return [_user_term(query.user or "")]

@@ -19,9 +19,9 @@ _DISCARD_PORT = 9
 _DUPLICATE, _DEPRECATED, _TENTATIVE, _PERMANENT = 0x08, 0x20, 0x40, 0x80
 """IPv6 address flags (linux/if_addr.h)."""
 _UNUSABLE = _DUPLICATE | _DEPRECATED | _TENTATIVE
-_OF_CLUSTER = frozenset({"weaveipam0", "kube-lb0", "dummy-lb0", "kube-ipvs0"})
+_CLUSTER_INTERFACES = frozenset({"weaveipam0", "kube-lb0", "dummy-lb0", "kube-ipvs0"})
 """The tunnel, and the interfaces to which weaveipam and kube-proxy assign Service addresses."""
-_TO_POD = re.compile(r"veth[0-9a-f]{8}")
+_POD_VETH = re.compile(r"veth[0-9a-f]{8}")
 """The names that the standard CNI plugins give to the host's end of a pod's veth pair."""
 
 
@@ -40,14 +40,14 @@ def is_here(host: str) -> bool:
     if wanted.is_loopback:
         return True
     family = socket.AF_INET if isinstance(wanted, ipaddress.IPv4Address) else socket.AF_INET6
-    with socket.socket(family, socket.SOCK_DGRAM) as asking:
+    with socket.socket(family, socket.SOCK_DGRAM) as sock:
         try:
-            asking.connect((host, _DISCARD_PORT))  # connecting a UDP socket sends no packet
+            sock.connect((host, _DISCARD_PORT))  # connecting a UDP socket sends no packet
         except OSError:
             return False
         # The kernel only picks the destination as the source address if the host has that address. Unlike a
         # test with `bind`, this does not depend on net.ipv4.ip_nonlocal_bind.
-        return ipaddress.ip_address(asking.getsockname()[0].partition("%")[0]) == wanted
+        return ipaddress.ip_address(sock.getsockname()[0].partition("%")[0]) == wanted
 
 
 def of_interfaces(family: socket.AddressFamily) -> list[str]:
@@ -56,8 +56,8 @@ def of_interfaces(family: socket.AddressFamily) -> list[str]:
 
     Addresses on bridges come last, because container networks often use the same address on every host.
     """
-    usable = [found for found in _addresses(family) if found.is_usable]
-    return [found.host for found in sorted(usable, key=lambda found: _is_bridge(found.interface))]
+    usable = [address for address in _addresses(family) if address.is_usable]
+    return [address.host for address in sorted(usable, key=lambda address: _is_bridge(address.interface))]
 
 
 def of_pod_network(family: socket.AddressFamily) -> set[str]:
@@ -67,44 +67,48 @@ def of_pod_network(family: socket.AddressFamily) -> set[str]:
     Peers cannot reach the host at these addresses, but the kernel uses them as the source address as long as
     it has no better one.
     """
-    inner: set[str] = set()
-    outer: set[str] = set()
-    for found in _addresses(family):
-        is_inner = found.is_of_probe or found.interface in _OF_CLUSTER or _leads_to_pods(found.interface)
-        (inner if is_inner else outer).add(found.host)
-    return inner - outer
+    internal: set[str] = set()
+    external: set[str] = set()
+    for address in _addresses(family):
+        is_internal = (
+            address.is_of_probe
+            or address.interface in _CLUSTER_INTERFACES
+            or _leads_to_pods(address.interface)
+        )
+        (internal if is_internal else external).add(address.host)
+    return internal - external
 
 
 def _leads_to_pods(name: str) -> bool:
     """Returns whether an interface is a pod's veth, or a bridge whose ports are all pod veths."""
     if not _is_bridge(name):
-        return bool(_TO_POD.fullmatch(name))
+        return bool(_POD_VETH.fullmatch(name))
     ports = [port.name for port in Path("/sys/class/net", name, "brif").glob("*")]
-    return all(map(_TO_POD.fullmatch, ports)) if ports else name == "cni0"
+    return all(map(_POD_VETH.fullmatch, ports)) if ports else name == "cni0"
 
 
 def _addresses(family: socket.AddressFamily) -> list[_Address]:
     try:
-        return [*(_v4() if family == socket.AF_INET else _v6())]
+        return [*(_ipv4_addresses() if family == socket.AF_INET else _ipv6_addresses())]
     except OSError:  # for example a host without IPv6
         return []
 
 
-def _v4() -> Iterator[_Address]:
+def _ipv4_addresses() -> Iterator[_Address]:
     """Yields the primary IPv4 address of each interface, which the kernel uses as the source address."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         for _, name in socket.if_nameindex():
             request = name.encode().ljust(_REQUEST_BYTES, b"\0")
             try:
-                response = fcntl.ioctl(asking, _SIOCGIFFLAGS, request)
+                response = fcntl.ioctl(sock, _SIOCGIFFLAGS, request)
                 (flags,) = struct.unpack_from("=H", response, 16)
-                host = socket.inet_ntoa(fcntl.ioctl(asking, _SIOCGIFADDR, request)[20:24])
+                host = socket.inet_ntoa(fcntl.ioctl(sock, _SIOCGIFADDR, request)[20:24])
                 yield _Address(name, host, flags & (_UP | _LOOPBACK | _NO_ARP) == _UP)
             except OSError:
                 continue  # the interface has no address, or was deleted
 
 
-def _v6() -> Iterator[_Address]:
+def _ipv6_addresses() -> Iterator[_Address]:
     """Yields the IPv6 addresses with global scope. Source: proc(5), /proc/net/if_inet6."""
     for line in Path("/proc/self/net/if_inet6").read_text(encoding="ascii").splitlines():
         digits, _, _, scope, flags, name = line.split()

@@ -70,13 +70,13 @@ def identity_of(config: Config, opened: Opened, machine: str | None, reporter: R
     identity = identity_record(opened.records)
     if identity is None:
         milliseconds = time.time_ns() // 1_000_000
-        drawn = secrets.randbits(INCARNATION_RANDOM_BITS)
-        peer = Peer(config.name, milliseconds << INCARNATION_RANDOM_BITS | drawn)
+        random_bits = secrets.randbits(INCARNATION_RANDOM_BITS)
+        peer = Peer(config.name, milliseconds << INCARNATION_RANDOM_BITS | random_bits)
         opened.store.write([Persist((Identity(peer, machine),), (), Durability.HOST)])
         _report_new_identity(config, opened, peer, reporter)
         return peer
     if machine not in {None, identity.machine}:
-        _note_machine(opened, Identity(identity.peer, machine))
+        _store_machine_hash(opened, Identity(identity.peer, machine))
     if opened.set_aside is not None:
         _report_new_identity(config, opened, identity.peer, reporter)
     return identity.peer
@@ -93,7 +93,7 @@ def warn_of_host_name(name: str, host_name: str, reporter: Reporter) -> None:
     reporter(Report.warning("host-renamed", host=host_name, detail=detail))
 
 
-def _note_machine(opened: Opened, identity: Identity) -> None:
+def _store_machine_hash(opened: Opened, identity: Identity) -> None:
     """Stores the hash of the current machine ID. If the disk is full, the next start tries again."""
     try:
         opened.store.write([Persist((identity,), (), Durability.HOST)])
@@ -127,16 +127,16 @@ def _report_new_identity(config: Config, opened: Opened, peer: Peer, reporter: R
         reporter(Report.warning("no-pools", detail=detail))
 
 
-_APPLICATION = b"weaveipam: the machine of a store"
+_APPLICATION_ID = b"weaveipam: the machine of a store"
 """
 The application ID that is hashed with the machine ID as the key, so that a store does not reveal the ID.
 
 Never change it, because existing stores contain the result. Source: machine-id(5),
 sd_id128_get_machine_app_specific(3).
 """
-_FILES = ("etc/machine-id", "var/lib/dbus/machine-id")
+_MACHINE_ID_FILES = ("etc/machine-id", "var/lib/dbus/machine-id")
 """The locations of the machine ID: systemd's file, and the D-Bus file on hosts without systemd."""
-_ID = re.compile(r"(?!0{32})[0-9a-f]{32}")
+_MACHINE_ID = re.compile(r"(?!0{32})[0-9a-f]{32}")
 
 
 def machine_hash(root: Path = Path("/"), mounts: Path = Path("/proc/self/mountinfo")) -> str | None:
@@ -150,22 +150,22 @@ def machine_hash(root: Path = Path("/"), mounts: Path = Path("/proc/self/mountin
         root: The root of the file system.
         mounts: The mountinfo file of this process, in the format of proc(5).
     """
-    for name in _FILES:
+    for name in _MACHINE_ID_FILES:
         path = root / name
         try:
-            found = path.read_text(encoding="ascii").strip()
-            if _ID.fullmatch(found) and not _is_of_image(path.resolve(), mounts):
-                return hmac.new(bytes.fromhex(found), _APPLICATION, hashlib.sha256).hexdigest()[:32]
+            machine_id = path.read_text(encoding="ascii").strip()
+            if _MACHINE_ID.fullmatch(machine_id) and not _is_in_image(path.resolve(), mounts):
+                return hmac.new(bytes.fromhex(machine_id), _APPLICATION_ID, hashlib.sha256).hexdigest()[:32]
         except (OSError, ValueError):
             continue
     return None
 
 
-def _is_of_image(path: Path, mounts: Path) -> bool:
+def _is_in_image(path: Path, mounts: Path) -> bool:
     """Returns whether a file is on an overlay file system, and so is probably part of a container image."""
-    kinds: dict[str, str] = {}
+    fs_types: dict[str, str] = {}
     for line in mounts.read_text(encoding="utf-8", errors="replace").splitlines():
         before, _, after = line.partition(" - ")
-        kinds[before.split()[4]] = after.split()[0]  # the last mount at a path hides the others
-    nearest = next((str(parent) for parent in (path, *path.parents) if str(parent) in kinds), "")
-    return kinds.get(nearest) == "overlay"
+        fs_types[before.split()[4]] = after.split()[0]  # the last mount at a path hides the others
+    nearest = next((str(parent) for parent in (path, *path.parents) if str(parent) in fs_types), "")
+    return fs_types.get(nearest) == "overlay"

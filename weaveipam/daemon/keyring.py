@@ -25,7 +25,7 @@ FILE_BYTES_MAX = 1 << 16
 """The most bytes that are read from the file. A full key ring with a page of comments is far smaller."""
 COPY_NAME = "kubernetes-keys"
 """The file in the data directory in which a daemon caches the keys that it got from Kubernetes."""
-_OTHERS = 0o007
+_WORLD_PERMISSIONS = 0o007
 
 
 def new_key() -> Key:
@@ -52,7 +52,7 @@ class KeyringFile:
                 text = decode_text(file.read(FILE_BYTES_MAX))
         except (OSError, ValueError) as error:
             raise ConfigError(f"cannot read the key ring {self.path}: {_reason(error)}") from None
-        if mode & _OTHERS:
+        if mode & _WORLD_PERMISSIONS:
             raise ConfigError(f"every user can read the key ring {self.path}. Run chmod 600 {self.path}")
         try:
             return parse_keyring(text)
@@ -88,7 +88,7 @@ class KeyringEditor:
     def __init__(self, file: KeyringFile | None, ask: Ask) -> None:
         self._file = file
         self._ask = ask
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     def ids(self) -> tuple[str, ...]:
         """
@@ -122,7 +122,7 @@ class KeyringEditor:
                 "On Kubernetes, run weaveipam keyring rotate instead"
             )
             return Refusal(Reason.INVALID, detail)
-        async with self._turn:
+        async with self._lock:
             try:
                 before = self._file.read()
                 after = change(before)

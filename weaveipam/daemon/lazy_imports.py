@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-_NO_AUTHORITIES = {"SSL_CERT_FILE": os.devnull, "SSL_CERT_DIR": os.devnull}
+_NO_CA_CERTIFICATES = {"SSL_CERT_FILE": os.devnull, "SSL_CERT_DIR": os.devnull}
 """Environment variables that stop OpenSSL from loading the host's CA certificates."""
 
 
@@ -22,10 +22,10 @@ def lean_imports() -> Iterator[None]:
     only trusts CAs that it specifies explicitly.
     """
     hides_rich = "rich" not in sys.modules
-    before = {name: os.environ.get(name) for name in _NO_AUTHORITIES}
+    before = {name: os.environ.get(name) for name in _NO_CA_CERTIFICATES}
     if hides_rich:
         sys.modules["rich"] = None  # type: ignore[assignment] # tells importlib that there is no such package
-    os.environ.update(_NO_AUTHORITIES)
+    os.environ.update(_NO_CA_CERTIFICATES)
     try:
         with lasting():
             yield

@@ -87,7 +87,7 @@ async def open_listeners(
     if config.http_cert and config.http_key:
         certificate = Certificate(config.http_cert, config.http_key, reporter)
     spool = Spool(config.socket.with_name(SPOOL_NAME), config.data_dir / SPOOL_NAME, reporter)
-    quick = {"settled_s": 1.0, "interval_s": 1.0} if config.preset == "test" else {}
+    test_timings = {"settled_s": 1.0, "interval_s": 1.0} if config.preset == "test" else {}
     plugin = plugin_of_host(
         stack,
         metrics.ask,
@@ -95,13 +95,13 @@ async def open_listeners(
         directory=pods,
         waits_for_api=config.wait_for_api_server,
         last_routes=LastRoutes(config.cni_socket, config.data_dir),
-        **quick,
+        **test_timings,
     )
     try:
         cni = await CniServer.start(config.cni_socket, plugin, spool, reporter, refusals=metrics.refusals)
     except OSError as error:
-        place = "" if error.filename is None else f" ({error.filename})"
-        raise ConfigError(f"cannot listen on {config.cni_socket}: {error.strerror}{place}") from error
+        path_hint = "" if error.filename is None else f" ({error.filename})"
+        raise ConfigError(f"cannot listen on {config.cni_socket}: {error.strerror}{path_hint}") from error
     stack.push_async_callback(cni.close)
     listening = listen_unix(config.socket)
     stack.callback(unlink_unix, config.socket, listening.inode)
@@ -124,13 +124,13 @@ async def open_listeners(
         polls.attach(remote)
         remote[EVENTS] = reporter.recent
         tcp = listen_tcp(config.http, missing=True)
-        _warn_of_missing(tcp.getsockname()[0], config.http, reporter)
+        _warn_if_address_missing(tcp.getsockname()[0], config.http, reporter)
         public = await serve(remote, [tcp], reporter, certificate=certificate)
         stack.push_async_callback(public.cleanup)
     return cni
 
 
-def _warn_of_missing(bound: str, http: Endpoint, reporter: Reporter) -> None:
+def _warn_if_address_missing(bound: str, http: Endpoint, reporter: Reporter) -> None:
     if ipaddress.ip_address(bound).is_unspecified or is_here(bound):
         return
     detail = "the host does not have this address yet. Correct --http, or add the address"
@@ -146,11 +146,11 @@ def read_or_make(path: Path) -> str:
     """
     try:
         with contextlib.suppress(FileNotFoundError):
-            found = path.read_bytes()
-            if not files.is_blank(found):
-                return decode_text(found).strip()
-        made = secrets.token_urlsafe(32)
-        files.replace(path.resolve(), f"{made}\n".encode(), 0o600)
+            content = path.read_bytes()
+            if not files.is_blank(content):
+                return decode_text(content).strip()
+        token = secrets.token_urlsafe(32)
+        files.replace(path.resolve(), f"{token}\n".encode(), 0o600)
     except (OSError, ValueError) as error:
         raise ConfigError(f"cannot read or make the token in {path}: {error}") from error
-    return made
+    return token

@@ -40,9 +40,9 @@ class DaemonLock(contextlib.ExitStack):
         try:
             data_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
             run_dir.mkdir(parents=True, exist_ok=True, mode=0o755)
-            place = data_dir.resolve()
-            lock._hold(run_dir / f"data-{_digest(str(place))}.lock", f"on the data directory {place}")
-            lock._hold(place / "lock", f"on the data directory {place}")
+            resolved = data_dir.resolve()
+            lock._hold(run_dir / f"data-{_digest(str(resolved))}.lock", f"on the data directory {resolved}")
+            lock._hold(resolved / "lock", f"on the data directory {resolved}")
         except OSError as error:
             lock.close()
             raise ConfigError(f"cannot lock {error.filename or data_dir}: {error.strerror}") from error

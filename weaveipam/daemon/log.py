@@ -48,7 +48,9 @@ class _Window:
     suppressed_count: int = 0
 
 
-def _in_order(_logger: object, _method: str, line: structlog.typing.EventDict) -> structlog.typing.EventDict:
+def _order_keys(
+    _logger: object, _method: str, line: structlog.typing.EventDict
+) -> structlog.typing.EventDict:
     """Moves the keys that every line has to the front."""
     first = {key: line[key] for key in ("ts", "level", "event") if key in line}
     return {**first, **line}
@@ -68,7 +70,7 @@ def _bound_logger(style: Literal["json", "console"], stream: TextIO) -> Filterin
         processors=[
             structlog.processors.add_log_level,
             structlog.processors.TimeStamper(fmt="iso", utc=True, key="ts"),
-            _in_order,
+            _order_keys,
             render,
         ],
         # The reporter checks the level.
@@ -160,9 +162,9 @@ class Reporter:
         if now - window.started_at >= window.length_s:
             window.started_at = now
             window.lines_count = 0
-            floods = window.suppressed_count > 0
-            window.lines_max = 1 if floods else LINES_PER_WINDOW_MAX
-            window.length_s = FLOOD_WINDOW_S if floods else WINDOW_S
+            is_flooding = window.suppressed_count > 0
+            window.lines_max = 1 if is_flooding else LINES_PER_WINDOW_MAX
+            window.length_s = FLOOD_WINDOW_S if is_flooding else WINDOW_S
         return window
 
 

@@ -107,8 +107,8 @@ def run(config: Config, read: Read) -> None:
         WeaveipamError: the daemon has stopped because of a bug.
     """
     # The soft limit on open files is usually only 1,024, so raise it to the hard limit.
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     if config.kubernetes:
         from_pod(os.environ)  # fails if this is not a pod
     style: Literal["json", "console"] = "json" if config.log_format == "json" else "console"
@@ -135,18 +135,18 @@ def _loop_factory(config: Config) -> Callable[[], asyncio.AbstractEventLoop] | N
 async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter) -> None:
     """Starts the daemon's components, runs them until shutdown, and closes them in reverse order."""
     loop = asyncio.get_running_loop()
-    loop.set_exception_handler(lambda _, context: reporter(_fault(context)))
-    stop_signal, reload_signal = _event_of(signal.SIGTERM, signal.SIGINT), _event_of(signal.SIGHUP)
+    loop.set_exception_handler(lambda _, context: reporter(_error_report(context)))
+    stop_signal, reload_signal = _signal_event(signal.SIGTERM, signal.SIGINT), _signal_event(signal.SIGHUP)
     notifier, stored = Notifier(os.environ), Findings(config.data_dir / STORE_NAME)
     keyring = None if config.keyring is None else KeyringFile(config.keyring)
     ring = UNSEALED if keyring is None else keyring.read()
     async with contextlib.AsyncExitStack() as stack:
         if (opened := await _open_store(stack, config, stored, reporter, stop_signal)) is None:
             return
-        config, read, opened, me = _identified(opened, config, read, lock, reporter)
+        config, read, opened, me = _resolve_identity(opened, config, read, lock, reporter)
         keys = SharedKeys(config, opened.records, reporter) if config.kubernetes and not keyring else None
         inspector, claims, guard = Inspector(config.socket), ClaimWorker(), Guard(config.data_dir)
-        inbox, warn = Inbox(), partial(_warn_of_name, reporter)
+        inbox, warn = Inbox(), partial(_warn_unresolved, reporter)
         transport = await Transport.open(config.bind, inbox.deliver, missing=True, on_unresolved=warn)
         stack.push_async_callback(transport.close)
         advertised = AdvertisedEndpoint(transport.bound, config.advertise, config.join)
@@ -166,12 +166,12 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         driver = Driver(node, opened.store, transport, reporter, inbox, rebuild, history)
         driver.on_notification = partial(_dispatch, notifier, reporter, inspector, keys, claims, guard)
         reporter(Report.info("starting", identity=str(me), endpoint=str(advertised.endpoint)))
-        _warn_of_open_packets(ring, reporter)
+        _warn_if_unencrypted(ring, reporter)
         ask = partial(ask_in_pages, driver.ask)
         metrics = Metrics(ask, partial(counts_of, driver, transport, reporter))
         editor = KeyringEditor(keyring, driver.ask)
         reloader = Reloader(config, read, ask, editor, reporter)
-        reloader.on_change = partial(_follow, reporter, advertised)
+        reloader.on_change = partial(_apply_reloaded_options, reporter, advertised)
         kubernetes = await start_kubernetes(stack, reloader, ask, reporter, advertised, metrics, keys)
         driver.on_revision, driver.on_losses = kubernetes.note_revision, stored.add
         polls = _long_polls(driver, kubernetes)
@@ -181,24 +181,26 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
         notifier.ready("not ready: calls wait until the daemon is part of a cluster")
         # Start the driver only after the sockets are open, because a daemon that cannot serve clients must
         # not join a cluster or become ready.
-        driving = loop.create_task(driver.run(), name="driver")
-        stack.push_async_callback(_finish, driver, driving)
-        beside = {
+        driver_task = loop.create_task(driver.run(), name="driver")
+        stack.push_async_callback(_finish, driver, driver_task)
+        background = {
             "reload": _reload_on_signal(reloader, reload_signal),
             "claims": claims.run(metrics.ask),
             "previous cluster": guard.run(ask),
             "watchdog": notifier.feed_watchdog(),
             **kubernetes.tasks(),
             "addresses": follow(advertised, transport, driver.ask, reporter),
-            "inspector": inspector.run(ask, partial(_findings, stored, guard, kubernetes, polls, metrics)),
+            "inspector": inspector.run(
+                ask, partial(_local_problems, stored, guard, kubernetes, polls, metrics)
+            ),
         }
-        await _until_stopped(driving, stop_signal, beside)
+        await _run_until_stopped(driver_task, stop_signal, background)
         _announce_stop(notifier, reporter)
         cni.retire()
         # Stop the driver before the sockets close, so that waiting clients get a response.
-        await _finish(driver, driving)
+        await _finish(driver, driver_task)
     reporter.flush()
-    _raise_fault(driving.exception(), reporter)
+    _raise_driver_error(driver_task.exception(), reporter)
 
 
 def _announce_stop(notifier: Notifier, reporter: Reporter) -> None:
@@ -235,7 +237,7 @@ async def _open_store(
         config = replace(config, name=name_in_force(config, opened.records, machine_hash()))
     check = LeftoverCheck(config, opened.records, from_pod(os.environ), reporter)
     checking = asyncio.get_running_loop().create_task(check.before_serving(), name="leftover state")
-    await _until_stopped(checking, stop_signal, {})
+    await _run_until_stopped(checking, stop_signal, {})
     if not checking.done():
         checking.cancel()
         await asyncio.wait((checking,))
@@ -254,7 +256,7 @@ def _set_state_aside(config: Config, reason: str, reporter: Reporter) -> None:
     reporter(Report.warning("state-set-aside", kept=str(kept), detail=reason))
 
 
-def _identified(
+def _resolve_identity(
     opened: Opened, config: Config, read: Read, lock: DaemonLock, reporter: Reporter
 ) -> tuple[Config, Read, Opened, Peer]:
     """
@@ -288,7 +290,7 @@ def _long_polls(driver: Driver, kubernetes: KubernetesParts) -> LongPolls:
     )
 
 
-def _findings(
+def _local_problems(
     stored: Findings, guard: Guard, kubernetes: KubernetesParts, polls: LongPolls, metrics: Metrics
 ) -> list[Problem]:
     """Returns this node's problems that are known to the daemon but not to its state machine."""
@@ -306,7 +308,7 @@ def _check_pools(config: Config, records: Sequence[Record], reporter: Reporter) 
     reporter(Report.error("pools-invalid", detail=detail))
 
 
-def _event_of(*signals: signal.Signals) -> asyncio.Event:
+def _signal_event(*signals: signal.Signals) -> asyncio.Event:
     """Returns an event that is set when the process receives one of these signals."""
     event = asyncio.Event()
     for number in signals:
@@ -314,14 +316,14 @@ def _event_of(*signals: signal.Signals) -> asyncio.Event:
     return event
 
 
-async def _until_stopped(
-    driving: asyncio.Task[Any], stop_signal: asyncio.Event, beside: Mapping[str, Work]
+async def _run_until_stopped(
+    main_task: asyncio.Task[Any], stop_signal: asyncio.Event, background: Mapping[str, Work]
 ) -> None:
     """Runs background tasks, given by name, until the main task ends or a stop signal arrives."""
-    tasks = [start_task(work, name) for name, work in beside.items()]
+    tasks = [start_task(work, name) for name, work in background.items()]
     stopping = asyncio.get_running_loop().create_task(stop_signal.wait(), name="signals")
     try:
-        await asyncio.wait((driving, stopping), return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait((main_task, stopping), return_when=asyncio.FIRST_COMPLETED)
     finally:
         for task in (*tasks, stopping):
             task.cancel()
@@ -339,12 +341,12 @@ def _node(
         return restore(me, settings, Random(secrets.randbits(256)), records, now)
 
 
-def _warn_of_name(reporter: Reporter, host: str) -> None:
+def _warn_unresolved(reporter: Reporter, host: str) -> None:
     detail = "cannot resolve the name of this peer. The daemon tries again. Check --join and your DNS"
     reporter(Report.warning("unresolved", host=host, detail=detail))
 
 
-def _raise_fault(error: BaseException | None, reporter: Reporter) -> None:
+def _raise_driver_error(error: BaseException | None, reporter: Reporter) -> None:
     """
     Raises the error that ended the driver, if any.
 
@@ -353,14 +355,14 @@ def _raise_fault(error: BaseException | None, reporter: Reporter) -> None:
     if isinstance(error, WeaveipamError):
         raise error
     if error is not None:
-        reporter(_fault({"message": "the driver has failed", "exception": error}))
+        reporter(_error_report({"message": "the driver has failed", "exception": error}))
         raise WeaveipamError("the daemon stopped because of a bug. See its log for the details")
 
 
-async def _finish(driver: Driver, driving: asyncio.Task[None]) -> None:
+async def _finish(driver: Driver, driver_task: asyncio.Task[None]) -> None:
     """Stops the driver, and waits until it has processed its queue."""
     driver.stop()
-    await asyncio.wait((driving,))
+    await asyncio.wait((driver_task,))
 
 
 async def _reload_on_signal(reloader: Reloader, reload_signal: asyncio.Event) -> None:
@@ -378,13 +380,13 @@ async def _reload_on_signal(reloader: Reloader, reload_signal: asyncio.Event) ->
             asyncio.get_running_loop().call_exception_handler(context)
 
 
-def _follow(reporter: Reporter, advertised: AdvertisedEndpoint, running: Config) -> None:
+def _apply_reloaded_options(reporter: Reporter, advertised: AdvertisedEndpoint, running: Config) -> None:
     """Applies reloaded options to the components that this module has created."""
     advertised.join = running.join
     reporter.level = Level[running.log_level.upper()]
 
 
-def _warn_of_open_packets(ring: KeyRing, reporter: Reporter) -> None:
+def _warn_if_unencrypted(ring: KeyRing, reporter: Reporter) -> None:
     """Logs a warning if the daemon accepts unencrypted packets, with which any host can alter its state."""
     if ring.used == PLAIN:
         detail = (
@@ -407,27 +409,27 @@ def _dispatch(
     keys: SharedKeys | None,
     claims: ClaimWorker,
     guard: Guard,
-    news: Notification,
+    notification: Notification,
 ) -> None:
     """Forwards a notification from the node to the components that need it."""
-    match news:
+    match notification:
         case Ready():
             notifier.status("ready")
             guard.wake()
         case DecisionsApplied():
-            reporter.recent.add_decision(news)
+            reporter.recent.add_decision(notification)
             guard.wake()
         case InspectionWanted():
-            inspector.want(news.inspection)
+            inspector.want(notification.inspection)
         case ClaimsWanted():
-            claims.want(news)
+            claims.want(notification)
         case OtherKeyMet() if keys is not None:
             keys.read_soon()
         case _:
             pass
 
 
-def _fault(context: dict[str, Any]) -> Report:
+def _error_report(context: dict[str, Any]) -> Report:
     """Returns the log report for an uncaught error, given the context from asyncio's exception handler."""
     error = context.get("exception")
     trace = "".join(traceback.format_exception(error)) if isinstance(error, BaseException) else ""

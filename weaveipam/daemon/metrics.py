@@ -126,7 +126,7 @@ class Metrics:
         report = await self._ask(GetReport(all_pools=True, inspection=Inspection()))
         progress = await self._ask(GetDecisionProgress())
         counts = report.counts if isinstance(report, MemberReport) else ()
-        of_pools = await _pool_lines(status.pools, counts) if isinstance(status, Status) else []
+        pool_lines = await _pool_lines(status.pools, counts) if isinstance(status, Status) else []
         self._snapshot.status = replace(status, pools=()) if isinstance(status, Status) else None
         self._snapshot.network = report.network if isinstance(report, MemberReport) else None
         self._snapshot.unannounced = self.count_unannounced()
@@ -134,7 +134,7 @@ class Metrics:
         self._snapshot.quorum = progress.quorum if isinstance(progress, DecisionProgress) else None
         self._snapshot.refused = self.refusals.counts()
         self._snapshot.unserved = self.controller_report.count()
-        return b"".join([generate_latest(self._registry), *of_pools])
+        return b"".join([generate_latest(self._registry), *pool_lines])
 
 
 async def _pool_lines(uses: Sequence[PoolUse], counts: Sequence[PoolCount]) -> list[bytes]:
@@ -144,19 +144,19 @@ async def _pool_lines(uses: Sequence[PoolUse], counts: Sequence[PoolCount]) -> l
 
     def add(families: Iterable[Metric]) -> None:
         for family in families:
-            about, kind, samples = generate_latest(_Single(family)).split(b"\n", 2)
-            lines.setdefault(family.name, [about, b"\n", kind, b"\n"]).append(samples)
+            help_line, type_line, samples = generate_latest(_SingleFamily(family)).split(b"\n", 2)
+            lines.setdefault(family.name, [help_line, b"\n", type_line, b"\n"]).append(samples)
 
-    async for some in pieces(uses, POOLS_AT_ONCE):
-        shown = [use for use in some if not is_for_names(use.pool)]
+    async for chunk in pieces(uses, POOLS_AT_ONCE):
+        shown = [use for use in chunk if not is_for_names(use.pool)]
         networks.update((use.pool.name, use.pool.network) for use in shown)
-        add(_of_pools(shown))
-    async for counted in pieces(counts, POOLS_AT_ONCE):
-        add(_of_families(networks, counted))
+        add(_pool_metrics(shown))
+    async for count_chunk in pieces(counts, POOLS_AT_ONCE):
+        add(_pool_family_metrics(networks, count_chunk))
     return [text for family in lines.values() for text in family]
 
 
-class _Single(Collector):
+class _SingleFamily(Collector):
     """A collector for one metric family, which lets `generate_latest` format that family alone."""
 
     def __init__(self, family: Metric) -> None:
@@ -185,9 +185,9 @@ class _Snapshot(Collector):
 
     def collect(self) -> Iterable[Metric]:
         if self.status is not None:
-            yield from _of_node(self.status)
+            yield from _node_metrics(self.status)
         if self.network is not None:
-            yield _of_network(self.network)
+            yield _network_metric(self.network)
         if self.unannounced is not None:
             documentation = "Service addresses that have a ready endpoint but are not announced."
             yield _gauge("unannounced_addresses", documentation, self.unannounced)
@@ -195,7 +195,7 @@ class _Snapshot(Collector):
             documentation = "Cluster-wide Kubernetes problems, by kind."
             yield _gauges("kubernetes_findings", documentation, "kind", self.findings)
         if self.quorum is not None:
-            yield from _of_quorum(self.quorum)
+            yield from _quorum_metrics(self.quorum)
         documentation = "Recent refusals of allocation requests that keep failing, by reason."
         yield _gauges("refused_requests", documentation, "reason", self.refused)
         documentation = "Kubernetes objects that the controller on this node cannot serve."
@@ -211,7 +211,7 @@ class _Snapshot(Collector):
             yield family
 
 
-def _of_node(status: Status) -> Iterable[Metric]:
+def _node_metrics(status: Status) -> Iterable[Metric]:
     alive, foreign = status.members_alive, status.foreign
     yield _gauge("ready", "1 if the daemon can allocate addresses.", status.ready)
     states = {state: state == status.state for state in STATES}
@@ -222,27 +222,27 @@ def _of_node(status: Status) -> Iterable[Metric]:
     yield _gauge("contested_addresses", "Addresses with two owners (always 0).", status.contested)
     yield _gauge("addresses_in_use_twice", "Duplicate IP addresses.", status.twice)
     adopted = {"yes": foreign - status.unadopted, "no": status.unadopted}
-    about = "Addresses in use on this node that other daemons own, by whether the owner protects them."
-    yield _gauges("foreign_addresses", about, "adopted", adopted)
+    help_text = "Addresses in use on this node that other daemons own, by whether the owner protects them."
+    yield _gauges("foreign_addresses", help_text, "adopted", adopted)
     yield _gauge("lent_addresses", "This daemon's addresses that other nodes use.", status.lent)
     yield _gauge("unacknowledged_grants", "Address transfers not yet acknowledged.", status.outgoing)
     yield _gauge("waiting_for_space_requests", "Requests waiting for an address transfer.", status.pending)
     yield _gauges("build_info", "Always 1, labelled with the version.", "version", {status.version: 1})
 
 
-def _of_quorum(quorum: Quorum) -> Iterable[Metric]:
+def _quorum_metrics(quorum: Quorum) -> Iterable[Metric]:
     yield _gauge("quorum", "1 if this daemon can reach a quorum of the electors.", not quorum.is_lost)
     electors = {"reachable": len(quorum.reachable), "unreachable": len(quorum.unreachable)}
     yield _gauges("electors", "Electors (voting members), as this daemon sees them.", "state", electors)
 
 
-def _of_network(network: NodeNetwork) -> Metric:
+def _network_metric(network: NodeNetwork) -> Metric:
     kinds = [finding.kind for finding in network.findings if finding.kind not in SYMPTOMS]
     counts = {kind: kinds.count(kind) for kind in kinds}
     return _gauges("network_findings", "Network problems on this node, by kind.", "kind", counts)
 
 
-def _of_pools(uses: Sequence[PoolUse]) -> Iterable[Metric]:
+def _pool_metrics(uses: Sequence[PoolUse]) -> Iterable[Metric]:
     for name, documentation, counts in (
         ("capacity", "Allocatable addresses in the whole cluster.", [use.size for use in uses]),
         ("unreachable", "Addresses whose owner is unreachable.", [use.unreachable for use in uses]),
@@ -253,8 +253,8 @@ def _of_pools(uses: Sequence[PoolUse]) -> Iterable[Metric]:
         for use, count in zip(uses, counts, strict=True):
             family.add_metric([use.pool.name, use.pool.network], count)
         yield family
-    about = "This daemon's addresses, by state."
-    by_state = GaugeMetricFamily("weaveipam_pool_addresses", about, labels=["pool", "network", "state"])
+    help_text = "This daemon's addresses, by state."
+    by_state = GaugeMetricFamily("weaveipam_pool_addresses", help_text, labels=["pool", "network", "state"])
     for use in uses:
         for state, number in (
             ("allocated", use.used),
@@ -267,7 +267,7 @@ def _of_pools(uses: Sequence[PoolUse]) -> Iterable[Metric]:
     yield by_state
 
 
-def _of_families(networks: Mapping[str, str], counts: Iterable[PoolCount]) -> Iterable[Metric]:
+def _pool_family_metrics(networks: Mapping[str, str], counts: Iterable[PoolCount]) -> Iterable[Metric]:
     """
     Yields the address counts of each pool by IP family. `networks` maps pool names to network names.
 
@@ -275,10 +275,10 @@ def _of_families(networks: Mapping[str, str], counts: Iterable[PoolCount]) -> It
     members in each scrape would be far more expensive.
     """
     labels = ["pool", "network", "family"]
-    about = "Allocatable addresses in the whole cluster, by IP family."
-    capacity = GaugeMetricFamily("weaveipam_pool_family_capacity_addresses", about, labels=labels)
-    about = "This daemon's addresses, by IP family and state."
-    by_state = GaugeMetricFamily("weaveipam_pool_family_addresses", about, labels=[*labels, "state"])
+    documentation = "Allocatable addresses in the whole cluster, by IP family."
+    capacity = GaugeMetricFamily("weaveipam_pool_family_capacity_addresses", documentation, labels=labels)
+    documentation = "This daemon's addresses, by IP family and state."
+    by_state = GaugeMetricFamily("weaveipam_pool_family_addresses", documentation, labels=[*labels, "state"])
     for count in counts:
         if count.pool not in networks:
             continue  # a pool for names, or one that was created after the status was read

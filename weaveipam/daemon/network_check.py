@@ -47,13 +47,13 @@ PATIENCE_S = 15.0
 """Seconds that a client waits for an inspection before it gets the previous findings instead."""
 PROBE_AGAIN_S = 60.0
 """Seconds between probes while there is packet loss, so that the finding clears once the loss stops."""
-_ADDRESSES_S = 5.0
+_ADDRESS_WAIT_S = 5.0
 """Seconds that a probe waits for its targets to report their addresses."""
 _MEMBERS_PER_S = 1000
 """The rate at which members are polled again, which limits the load in a large cluster."""
-_PAUSES_S = (0.02, 0.5)
+_RETRY_DELAYS_S = (0.02, 0.5)
 """The initial and the maximum delay in seconds before a request is repeated."""
-_ANSWER_BYTES_MAX = 1 << 20
+_RESPONSE_BYTES_MAX = 1 << 20
 
 _STOPPED = (
     "weaveipam routes {what}, so this node's routes do not follow changes. See its log, and start it again: "
@@ -73,7 +73,7 @@ async def inspect_here(ask: Ask) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(PATIENCE_S):
             while isinstance(response := await ask(request), MemberReport) and response.inspecting:  # noqa: ASYNC110 - the node offers no event to wait for
-                await asyncio.sleep(_PAUSES_S[0])
+                await asyncio.sleep(_RETRY_DELAYS_S[0])
 
 
 async def inspect_members(
@@ -86,26 +86,26 @@ async def inspect_members(
     later, or has not finished after `patience_s` seconds, the result contains its last response.
     """
     loop = asyncio.get_running_loop()
-    until, retry = loop.time() + patience_s, Retry(*_PAUSES_S)
+    deadline, retry = loop.time() + patience_s, Retry(*_RETRY_DELAYS_S)
     first = await ask(asked)
     if not isinstance(first, MemberResponses):
         assert isinstance(first, Refusal), first
         return first
     responses, latest = {response.peer: response for response in first.responses}, first
-    while (names := _inspecting(latest)) and loop.time() < until:
+    while (names := _still_inspecting(latest)) and loop.time() < deadline:
         retry.slow_down()
         await asyncio.sleep(max(retry.pause_s, len(names) / _MEMBERS_PER_S))
-        again = await ask(AskMembers(asked.request, names, asked.wait_s))
-        if not isinstance(again, MemberResponses):
+        polled = await ask(AskMembers(asked.request, names, asked.wait_s))
+        if not isinstance(polled, MemberResponses):
             break
-        latest = again
+        latest = polled
         responses.update(
-            (response.peer, response) for response in again.responses if response.peer in responses
+            (response.peer, response) for response in polled.responses if response.peer in responses
         )
     return MemberResponses(tuple(responses.values()), first.silent)
 
 
-def _inspecting(responses: MemberResponses) -> tuple[str, ...]:
+def _still_inspecting(responses: MemberResponses) -> tuple[str, ...]:
     return tuple(
         response.peer.name
         for response in responses.responses
@@ -122,7 +122,7 @@ class Inspector:
         self._path = socket.with_name(ROUTES_SOCKET_NAME)
         self._wanted: dict[Depth, list[Inspection]] = {depth: [] for depth in Depth}
         self._due = {depth: asyncio.Event() for depth in Depth}
-        self._probing = asyncio.Lock()
+        self._probe_lock = asyncio.Lock()
         self._probed_at = -math.inf
         """When the last probe started, on the event loop's clock."""
 
@@ -167,11 +167,11 @@ class Inspector:
         status = await ask(GetStatus(only_pools=()))
         if depth is not Depth.PACKETS and not (isinstance(status, Status) and status.ready):
             return network  # without known members, a probe would wrongly clear the findings
-        async with self._probing:
+        async with self._probe_lock:
             if self._probed_at >= began_at - (PROBE_AGAIN_S if depth is Depth.LAST else 0):
                 return await self._ask_routes({"depth": "last"})
             self._probed_at = asyncio.get_running_loop().time()
-            targets = await _targets(ask)
+            targets = await _prepare_probe_targets(ask)
             return await self._ask_routes({"depth": "packets", "targets": targets})
 
     async def _ask_routes(self, request: Mapping[str, object]) -> NodeNetwork:
@@ -188,7 +188,7 @@ class Inspector:
                 reader, writer = await self._connect()
                 with closing(writer):
                     writer.write(json.dumps(request).encode() + b"\n")
-                    return _network(json.loads(await reader.readline()))
+                    return _parse_network(json.loads(await reader.readline()))
         except TimeoutError:
             what = f"does not answer within {ANSWER_S:g} s"
         except (ConnectionError, FileNotFoundError):
@@ -199,17 +199,17 @@ class Inspector:
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         loop = asyncio.get_running_loop()
-        until = loop.time() + self._restart_s
+        deadline = loop.time() + self._restart_s
         while True:
             try:
-                return await asyncio.open_unix_connection(str(self._path), limit=_ANSWER_BYTES_MAX)
+                return await asyncio.open_unix_connection(str(self._path), limit=_RESPONSE_BYTES_MAX)
             except (ConnectionRefusedError, FileNotFoundError):
-                if loop.time() >= until:
+                if loop.time() >= deadline:
                     raise
-            await asyncio.sleep(_PAUSES_S[1])
+            await asyncio.sleep(_RETRY_DELAYS_S[1])
 
 
-async def _targets(ask: Ask) -> list[dict[str, object]]:
+async def _prepare_probe_targets(ask: Ask) -> list[dict[str, object]]:
     """
     Chooses the members to probe, has them and this node obtain probe addresses, and returns the targets.
 
@@ -221,12 +221,12 @@ async def _targets(ask: Ask) -> list[dict[str, object]]:
     if len(names) <= 1:
         return []
     request = GetReport(inspection=new_inspection(Depth.ADDRESSES))
-    responses = await inspect_members(ask, AskMembers(request, names), _ADDRESSES_S)
+    responses = await inspect_members(ask, AskMembers(request, names), _ADDRESS_WAIT_S)
     me = next(member.peer.name for member in members if member.is_self)
     return [] if isinstance(responses, Refusal) else list(targets_of(responses, me))
 
 
-def _network(document: Any) -> NodeNetwork:
+def _parse_network(document: Any) -> NodeNetwork:
     return NodeNetwork(
         routes=True,
         findings=tuple(Problem(str(kind), str(detail)) for kind, detail in document["findings"]),

@@ -47,16 +47,16 @@ def stored_answers(config: Config, why: str) -> Mapping[str, Any]:
     Raises:
         StorageError, OSError: the store cannot be read.
     """
-    records = _records(config.data_dir / STORE_NAME)
+    records = _read_records(config.data_dir / STORE_NAME)
     identity = identity_record(records)
     if identity is None:
         return {"/v1/config": config_document(config, None)}
     endpoint = config.advertise or config.bind
     # Port 0 (any free port) cannot be advertised, and the real port is unknown, so use the default.
     settings = config.settings(endpoint._replace(port=endpoint.port or 6783))
-    settings = replace(settings, keyring=_keys(config), session=bytes(SESSION_BYTES))
+    settings = replace(settings, keyring=_read_keyring(config), session=bytes(SESSION_BYTES))
     node = restore(identity.peer, settings, Random(0), records, now=0.0)
-    responses = {path: _ask(node, question) for path, question in QUESTIONS.items()}
+    responses = {path: _ask(node, request) for path, request in QUESTIONS.items()}
     responses["/v1/allocations"] = _ask(node, GetAllocations())
     documents = {
         path: response_document(response)
@@ -65,25 +65,25 @@ def stored_answers(config: Config, why: str) -> Mapping[str, Any]:
     }
     pools = responses["/v1/pools"]
     uses = pools.pools if isinstance(pools, PoolList) else ()
-    in_force = [use.pool for use in uses if not is_automatic(use.pool)]
-    rings = sorted({RingId(pool.network, part.family) for pool in in_force for part in pool.ranges})
+    cluster_pools = [use.pool for use in uses if not is_automatic(use.pool)]
+    rings = sorted({RingId(pool.network, part.family) for pool in cluster_pools for part in pool.ranges})
     runs = [response_document(_ask(node, GetRing(ring))) for ring in rings]
-    documents["/v1/ring"] = [run for ring in runs for run in _list(ring)]
-    documents["/v1/config"] = config_document(config, in_force or None)
+    documents["/v1/ring"] = [run for ring in runs for run in _as_list(ring)]
+    documents["/v1/config"] = config_document(config, cluster_pools or None)
     status = documents["/v1/status"]
     assert isinstance(status, dict), "a daemon never refuses its status"
     status |= {"ready": False, "why_not_ready": why}
-    others = [problem for problem in _list(documents["/v1/check"]) if problem["kind"] != "not-ready"]
+    others = [problem for problem in _as_list(documents["/v1/check"]) if problem["kind"] != "not-ready"]
     documents["/v1/check"] = [{"kind": "not-ready", "detail": why}, *others]
     return documents
 
 
-def _list(document: Document) -> list[Any]:
+def _as_list(document: Document) -> list[Any]:
     assert isinstance(document, list), document
     return document
 
 
-def _records(path: Path) -> Sequence[Record]:
+def _read_records(path: Path) -> Sequence[Record]:
     """Returns all records in a store. It reads a copy, because opening a store can modify it."""
     with tempfile.TemporaryDirectory() as directory:
         for file in (path, path.with_name(f"{path.name}-wal")):
@@ -99,7 +99,7 @@ def _ask(node: StateMachine, request: Request) -> Response:
     return next(effect.response for effect in node.request(0, request, 0.0) if isinstance(effect, Reply))
 
 
-def _keys(config: Config) -> KeyRing:
+def _read_keyring(config: Config) -> KeyRing:
     try:
         return KeyringFile(config.keyring or config.data_dir / COPY_NAME).read()
     except ConfigError:

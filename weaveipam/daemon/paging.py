@@ -57,18 +57,18 @@ async def ask_in_pages(ask: Ask, request: Request) -> Response:
     """
     match request:
         case GetStatus(only_pools=None) | GetPools(only=None):
-            return await _pools(ask, request)
+            return await _fetch_pools(ask, request)
         case GetAllocations(limit=None):
-            return await _allocations(ask, request)
+            return await _fetch_allocations(ask, request)
         case GetReport():
-            return await _report(ask, request)
+            return await _fetch_report(ask, request)
         case AskMembers(GetReport() as query):
             return await _reports(ask, request, query)
         case _:
             return await ask(request)
 
 
-async def _pools(ask: Ask, request: GetStatus | GetPools) -> Response:
+async def _fetch_pools(ask: Ask, request: GetStatus | GetPools) -> Response:
     first = await ask(replace(request, page=PoolPage("", POOLS)))
     if not isinstance(first, Status | PoolList):
         return first
@@ -82,26 +82,28 @@ async def _pools(ask: Ask, request: GetStatus | GetPools) -> Response:
     return replace(first, pools=tuple(chain(*pages)))
 
 
-async def _allocations(ask: Ask, request: GetAllocations) -> Response:
+async def _fetch_allocations(ask: Ask, request: GetAllocations) -> Response:
     pages: list[Allocations] = []
     while isinstance(page := await ask(replace(request, limit=ALLOCATIONS)), Allocations):
         if not (pages or page.more):
             return page
         pages.append(page)
         if not page.more:
-            held = chain.from_iterable(each.allocations for each in pages)
+            allocations = chain.from_iterable(each.allocations for each in pages)
             left_s = chain.from_iterable(
                 each.expires_in_s or (None,) * len(each.allocations) for each in pages
             )
-            return replace(page, allocations=tuple(held), expires_in_s=tuple(left_s))
+            return replace(page, allocations=tuple(allocations), expires_in_s=tuple(left_s))
         request = replace(request, after=(page.allocations[-1].network, page.allocations[-1].key))
         await give_way()
     return page
 
 
-async def _report(ask: Ask, query: GetReport) -> Response:
+async def _fetch_report(ask: Ask, query: GetReport) -> Response:
     pages: list[MemberReport] = []
-    while isinstance(page := await ask(_after(query, pages[-1].last_pool if pages else "")), MemberReport):
+    while isinstance(
+        page := await ask(_next_page_query(query, pages[-1].last_pool if pages else "")), MemberReport
+    ):
         pages.append(page)
         if not page.last_pool:
             return _joined(pages)
@@ -117,7 +119,7 @@ async def _reports(ask: Ask, request: AskMembers, query: GetReport) -> Response:
     due = {"": [*request.names]}
     while due:
         names = due.pop(after := min(due))
-        found = await ask(replace(request, request=_after(query, after), names=tuple(names)))
+        found = await ask(replace(request, request=_next_page_query(query, after), names=tuple(names)))
         if not isinstance(found, MemberResponses):
             return found
         silent.update({member.peer: member for member in found.silent})
@@ -137,7 +139,7 @@ async def _reports(ask: Ask, request: AskMembers, query: GetReport) -> Response:
     return MemberResponses(tuple(done), tuple(silent[peer] for peer in sorted(silent)))
 
 
-def _after(query: GetReport, pool: str) -> GetReport:
+def _next_page_query(query: GetReport, pool: str) -> GetReport:
     """Returns the query for the page that follows `pool`. Only the first page starts an inspection."""
     return replace(query, page=PoolPage(pool, POOLS), inspection=None if pool else query.inspection)
 

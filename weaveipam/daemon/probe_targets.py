@@ -24,16 +24,16 @@ def choose(members: Sequence[MemberView]) -> list[str]:
     to be in other zones. All nodes use the same rule, so every node is probed equally often, and every chosen
     pair is probed in both directions.
     """
-    living = [member for member in members if member.is_self or member.state is MemberState.ALIVE]
-    names = list(dict.fromkeys(member.peer.name for member in living if not member.removed))
-    me = next((member.peer.name for member in living if member.is_self), None)
+    alive = [member for member in members if member.is_self or member.state is MemberState.ALIVE]
+    names = list(dict.fromkeys(member.peer.name for member in alive if not member.removed))
+    me = next((member.peer.name for member in alive if member.is_self), None)
     if me not in names:
         return []
     if len(names) <= TARGETS_MAX + 1:
         return names
-    at, count = names.index(me), len(names)
+    index, count = names.index(me), len(names)
     steps = (0, 1, max(2, count // 5), max(3, 2 * count // 5))
-    return sorted({names[(at + sign * step) % count] for step in steps for sign in (1, -1)})
+    return sorted({names[(index + sign * step) % count] for step in steps for sign in (1, -1)})
 
 
 def targets_of(responses: MemberResponses, me: str) -> Iterator[dict[str, object]]:

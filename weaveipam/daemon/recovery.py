@@ -88,7 +88,7 @@ def choose_records(salvage: Salvage, incarnation: int, rng: Random) -> Recovery:
     optional: list[tuple[Record, bytes]] = []
     for row in salvage.rows:
         try:
-            record = _verified(row)
+            record = _decode_row(row)
         except OtherReleaseError:
             if len(row) == OPTIONAL_COLUMNS:  # a release may ignore the optional kinds that it does not know
                 continue
@@ -124,7 +124,7 @@ def identity_text(records: Iterable[Record]) -> str:
     return next((f"{peer.name} {peer.incarnation}" for peer in peers), "")
 
 
-def _verified(row: Row) -> Record | None:
+def _decode_row(row: Row) -> Record | None:
     """
     Returns the record in a row, or None if its digest does not match.
 
@@ -181,7 +181,7 @@ def _allocations(records: Sequence[Record]) -> list[Leased]:
     """
     stored = [record for record in records if isinstance(record, Leased)]
     grants = [record for record in records if isinstance(record, PendingGrant) and not record.acknowledged]
-    returned = [Leased(lease) for grant in grants for lease in grant.allocations if not lease.waits]
+    returned = [Leased(granted) for grant in grants for granted in grant.allocations if not granted.waits]
     allocations, kept = AllocationTable(), []
     for record in (*stored, *returned):
         allocation = record.allocation

@@ -75,9 +75,10 @@ class _Group:
         """
         evicted = self.clients.pop(next(iter(self.clients)))
         if now - evicted.last_at < FORGET_S:
-            name, heir = next(iter(self.clients.items()))
-            self.clients[name] = heir._replace(
-                first_at=min(heir.first_at, evicted.first_at), refusals=heir.refusals + evicted.refusals
+            name, successor = next(iter(self.clients.items()))
+            self.clients[name] = successor._replace(
+                first_at=min(successor.first_at, evicted.first_at),
+                refusals=successor.refusals + evicted.refusals,
             )
 
     def waiting(self) -> list[_Client]:
@@ -86,7 +87,11 @@ class _Group:
 
         A client is omitted if it has never retried and the same place has served another client since.
         """
-        return [it for it in self.clients.values() if it.refusals > 1 or it.last_at > self.served_at]
+        return [
+            client
+            for client in self.clients.values()
+            if client.refusals > 1 or client.last_at > self.served_at
+        ]
 
 
 class RefusalTracker:
@@ -155,7 +160,9 @@ class RefusalTracker:
         """Forgets clients that have given up, and returns the waiting clients of each group to report."""
         now = self._clock()
         for group in self._groups.values():
-            group.clients = {name: it for name, it in group.clients.items() if now - it.last_at < FORGET_S}
+            group.clients = {
+                name: client for name, client in group.clients.items() if now - client.last_at < FORGET_S
+            }
         self._groups = {key: group for key, group in self._groups.items() if group.clients}
         waiting = (group.waiting() for group in self._groups.values())
         return [clients for clients in waiting if clients and _is_persistent(clients, now)]
@@ -176,18 +183,20 @@ def _count(clients: Sequence[_Client]) -> int:
     return sum(client.refusals for client in clients)
 
 
-def _found_full(rejection: Rejection) -> bool:
+def _is_range_full(rejection: Rejection) -> bool:
     """
     Returns whether a request failed because a range was full, as opposed to a whole pool.
 
     A full pool has its own finding, `pool-full`, which appears even if no client retries.
     """
-    is_of_pool = rejection.message.startswith(("pool ", "pools ")) or symptoms.OVERSIZED in rejection.message
-    return rejection.reason == Reason.EXHAUSTED and not is_of_pool
+    is_whole_pool = (
+        rejection.message.startswith(("pool ", "pools ")) or symptoms.OVERSIZED in rejection.message
+    )
+    return rejection.reason == Reason.EXHAUSTED and not is_whole_pool
 
 
 def _is_persistent(clients: Sequence[_Client], now: float) -> bool:
-    if any(_found_full(client.latest) and now - client.first_at >= EXHAUSTED_S for client in clients):
+    if any(_is_range_full(client.latest) and now - client.first_at >= EXHAUSTED_S for client in clients):
         return True
     first_at = min(client.first_at for client in clients)
     return clients[-1].last_at - first_at >= REPEATED_S and _count(clients) >= REPEATED_MIN

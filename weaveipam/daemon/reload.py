@@ -35,7 +35,7 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
 from weaveipam.daemon.keyring import KeyringEditor
 from weaveipam.errors import ConfigError
 
-_LOGGED = ("created", "changed", "refused", "unlisted", "ignored")
+_LOGGED_OUTCOMES = ("created", "changed", "refused", "unlisted", "ignored")
 """The outcomes whose pools are listed in the `reloaded` log line."""
 WAIT_S = 60.0
 """Seconds that a reload waits for the members to agree on pool changes, unless a client specifies a time."""
@@ -84,7 +84,7 @@ class Reloader:
         self._ask = ask
         self._editor = editor
         self._report = report
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._edited: set[str] = set()
         """The pools that were edited in the file, and that no reload has applied or confirmed yet."""
 
@@ -111,17 +111,17 @@ class Reloader:
         """
         try:
             async with asyncio.timeout(wait_s):
-                await self._turn.acquire()
+                await self._lock.acquire()
         except TimeoutError:
             return Refusal(Reason.OVERLOADED, "another reload is waiting for the members. Try again later")
         try:
-            return await self._take_over(wait_s)
+            return await self._apply(wait_s)
         except ConfigError as error:
             problems = str(error).splitlines()
             self._report(Report.error("reload-refused", problems=len(problems), detail="; ".join(problems)))
             raise
         finally:
-            self._turn.release()
+            self._lock.release()
 
     async def preview(self) -> Reloaded:
         """
@@ -132,69 +132,71 @@ class Reloader:
         Raises:
             ConfigError: a reload would be rejected. The message has one line per problem.
         """
-        read = await asyncio.to_thread(self._read)
+        new_config = await asyncio.to_thread(self._read)
         running = self.running
-        todo = await asyncio.to_thread(plan, running, read, await self.pools_in_force())
-        options = option_differences(running, read, (*todo.applied, *todo.restart))
-        applied = todo.applied
-        if running.keyring is not None and "keyring" not in todo.restart:
-            used, stored = _ids(await self._ask(GetKeyring())), await asyncio.to_thread(self._editor.ids)
+        reload_plan = await asyncio.to_thread(plan, running, new_config, await self.pools_in_force())
+        options = option_differences(running, new_config, (*reload_plan.applied, *reload_plan.restart))
+        applied = reload_plan.applied
+        if running.keyring is not None and "keyring" not in reload_plan.restart:
+            used, stored = _key_ids(await self._ask(GetKeyring())), await asyncio.to_thread(self._editor.ids)
             if used != stored:
                 applied += ("keyring",)
                 options += (Difference("keyring", list(used), list(stored)),)
-        pools = [*todo.others, *map(_expected, todo.steps)]
-        return Reloaded(applied, todo.restart, _sorted(pools), options)
+        pools = [*reload_plan.others, *map(_predict_outcome, reload_plan.steps)]
+        return Reloaded(applied, reload_plan.restart, _sorted(pools), options)
 
-    async def _take_over(self, wait_s: float) -> Reloaded:
-        read = await asyncio.to_thread(self._read)
-        report_warnings(read, self._report)
-        in_force = await self.pools_in_force()
-        todo = await asyncio.to_thread(plan, self.running, read, in_force)
-        applied = todo.applied + await self._take_keys(todo)
-        taken = todo.applied if in_force is None else (*todo.applied, "pool")
+    async def _apply(self, wait_s: float) -> Reloaded:
+        new_config = await asyncio.to_thread(self._read)
+        report_warnings(new_config, self._report)
+        cluster_pools = await self.pools_in_force()
+        reload_plan = await asyncio.to_thread(plan, self.running, new_config, cluster_pools)
+        applied = reload_plan.applied + await self._reload_keys(reload_plan)
+        accepted = reload_plan.applied if cluster_pools is None else (*reload_plan.applied, "pool")
         # Update the node first. The client may cancel this reload, and the next reload must then still detect
         # these changes.
-        if "join" in todo.applied:
-            await self._ask(SetJoin(read.join))
-        if "init" in todo.applied:
-            await self._ask(SetInit(read.init.seeds, read.init.consensus))
-        before, after = self.running, applied_to(self.running, read, taken)
-        if in_force is not None:
-            self._edited |= edited_pools(before, read)
+        if "join" in reload_plan.applied:
+            await self._ask(SetJoin(new_config.join))
+        if "init" in reload_plan.applied:
+            await self._ask(SetInit(new_config.init.seeds, new_config.init.consensus))
+        before, after = self.running, applied_to(self.running, new_config, accepted)
+        if cluster_pools is not None:
+            self._edited |= edited_pools(before, new_config)
         # Remember the previous pool definitions now, so that a pool that was removed from the file is still
         # recognized as removed if this reload is cancelled or rejected.
-        self.running = with_former(after, before, [pool.name for pool in read.pools])
-        self.restart = todo.restart
+        self.running = with_former(after, before, [pool.name for pool in new_config.pools])
+        self.restart = reload_plan.restart
         self.on_change(self.running)
-        done = Reloaded(applied, todo.restart, await self._change_pools(todo, in_force or (), wait_s))
-        refused = [pool.name for pool in done.pools if pool.outcome == "refused"]
+        result = Reloaded(
+            applied, reload_plan.restart, await self._change_pools(reload_plan, cluster_pools or (), wait_s)
+        )
+        refused = [pool.name for pool in result.pools if pool.outcome == "refused"]
         self._edited.intersection_update(refused)
         self.running = with_former(after, before, refused)
-        self._tell(done)
-        return done
+        self._log_result(result)
+        return result
 
-    async def _take_keys(self, todo: ReloadPlan) -> tuple[str, ...]:
+    async def _reload_keys(self, reload_plan: ReloadPlan) -> tuple[str, ...]:
         """Reloads the key ring file. Returns `("keyring",)` if the keys have changed, and otherwise `()`."""
-        if self.running.keyring is None or "keyring" in todo.restart:
+        if self.running.keyring is None or "keyring" in reload_plan.restart:
             return ()
         before = await self._ask(GetKeyring())
         after = await self._editor.reload()
         if isinstance(after, Refusal):
             raise ConfigError(after.detail)
-        return ("keyring",) if _ids(before) != _ids(after) else ()
+        return ("keyring",) if _key_ids(before) != _key_ids(after) else ()
 
     async def _change_pools(
-        self, todo: ReloadPlan, in_force: Sequence[Pool], wait_s: float
+        self, reload_plan: ReloadPlan, cluster_pools: Sequence[Pool], wait_s: float
     ) -> tuple[PoolOutcome, ...]:
         """Creates and changes pools as planned, and returns the outcome for every pool."""
         clock = asyncio.get_running_loop().time
         deadline = clock() + wait_s
-        outcomes = await self._confirmed(todo.others, in_force, wait_s)
-        steps, wait_s = todo.steps, max(0.0, deadline - clock())
-        fresh = [*takewhile(lambda step: step.base is None, steps)]
-        if len(fresh) > 1 and not isinstance(await self._create(fresh, wait_s), Refusal):
-            outcomes += [PoolOutcome(step.wanted.name, "created") for step in fresh]
-            steps = steps[len(fresh) :]
+        outcomes = await self._confirm_unchanged(reload_plan.others, cluster_pools, wait_s)
+        steps, wait_s = reload_plan.steps, max(0.0, deadline - clock())
+        new_pools = [*takewhile(lambda step: step.base is None, steps)]
+        if len(new_pools) > 1 and not isinstance(await self._create(new_pools, wait_s), Refusal):
+            outcomes += [PoolOutcome(step.wanted.name, "created") for step in new_pools]
+            steps = steps[len(new_pools) :]
         # If the new pools could not be created in one decision, try each separately to find out which ones
         # fail.
         for index, step in enumerate(steps):
@@ -206,8 +208,8 @@ class Reloader:
             outcomes.append(await self._change_pool(step, left_s))
         return _sorted(outcomes)
 
-    async def _confirmed(
-        self, outcomes: Sequence[PoolOutcome], in_force: Sequence[Pool], wait_s: float
+    async def _confirm_unchanged(
+        self, outcomes: Sequence[PoolOutcome], cluster_pools: Sequence[Pool], wait_s: float
     ) -> list[PoolOutcome]:
         """
         Has a quorum confirm each edited pool that seems to be unchanged, and returns the updated outcomes.
@@ -218,7 +220,7 @@ class Reloader:
         clock = asyncio.get_running_loop().time
         deadline, by_name = clock() + wait_s, {each.name: each for each in outcomes}
         failure: Refusal | None = None
-        for pool in in_force:
+        for pool in cluster_pools:
             if pool.name not in self._edited or by_name.get(pool.name) != PoolOutcome(pool.name, "unchanged"):
                 continue
             repeat = ChangePool(pool.name, pool, pool, wait_s=max(0.0, deadline - clock()))
@@ -251,16 +253,16 @@ class Reloader:
                 return response
         return await self._ask(ChangePool(first.name, None, first, wait_s=wait_s, beside=tuple(others)))
 
-    def _tell(self, done: Reloaded) -> None:
+    def _log_result(self, result: Reloaded) -> None:
         names: dict[str, list[str]] = {}
-        for pool in done.pools:
+        for pool in result.pools:
             names.setdefault(pool.outcome, []).append(pool.name)
             if pool.outcome == "refused":
                 self._report(Report.warning("pool-not-reloaded", pool=pool.name, why=pool.detail))
         listed: Sequence[tuple[str, Sequence[str]]] = (
-            ("applied", done.applied),
-            ("restart", done.restart),
-            *((outcome, names.get(outcome, ())) for outcome in _LOGGED),
+            ("applied", result.applied),
+            ("restart", result.restart),
+            *((outcome, names.get(outcome, ())) for outcome in _LOGGED_OUTCOMES),
         )
         fields = tuple((key, ",".join(values)) for key, values in listed if values)
         self._report(Report(Level.INFO, "reloaded", fields))
@@ -270,7 +272,7 @@ def _refused(name: str, refusal: Refusal) -> PoolOutcome:
     return PoolOutcome(name, "refused", f"{refusal.reason.value}: {refusal.detail}")
 
 
-def _expected(step: PoolStep) -> PoolOutcome:
+def _predict_outcome(step: PoolStep) -> PoolOutcome:
     """Predicts the outcome of a pool change without consulting the members."""
     name, differences = step.wanted.name, pool_differences(step.base, step.wanted)
     if step.taken_by:
@@ -289,5 +291,5 @@ def report_warnings(config: Config, report: Callable[[Report], None]) -> None:
         report(Report.warning("config-warning", detail=warning))
 
 
-def _ids(response: Response) -> tuple[str, ...]:
+def _key_ids(response: Response) -> tuple[str, ...]:
     return tuple(key.id for key in response.keys) if isinstance(response, Keyring) else ()

@@ -68,7 +68,7 @@ def numeric_family(host: str) -> socket.AddressFamily | None:
 
 
 @dataclass(slots=True, eq=False)
-class _Name:
+class _CacheEntry:
     """The cache entry for one host name."""
 
     addresses: tuple[str, ...] = ()
@@ -111,7 +111,7 @@ class Resolver:
         self._clock = clock
         self._on_failure = on_failure
         self._loop = asyncio.get_running_loop()
-        self._names: dict[str, _Name] = {}
+        self._names: dict[str, _CacheEntry] = {}
         self._lookups_running = 0
         self._closed = False
 
@@ -128,7 +128,7 @@ class Resolver:
             return
         name = self._names.get(host) or self._add(host)
         if not name.looking and self._clock() >= name.stale_at and self._lookups_running < LOOKUPS_MAX:
-            self._look_up(host, name)
+            self._start_lookup(host, name)
         address = name.next_address()
         if address is not None or not name.looking:
             then(address)
@@ -142,36 +142,36 @@ class Resolver:
         self._closed = True
         self._names.clear()
 
-    def _add(self, host: str) -> _Name:
+    def _add(self, host: str) -> _CacheEntry:
         if len(self._names) >= NAMES_MAX:
             oldest = self._names.pop(next(iter(self._names)))
             while oldest.waiting:
                 oldest.waiting.popleft()(None)
-        return self._names.setdefault(host, _Name())
+        return self._names.setdefault(host, _CacheEntry())
 
-    def _look_up(self, host: str, name: _Name) -> None:
+    def _start_lookup(self, host: str, name: _CacheEntry) -> None:
         name.looking = True
         self._lookups_running += 1
         # Use a daemon thread instead of an executor. The interpreter waits for an executor's threads at exit,
         # and a lookup takes half a minute if DNS does not respond.
-        asking = threading.Thread(target=self._ask_system, args=(host, name), daemon=True, name="resolve")
+        thread = threading.Thread(target=self._run_lookup, args=(host, name), daemon=True, name="resolve")
         try:
-            asking.start()
+            thread.start()
         except RuntimeError:  # the thread limit is reached, which counts as a failed lookup
-            self._loop.call_soon(self._found, host, name, ())
+            self._loop.call_soon(self._finish_lookup, host, name, ())
 
-    def _ask_system(self, host: str, name: _Name) -> None:
+    def _run_lookup(self, host: str, name: _CacheEntry) -> None:
         try:
             addresses = self._lookup(host, self._family)
         except (OSError, ValueError):
             addresses = ()
         if not self._loop.is_closed():
             try:
-                self._loop.call_soon_threadsafe(self._found, host, name, addresses)
+                self._loop.call_soon_threadsafe(self._finish_lookup, host, name, addresses)
             except RuntimeError:
                 return  # the daemon has exited and closed the loop in the meantime
 
-    def _found(self, host: str, name: _Name, addresses: tuple[str, ...]) -> None:
+    def _finish_lookup(self, host: str, name: _CacheEntry, addresses: tuple[str, ...]) -> None:
         self._lookups_running -= 1
         name.looking = False
         if self._closed:

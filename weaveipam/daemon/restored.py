@@ -42,8 +42,8 @@ def renewed(config: Config, opened: Opened, reporter: Reporter) -> Opened:
     Raises:
         StorageError: the store cannot be written, or the marker cannot be deleted.
     """
-    mark = config.data_dir / RESTORED_NAME
-    if not mark.exists():
+    marker = config.data_dir / RESTORED_NAME
+    if not marker.exists():
         return opened
     if (identity := identity_record(opened.records)) is not None:
         settings = replace(config.settings(Endpoint("localhost", 1)), session=bytes(SESSION_BYTES))
@@ -54,10 +54,10 @@ def renewed(config: Config, opened: Opened, reporter: Reporter) -> Opened:
             reporter(report)
         opened = replace(opened, records=opened.store.read())
     try:
-        mark.unlink()
+        marker.unlink()
         files.sync(config.data_dir)
     except OSError as error:
-        raise StorageError(f"cannot delete {mark} ({error.strerror}): delete it yourself") from error
+        raise StorageError(f"cannot delete {marker} ({error.strerror}): delete it yourself") from error
     return opened
 
 

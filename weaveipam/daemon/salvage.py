@@ -84,7 +84,7 @@ def salvage(path: Path) -> Salvage:
     others = set(range(_ROOT, pages.count + 1)) - tree.visited - (free or set())
     if free is not None:
         for number in sorted(others):
-            if (node := _node(pages, number)) is None:
+            if (node := _read_node(pages, number)) is None:
                 continue
             is_missing = not tree.is_intact
             if tree.is_intact and any(len(row) == _COLUMNS for row in node.rows):
@@ -103,29 +103,29 @@ class _Pages:
 
     def __init__(self, path: Path) -> None:
         self._content = path.read_bytes()
-        size = _number(self._content, 16, 2)
+        size = _read_uint(self._content, 16, 2)
         self.size = size if size in _PAGE_SIZES else _DEFAULT_PAGE_BYTES
         wal = path.with_name(f"{path.name}-wal")
-        self._logged = _committed_pages(wal.read_bytes(), self.size) if wal.exists() else {}
+        self._wal_pages = _committed_pages(wal.read_bytes(), self.size) if wal.exists() else {}
         self._header = self.get(1) if self.get(1).startswith(b"SQLite format 3\0") else b""
-        stated = min(_number(self._header, 28), _PAGES_MAX)
-        self.count = max(len(self._content) // self.size, stated, *self._logged)
+        stated = min(_read_uint(self._header, 28), _PAGES_MAX)
+        self.count = max(len(self._content) // self.size, stated, *self._wal_pages)
         self.overflow: set[int] = set()
         """The overflow pages that have been read as the continuation of a long row."""
 
     def get(self, number: int) -> bytes:
         """Returns the content of a page, or no bytes if it does not exist. Page numbers start at 1."""
-        page = self._logged.get(number) or self._content[(number - 1) * self.size : number * self.size]
+        page = self._wal_pages.get(number) or self._content[(number - 1) * self.size : number * self.size]
         return page if number > 0 and len(page) == self.size else b""
 
     def freelist(self) -> set[int] | None:
         """Returns the numbers of the free pages, or None if the freelist is damaged."""
-        trunk, expected = _number(self._header, 32), _number(self._header, 36)
+        trunk, expected = _read_uint(self._header, 32), _read_uint(self._header, 36)
         free: set[int] = set()
         while trunk and trunk not in free and (page := self.get(trunk)):
-            leaves = min(_number(page, 4), self.size // 4 - 2)
+            leaves = min(_read_uint(page, 4), self.size // 4 - 2)
             free.update((trunk, *struct.unpack_from(f">{leaves}I", page, 8)))
-            trunk = _number(page, 0)
+            trunk = _read_uint(page, 0)
         return free if self._header and not trunk and len(free) == expected else None
 
 
@@ -135,8 +135,8 @@ def _committed_pages(wal: bytes, page_bytes: int) -> dict[int, bytes]:
 
     Like SQLite, it ignores everything from the first frame with a wrong checksum onwards.
     """
-    order = ">" if _number(wal, 0) & 1 else "<"
-    checksum = _number(wal, 24), _number(wal, 28)
+    order = ">" if _read_uint(wal, 0) & 1 else "<"
+    checksum = _read_uint(wal, 24), _read_uint(wal, 28)
     committed: dict[int, bytes] = {}
     pending: dict[int, bytes] = {}
     frame_bytes = _FRAME_HEADER_BYTES + page_bytes
@@ -149,8 +149,8 @@ def _committed_pages(wal: bytes, page_bytes: int) -> dict[int, bytes]:
         checksum = first, second
         if checksum != struct.unpack_from(">II", wal, start + 16):
             break
-        pending[_number(wal, start)] = page
-        if _number(wal, start + 4):  # only the last frame of a commit records the database size
+        pending[_read_uint(wal, start)] = page
+        if _read_uint(wal, start + 4):  # only the last frame of a commit records the database size
             committed |= pending
             pending = {}
     return committed
@@ -173,7 +173,7 @@ def _walk(pages: _Pages, skipped: set[int], replaced: dict[int, int] | None = No
             rows.append(item)
             continue
         number = (replaced or {}).get(item, item)
-        node = None if number in visited or number in skipped else _node(pages, number)
+        node = None if number in visited or number in skipped else _read_node(pages, number)
         visited.add(number)
         if node is None or not node.is_whole:
             unread.add(number)
@@ -192,7 +192,7 @@ def _walk(pages: _Pages, skipped: set[int], replaced: dict[int, int] | None = No
     return _Tree(rows, visited, unread, is_intact=not unread and is_sorted and is_one_table)
 
 
-def _node(pages: _Pages, number: int) -> _Node | None:
+def _read_node(pages: _Pages, number: int) -> _Node | None:
     """Parses a B-tree page, or returns None if it is not one. A corrupt page type alone is tolerated."""
     page = pages.get(number)
     if not page:
@@ -213,7 +213,7 @@ def _node(pages: _Pages, number: int) -> _Node | None:
 
 def _parse(pages: _Pages, page: bytes, *, is_interior: bool) -> _Node:
     header_bytes = 12 if is_interior else 8
-    count = min(_number(page, 3, 2), (len(page) - header_bytes) // 2)
+    count = min(_read_uint(page, 3, 2), (len(page) - header_bytes) // 2)
     rows: list[Row] = []
     children: list[int] = []
     used = 0
@@ -221,53 +221,53 @@ def _parse(pages: _Pages, page: bytes, *, is_interior: bool) -> _Node:
         if not offset:  # this is the unused space after the cell pointers
             break
         if is_interior:
-            children.append(_number(page, offset))
-        payload, end = _payload(pages, page, offset + 4 * is_interior)
-        rows.append(_columns(payload))
+            children.append(_read_uint(page, offset))
+        payload, end = _read_payload(pages, page, offset + 4 * is_interior)
+        rows.append(_parse_columns(payload))
         used += end - offset
     if is_interior:
-        children.append(_number(page, 8))
-    return _Node(rows, children, _number(page, 5, 2) + used + _free_bytes(page) == len(page))
+        children.append(_read_uint(page, 8))
+    return _Node(rows, children, _read_uint(page, 5, 2) + used + _free_bytes(page) == len(page))
 
 
 def _free_bytes(page: bytes) -> int:
     """Returns the total size of the fragments and freeblocks between the cells of a page."""
-    total, before, block = page[7], 0, _number(page, 1, 2)
+    total, before, block = page[7], 0, _read_uint(page, 1, 2)
     while block > before:
-        total += _number(page, block + 2, 2)
-        before, block = block, _number(page, block, 2)
+        total += _read_uint(page, block + 2, 2)
+        before, block = block, _read_uint(page, block, 2)
     return total
 
 
-def _payload(pages: _Pages, page: bytes, offset: int) -> tuple[bytes, int]:
+def _read_payload(pages: _Pages, page: bytes, offset: int) -> tuple[bytes, int]:
     """Returns the payload of the cell at `offset`, including overflow pages, and the cell's end offset."""
-    size, start = _varint(page, offset)
+    size, start = _read_varint(page, offset)
     local_max, local_min = ((len(page) - 12) * share // 255 - 23 for share in (64, 32))
     if size <= local_max:
         return page[start : start + size], start + size
     local = local_min + (size - local_min) % (len(page) - 4)
     end = start + (local if local <= local_max else local_min)
     parts: dict[int, bytes] = {}
-    number = _number(page, end)
+    number = _read_uint(page, end)
     while number not in parts and (overflow := pages.get(number)):
-        parts[number], number = overflow[4:], _number(overflow, 0)
+        parts[number], number = overflow[4:], _read_uint(overflow, 0)
     pages.overflow.update(parts)
     return b"".join((page[start:end], *parts.values()))[:size], end + 4
 
 
-def _columns(payload: bytes) -> Row:
-    header_bytes, offset = _varint(payload, 0)
+def _parse_columns(payload: bytes) -> Row:
+    header_bytes, offset = _read_varint(payload, 0)
     start = header_bytes
     columns: list[bytes] = []
     while offset < min(header_bytes, len(payload)):
-        serial_type, offset = _varint(payload, offset)
+        serial_type, offset = _read_varint(payload, offset)
         size = max(0, serial_type - _FIRST_STRING_TYPE) // 2
         columns.append(payload[start : start + size])
         start += size
     return tuple(columns) if len(columns) in {_COLUMNS, OPTIONAL_COLUMNS} else ()
 
 
-def _varint(content: bytes, offset: int) -> tuple[int, int]:
+def _read_varint(content: bytes, offset: int) -> tuple[int, int]:
     """Decodes a variable-length integer of up to 35 bits. Returns its value and the offset after it."""
     value = 0
     for byte in content[offset : offset + 5]:
@@ -277,6 +277,6 @@ def _varint(content: bytes, offset: int) -> tuple[int, int]:
     return value, offset
 
 
-def _number(content: bytes, offset: int, size_bytes: int = 4) -> int:
+def _read_uint(content: bytes, offset: int, size_bytes: int = 4) -> int:
     """Decodes a big-endian integer. Returns 0 if `offset` is beyond the end of the content."""
     return int.from_bytes(content[offset : offset + size_bytes], "big")

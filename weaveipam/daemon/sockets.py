@@ -18,7 +18,7 @@ from weaveipam.system.files import remove_stale_socket
 _FREEBIND = {socket.AF_INET: (socket.IPPROTO_IP, 15), socket.AF_INET6: (socket.IPPROTO_IPV6, 78)}
 """The socket options for binding an address that the host does not have yet (linux/in.h, linux/in6.h)."""
 
-_ELSEWHERE = ("192.0.2.1", "2001:db8::1")
+_REMOTE_HOSTS = ("192.0.2.1", "2001:db8::1")
 """
 Documentation addresses (RFC 5737, RFC 3849) that stand for an arbitrary remote host.
 
@@ -47,15 +47,15 @@ def listen_unix(path: Path) -> UnixListener:
         path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
         if why := remove_stale_socket(path):
             raise ConfigError(f"cannot listen on {path}: {why}, or set --socket")
-        with contextlib.ExitStack() as unless_bound:
-            listening = unless_bound.enter_context(socket.socket(socket.AF_UNIX))
+        with contextlib.ExitStack() as cleanup:
+            listening = cleanup.enter_context(socket.socket(socket.AF_UNIX))
             # Linux creates the file with the socket's mode, so there is no moment at which other users can
             # connect.
             os.fchmod(listening.fileno(), 0o600)
             listening.bind(str(path))
             path.chmod(0o600)
             inode = path.stat().st_ino
-            unless_bound.pop_all()
+            cleanup.pop_all()
             return UnixListener(listening, inode)
     except OSError as error:
         raise ConfigError(f"cannot listen on {path}: {error.strerror}") from error
@@ -83,8 +83,8 @@ def bind(
     Raises:
         OSError, OverflowError: the address is in use or invalid, or the host does not have it.
     """
-    with contextlib.ExitStack() as unless_bound:
-        sock = unless_bound.enter_context(socket.socket(family, kind))
+    with contextlib.ExitStack() as cleanup:
+        sock = cleanup.enter_context(socket.socket(family, kind))
         if kind == socket.SOCK_STREAM:
             # Lingering connections must not delay a restart. On a UDP socket, this option would let two
             # daemons share the port, and each would miss the packets that the other receives.
@@ -95,7 +95,7 @@ def bind(
             level, option = _FREEBIND[family]
             sock.setsockopt(level, option, 1)
         sock.bind(address)
-        unless_bound.pop_all()
+        cleanup.pop_all()
         return sock
 
 
@@ -114,10 +114,10 @@ def listen_tcp(endpoint: Endpoint, *, missing: bool = False) -> socket.socket:
         family, kind, _, _, address = socket.getaddrinfo(
             endpoint.host, endpoint.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )[0]
-        with contextlib.ExitStack() as unless_listening:
-            listening = unless_listening.enter_context(bind(family, kind, address, missing=missing))
+        with contextlib.ExitStack() as cleanup:
+            listening = cleanup.enter_context(bind(family, kind, address, missing=missing))
             listening.listen()
-            unless_listening.pop_all()
+            cleanup.pop_all()
             return listening
     except (OSError, ValueError) as error:
         why = error.strerror if isinstance(error, OSError) else error
@@ -140,15 +140,15 @@ def reachable(bound: Endpoint, join: Iterable[Endpoint]) -> Endpoint:
     family = socket.AF_INET if isinstance(wildcard, ipaddress.IPv4Address) else socket.AF_INET6
     targets = [peer.host for peer in join if numeric_family(peer.host) == family]
     why = ""
-    for target in (*targets, _ELSEWHERE[family == socket.AF_INET6]):
-        with socket.socket(family, socket.SOCK_DGRAM) as asking:
+    for target in (*targets, _REMOTE_HOSTS[family == socket.AF_INET6]):
+        with socket.socket(family, socket.SOCK_DGRAM) as sock:
             try:
                 # Connecting a UDP socket sends no packet. It only makes the kernel choose a source address.
-                asking.connect((target, bound.port))
+                sock.connect((target, bound.port))
             except OSError as error:
                 why = error.strerror or str(error)
             else:
-                return Endpoint(asking.getsockname()[0], bound.port)
+                return Endpoint(sock.getsockname()[0], bound.port)
     raise ConfigError(
         f"cannot find the address at which peers reach this host ({why}). Set it with --advertise HOST:PORT"
     )

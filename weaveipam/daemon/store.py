@@ -78,7 +78,7 @@ _RECOVERED = ".recovered-"
 The infix in the file name of a recovered store, followed by the number of the damaged store it replaces.
 """
 
-_DAMAGE = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR})
+_DAMAGE_CODES = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR})
 """The result codes that indicate a damaged file during a read. ERROR means a missing table or column."""
 
 _ADVICE = {
@@ -147,7 +147,7 @@ class Store:
         self._optional = optional
         self._identity = identity
         """The stored `Identity` as formatted by `identity_text`, or "" if there is none."""
-        self._has_tidied = False
+        self._has_purged_optional = False
         """Whether an earlier write has created `optional_records` and deleted its stale rows."""
         self._durability: Durability | None = None
         self._failed = False
@@ -174,12 +174,12 @@ class Store:
         try:
             _make_directory(path.parent)
             if path.exists():
-                _settle(path)
+                _sync_wal(path)
                 try:
                     connection, stored = _load(path, optional)
                     records, config = joined(stored)
                     store = cls(path, connection, optional, identity_text(records), config)
-                    return Opened(store, records, None, cut_commits=_count_cut(path, connection))
+                    return Opened(store, records, None, cut_commits=_count_cut_commits(path, connection))
                 except _DamagedError as error:
                     _set_aside(path, str(error))
             set_aside = _replace(path)
@@ -209,14 +209,14 @@ class Store:
             raise StorageError(f"the store {self._path} has failed before. Restart the daemon")
         if not persists:
             return
-        last, config = _net_changes(persists), None
-        if CONFIG_KEY in last:
-            record = last.pop(CONFIG_KEY)
+        changes, config = _net_changes(persists), None
+        if CONFIG_KEY in changes:
+            record = changes.pop(CONFIG_KEY)
             config = self._config.write(record.config if isinstance(record, ConfigRecord) else None)
         durability = max(persist.durability for persist in persists)
         identity = identity_text(record for persist in reversed(persists) for record in reversed(persist.put))
         try:
-            self._commit(last, config, durability, identity or self._identity)
+            self._commit(changes, config, durability, identity or self._identity)
         except (OSError, sqlite3.Error) as error:
             # Never retry after a failed fsync, because the next fsync can succeed even though data was lost.
             self._failed = True
@@ -289,16 +289,16 @@ class Store:
         execute("COMMIT")
         self._identity = identity
         self._config = self._config if config is None else config.after
-        self._has_tidied |= has_optional
+        self._has_purged_optional |= has_optional
         if durability is Durability.HOST and self._connection.total_changes == changes_before:
-            _settle(self._path)  # SQLite syncs nothing for an empty transaction, not even earlier commits
+            _sync_wal(self._path)  # SQLite syncs nothing for an empty transaction, not even earlier commits
 
     def _write_optional(
         self, puts: list[tuple[str, str, bytes]], deletes: list[RecordKey], identity: str
     ) -> None:
         """Applies the changes to optional records. Records of known kinds carry over to a new identity."""
         connection = self._connection
-        if not self._has_tidied:
+        if not self._has_purged_optional:
             connection.execute(_OPTIONAL_TABLE)
             connection.execute("DELETE FROM optional_records WHERE identity != ?", (self._identity,))
         if identity != self._identity:
@@ -311,11 +311,11 @@ class Store:
 
 def _net_changes(persists: Sequence[Persist]) -> dict[RecordKey, Record | None]:
     """Returns the final record for each key that the writes affect, or None if the key is deleted."""
-    last: dict[RecordKey, Record | None] = {}
+    changes: dict[RecordKey, Record | None] = {}
     for persist in persists:
-        last.update(dict.fromkeys(persist.delete))
-        last.update({record.record_key: record for record in persist.put})
-    return last
+        changes.update(dict.fromkeys(persist.delete))
+        changes.update({record.record_key: record for record in persist.put})
+    return changes
 
 
 def _connect(path: Path) -> sqlite3.Connection:
@@ -342,16 +342,16 @@ def _load(path: Path, optional: frozenset[str]) -> tuple[sqlite3.Connection, tup
         header = file.read(20)
     if header[:16] != b"SQLite format 3\0" or header[18:] != b"\2\2":
         raise _DamagedError("not an SQLite database in WAL mode")
-    with ExitStack() as unless_sound:
+    with ExitStack() as cleanup:
         connection = _connect(path)
-        unless_sound.callback(connection.close)
+        cleanup.callback(connection.close)
         try:
             records = _read(connection, optional)
         except sqlite3.Error as error:
             if is_damage(error):
                 raise _DamagedError(f"SQLite says: {error}") from error
             raise
-        unless_sound.pop_all()
+        cleanup.pop_all()
     return connection, records
 
 
@@ -403,13 +403,13 @@ def _decoded(kind: object, key: object, value: object) -> Record:
         raise
     except StorageError as error:
         raise _DamagedError(str(error)) from error
-    named = record.record_key
-    if kind != named.kind.encode() or key != named.key.encode():
-        raise _DamagedError(f"the record of {named} is stored under {kind!r} {key!r}")
+    record_key = record.record_key
+    if kind != record_key.kind.encode() or key != record_key.key.encode():
+        raise _DamagedError(f"the record of {record_key} is stored under {kind!r} {key!r}")
     return record
 
 
-def _count_cut(path: Path, connection: sqlite3.Connection) -> int:
+def _count_cut_commits(path: Path, connection: sqlite3.Connection) -> int:
     """
     Returns the number of commits in the WAL that follow the last commit that SQLite could read.
 
@@ -470,7 +470,7 @@ def _create(path: Path, records: Sequence[Record] = ()) -> None:
     files.sync(path.parent)
 
 
-def _settle(path: Path) -> None:
+def _sync_wal(path: Path) -> None:
     """
     Syncs the WAL of the database at `path`, if it has one.
 
@@ -495,7 +495,7 @@ def _set_aside(path: Path, cause: str) -> None:
     The rename is the commit point. If the daemon crashes before it, the next start repeats the recovery. If
     the daemon crashes after it, `_replace` finds the replacement.
     """
-    recovery, number = recover(salvage(path)), _free_number(path)
+    recovery, number = recover(salvage(path)), _unused_number(path)
     aside = path.with_name(f"{path.name}{ASIDE}{number}")
     for outdated in path.parent.glob(f"{path.name}{_RECOVERED}*"):
         outdated.unlink()
@@ -517,7 +517,7 @@ def _replace(path: Path) -> Path | None:
     prefix = path.name + _RECOVERED
     numbers = (file.name.removeprefix(prefix) for file in path.parent.glob(f"{prefix}*"))
     recovered = next(filter(str.isdigit, numbers), None)
-    aside = path.with_name(f"{path.name}{ASIDE}{recovered or _free_number(path)}")
+    aside = path.with_name(f"{path.name}{ASIDE}{recovered or _unused_number(path)}")
     side_files = files_of(path)
     for file in side_files:
         file.rename(file.with_name(aside.name + file.name.removeprefix(path.name)))
@@ -532,7 +532,7 @@ def _replace(path: Path) -> Path | None:
     return aside
 
 
-def _free_number(path: Path) -> int:
+def _unused_number(path: Path) -> int:
     """Returns the lowest sequence number that no damaged store next to `path` uses."""
     taken = [file.name for file in path.parent.iterdir() if file.suffix != SUMMARY_SUFFIX]
     number = 1
@@ -551,7 +551,7 @@ def _make_directory(directory: Path) -> None:
 
 def is_damage(error: Exception) -> bool:
     """Returns whether an SQLite error indicates a damaged file."""
-    return _result_code(error) in _DAMAGE
+    return _result_code(error) in _DAMAGE_CODES
 
 
 def _result_code(error: Exception) -> int:

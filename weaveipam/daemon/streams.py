@@ -141,7 +141,7 @@ class _Outgoing:
         self.queue_bytes = 0
         """The total size of the queued packets. It is no longer updated once `ended` is true."""
         self._something_to_send = asyncio.Event()
-        self._last = False
+        self._finishing = False
         self.busy = False
         """Whether a packet is being sent or is queued."""
         self.ended = False
@@ -166,29 +166,29 @@ class _Outgoing:
 
     def finish(self) -> None:
         """Closes the connection after the queued packets have been sent."""
-        self._last = True
+        self._finishing = True
         self._something_to_send.set()
 
     async def _run(self) -> None:
         stream: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
-        trouble = "dropped.stream-unreachable"
+        drop_counter = "dropped.stream-unreachable"
         in_flight_count = 0
         try:
             while await self._wait_for_packet():
-                if stream is not None and _is_over(*stream):
+                if stream is not None and _is_closed(*stream):
                     stream[1].transport.abort()
                     stream = None
                 if stream is None:
-                    trouble = "dropped.stream-unreachable"
+                    drop_counter = "dropped.stream-unreachable"
                     stream = await self._connect()
-                    trouble = "dropped.stream-broken"
+                    drop_counter = "dropped.stream-broken"
                 packet = self._queue.popleft()
                 self.queue_bytes -= len(packet)
                 in_flight_count = 1
                 await self._write(stream[1], packet)
                 in_flight_count = 0
         except OSError:  # includes TimeoutError
-            self._counters[trouble] += len(self._queue) + in_flight_count
+            self._counters[drop_counter] += len(self._queue) + in_flight_count
         except asyncio.CancelledError:
             self._counters["dropped.stream-broken"] += len(self._queue) + in_flight_count
             raise
@@ -202,7 +202,7 @@ class _Outgoing:
 
     async def _wait_for_packet(self) -> bool:
         """Waits for a packet to send. Returns False after the idle timeout, or once `finish` is complete."""
-        if not self._queue and not self._last:
+        if not self._queue and not self._finishing:
             self.busy = False
             self._something_to_send.clear()
             with contextlib.suppress(TimeoutError):
@@ -234,19 +234,19 @@ class _Outgoing:
         self._counters["bytes.out.stream"] += len(packet)
 
 
-def _is_over(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
+def _is_closed(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
     """Returns whether the peer has closed or reset the connection. Sends nothing."""
     return reader.at_eof() or reader.exception() is not None or writer.is_closing()
 
 
-async def _whole(reader: asyncio.StreamReader, size_bytes: int) -> bytes:
+async def _read_exactly(reader: asyncio.StreamReader, size_bytes: int) -> bytes:
     """Reads a packet in chunks. `readexactly` would block the event loop while it copies a large packet."""
     packet = BytesIO()
     while missing_bytes := size_bytes - packet.tell():
-        piece = await reader.read(min(missing_bytes, READ_AHEAD_BYTES))
-        if not piece:
+        chunk = await reader.read(min(missing_bytes, READ_AHEAD_BYTES))
+        if not chunk:
             raise EOFError
-        packet.write(piece)
+        packet.write(chunk)
     return packet.getvalue()
 
 
@@ -360,8 +360,8 @@ class Streams:
             return
         self._counters["closed.garbage"] += 1
         incoming.writer.transport.abort()
-        pieces = incoming.last_bytes // READ_AHEAD_BYTES  # each chunk costs as much as a connection
-        if pieces and not self._filter.admits(source.host, pieces):
+        chunks = incoming.last_bytes // READ_AHEAD_BYTES  # each chunk costs as much as a connection
+        if chunks and not self._filter.admits(source.host, chunks):
             for other in self._incoming.values():
                 if other.source.host == source.host and not other.writer.transport.is_closing():
                     self._counters["closed.flood"] += 1
@@ -406,7 +406,7 @@ class Streams:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         source = Endpoint(*(writer.get_extra_info("peername") or ("", 0))[:2])
         incoming = _Incoming(writer, asyncio.current_task(), source)
-        number = id(source)
+        source_id = id(source)
         if not self._filter.admits(source.host):
             self._counters["closed.flood"] += 1
             writer.transport.abort()
@@ -414,7 +414,7 @@ class Streams:
         if self._closing or not self._admit(source.host):
             writer.transport.abort()
             return
-        self._incoming[number] = incoming
+        self._incoming[source_id] = incoming
         self._counters["connections.in"] += 1
         try:
             # After an abort, ignore any data that is still buffered.
@@ -422,7 +422,7 @@ class Streams:
                 not writer.transport.is_closing()
                 and (packet := await self._read(reader, incoming)) is not None
             ):
-                self._incoming.move_to_end(number)
+                self._incoming.move_to_end(source_id)
                 self._counters["packets.in.stream"] += 1
                 self._counters["bytes.in.stream"] += len(packet)
                 incoming.last_bytes = len(packet)
@@ -435,7 +435,7 @@ class Streams:
         except (OSError, EOFError):
             pass  # the connection broke, and any partially received packet is lost
         finally:
-            del self._incoming[number]
+            del self._incoming[source_id]
             writer.transport.abort()
             with contextlib.suppress(OSError):
                 await writer.wait_closed()
@@ -447,16 +447,16 @@ class Streams:
         Returns False if a limit is reached and every connection that could be closed is receiving a packet.
         """
         limits = self._limits
-        in_the_way = [connection for connection in self._incoming.values() if connection.source.host == host]
-        if len(in_the_way) < limits.incoming_host_max:
+        candidates = [connection for connection in self._incoming.values() if connection.source.host == host]
+        if len(candidates) < limits.incoming_host_max:
             if len(self._incoming) < limits.incoming_max:
                 return True
-            in_the_way = list(self._incoming.values())
+            candidates = list(self._incoming.values())
         self._counters["closed.crowded"] += 1
         # Skip connections that are already closing, because each new connection must free a slot of its own.
         idle = (
             connection
-            for connection in in_the_way
+            for connection in candidates
             if not connection.busy and not connection.writer.transport.is_closing()
         )
         longest_idle = next(idle, None)
@@ -465,7 +465,7 @@ class Streams:
         longest_idle.writer.transport.abort()
         return True
 
-    def _claim(self, incoming: _Incoming, size_bytes: int) -> bool:
+    def _reserve_memory(self, incoming: _Incoming, size_bytes: int) -> bool:
         """Reserves memory for an incoming packet. Returns False if that would exceed a limit."""
         others = self._incoming.values()
         all_bytes = sum(other.claimed_bytes for other in others)
@@ -498,10 +498,10 @@ class Streams:
                 if not 0 < size_bytes <= STREAM_BYTES_MAX:
                     self._counters["closed.garbage"] += 1
                     return None
-                if not self._claim(incoming, size_bytes):
+                if not self._reserve_memory(incoming, size_bytes):
                     self._counters["closed.crowded"] += 1
                     return None
-                return await _whole(reader, size_bytes)
+                return await _read_exactly(reader, size_bytes)
         finally:
             incoming.claimed_bytes = 0
             incoming.busy = False

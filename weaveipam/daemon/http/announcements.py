@@ -46,7 +46,7 @@ ANNOUNCEMENTS: web.AppKey[PollAnnouncements] = web.AppKey("announcements")
 
 def routes() -> list[web.RouteDef]:
     """Returns the GET and POST routes for `/v1/announcements`."""
-    return routes_of(get_announcements=_announcements, report_node=_report)
+    return routes_of(get_announcements=_get_announcements, report_node=_report_profile)
 
 
 def encoded_response(
@@ -75,12 +75,12 @@ def encoded_response(
     return EncodedResponse(*versioned(text), outages)
 
 
-async def _announcements(request: web.Request, query: Fields) -> web.Response:
+async def _get_announcements(request: web.Request, query: Fields) -> web.Response:
     wait_s, links = query["wait"], query["links"]
     return await _reply(request, None if links is None else NodeProfile(links), query["after"], wait_s)
 
 
-async def _report(request: web.Request, _query: Fields) -> web.Response:
+async def _report_profile(request: web.Request, _query: Fields) -> web.Response:
     try:
         report = profile_from_document(json.loads(await request.read()))
     except (ValueError, RecursionError) as error:
@@ -96,7 +96,7 @@ async def _reply(
 
 
 async def without_kubernetes(
-    _report: NodeProfile | None, after: str | None, wait_s: float
+    _profile: NodeProfile | None, after: str | None, wait_s: float
 ) -> EncodedResponse:
     """Reports no Services. This is the `PollAnnouncements` of a daemon that runs outside Kubernetes."""
     response = encoded_response("", [], why="this daemon runs without --kubernetes, so it knows no Services")

@@ -78,7 +78,7 @@ TOKEN_HINT = "Use a token of `weaveipam token create`, or the file http.token in
 """The hint that the web UI's sign-in form shows."""
 
 _PUBLIC = tuple(operation.path for operation in OPERATIONS.values() if operation.is_public)
-_QUESTIONS: Mapping[str, Request] = {
+_QUERIES: Mapping[str, Request] = {
     "get_status": GetStatus(),
     "list_members": GetMembers(),
     "list_pools": GetPools(),
@@ -89,7 +89,7 @@ _QUESTIONS: Mapping[str, Request] = {
     "get_departure": GetLeaveProgress(),
 }
 QUESTIONS: Mapping[str, Request] = {
-    OPERATIONS[name].path: question for name, question in {**_QUESTIONS, "check": GetCheck()}.items()
+    OPERATIONS[name].path: question for name, question in {**_QUERIES, "check": GetCheck()}.items()
 }
 """The node request that each parameterless GET route makes, by URL path."""
 
@@ -139,10 +139,10 @@ def application(
 
 def _common_routes(ask: Ask, metrics: Metrics) -> list[web.RouteDef]:
     handlers = _Handlers(ask, metrics)
-    questions = {name: _answering(partial(ask, question)) for name, question in _QUESTIONS.items()}
+    query_handlers = {name: _simple_handler(partial(ask, query)) for name, query in _QUERIES.items()}
     return [
         *routes_of(
-            **questions,
+            **query_handlers,
             list_runs=handlers.ring,
             list_allocations=handlers.allocations,
             allocate=handlers.allocate,
@@ -152,11 +152,11 @@ def _common_routes(ask: Ask, metrics: Metrics) -> list[web.RouteDef]:
             create_network=handlers.create_network,
             delete_network=handlers.delete_network,
             remove_member=handlers.remove_peer,
-            replace_electors=_taking(schema.electors_request, ask),
-            resolve_conflict=_taking(schema.resolve_request, ask),
-            leave=_answering(partial(ask, Leave())),
-            cancel_leave=_answering(partial(ask, Stay())),
-            join=_answering(partial(ask, Join())),
+            replace_electors=_body_handler(schema.electors_request, ask),
+            resolve_conflict=_body_handler(schema.resolve_request, ask),
+            leave=_simple_handler(partial(ask, Leave())),
+            cancel_leave=_simple_handler(partial(ask, Stay())),
+            join=_simple_handler(partial(ask, Join())),
             get_health=handlers.healthz,
             get_readiness=handlers.readyz,
             get_metrics=handlers.metrics,
@@ -185,10 +185,10 @@ def _keyring_routes(editor: KeyringEditor) -> list[web.RouteDef]:
         return await reply(await editor.remove(request.match_info["id"]))
 
     return routes_of(
-        add_key=_taking(schema.key_line, editor.add),
-        use_key=_taking(schema.key_id, editor.use),
+        add_key=_body_handler(schema.key_line, editor.add),
+        use_key=_body_handler(schema.key_id, editor.use),
         remove_key=remove,
-        reload_keys=_answering(editor.reload),
+        reload_keys=_simple_handler(editor.reload),
     )
 
 
@@ -235,7 +235,7 @@ class Serving:
         await self.runner.cleanup()
 
 
-class _Complaints(logging.Handler):
+class _LogForwarder(logging.Handler):
     """Forwards aiohttp's log messages to the daemon's log, except for client errors that got a response."""
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -248,11 +248,11 @@ class _Complaints(logging.Handler):
 def _logger() -> logging.Logger:
     """Returns a private logger for aiohttp. The global one would mix raw stack traces into the log."""
     logger = logging.Logger("weaveipam.http", logging.WARNING)  # noqa: LOG001 - must not be registered globally
-    logger.addHandler(_Complaints())
+    logger.addHandler(_LogForwarder())
     return logger
 
 
-def _answering(ask: Callable[[], Awaitable[Response]]) -> Handler:
+def _simple_handler(ask: Callable[[], Awaitable[Response]]) -> Handler:
     """Returns a handler for a route that has neither parameters nor a body."""
 
     async def handle(_request: web.Request, _query: Fields) -> web.Response:
@@ -261,7 +261,7 @@ def _answering(ask: Callable[[], Awaitable[Response]]) -> Handler:
     return handle
 
 
-def _taking(read: Callable[[dict[str, Any]], T], ask: Callable[[T], Awaitable[Response]]) -> Handler:
+def _body_handler(read: Callable[[dict[str, Any]], T], ask: Callable[[T], Awaitable[Response]]) -> Handler:
     """Returns a handler for a route with a JSON body, which `read` converts to the argument of `ask`."""
 
     async def handle(request: web.Request, _query: Fields) -> web.Response:
@@ -359,13 +359,13 @@ async def problems(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
     """Converts every error to a problem document, or aborts the connection if the response has started."""
-    response = await _answer_or_problem(request, handler)
+    response = await _handle_or_convert_error(request, handler)
     if request.writer.output_size and not response.prepared and request.transport is not None:
         request.transport.abort()  # otherwise the client would wait for the rest of the body
     return response
 
 
-async def _answer_or_problem(
+async def _handle_or_convert_error(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
     try:
@@ -379,7 +379,7 @@ async def _answer_or_problem(
     except web.RequestPayloadError as error:
         return problem_reply(problem(Refusal(Reason.INVALID, f"cannot read the body: {error}")))
     except web.HTTPException as error:
-        return problem_reply(_of_http(request, error), _allowed(error))
+        return problem_reply(_http_error_problem(request, error), _allow_header(error))
     except Exception as error:  # noqa: BLE001 - a bug: log the details, and keep the response short
         context = {"message": f"{request.method} {request.path} failed", "exception": error}
         asyncio.get_running_loop().call_exception_handler(context)
@@ -387,7 +387,7 @@ async def _answer_or_problem(
         return problem_reply({"type": "internal", "title": "Internal error", "status": 500, "detail": detail})
 
 
-def _of_http(request: web.Request, error: web.HTTPException) -> responses.Refusal:
+def _http_error_problem(request: web.Request, error: web.HTTPException) -> responses.Refusal:
     """Returns the problem document for an HTTP error that aiohttp has raised."""
     details = {
         404: (Reason.NOT_FOUND, f"there is no route {request.path}"),
@@ -401,7 +401,7 @@ def _of_http(request: web.Request, error: web.HTTPException) -> responses.Refusa
     return {"type": reason.value, "title": error.reason, "status": error.status, "detail": detail}
 
 
-def _allowed(error: web.HTTPException) -> dict[str, str]:
+def _allow_header(error: web.HTTPException) -> dict[str, str]:
     return {"Allow": error.headers["Allow"]} if "Allow" in error.headers else {}
 
 

@@ -44,15 +44,15 @@ def routes(ask: Ask) -> list[web.RouteDef]:
     return routes_of(restore_allocations=partial(_restore, ask), list_replicas=partial(_replicas, ask))
 
 
-async def _restore(ask: Ask, request: web.Request, asked: Fields) -> web.Response:
+async def _restore(ask: Ask, request: web.Request, params: Fields) -> web.Response:
     documents = schema.CLAIMS.fields(parse_body(await request.read()))["claims"]
-    if documents and not asked["node"]:
-        asked.wrong("node", "specify the member that gets the allocations")
+    if documents and not params["node"]:
+        params.wrong("node", "specify the member that gets the allocations")
     claims = Claims(
-        tuple(json.dumps(each).encode() for each in documents), asked["dry_run"], asked["release"]
+        tuple(json.dumps(each).encode() for each in documents), params["dry_run"], params["release"]
     )
-    names = (asked["node"],) if asked["node"] else ()
-    replies = await answer_of(ask, AskMembers(claims, names, asked["wait"]), MemberResponses)
+    names = (params["node"],) if params["node"] else ()
+    replies = await answer_of(ask, AskMembers(claims, names, params["wait"]), MemberResponses)
     refused: list[responses.RefusedClaim] = [
         {"index": index, "type": refusal.reason, "detail": refusal.detail}
         for reply in replies.responses
@@ -63,18 +63,18 @@ async def _restore(ask: Ask, request: web.Request, asked: Fields) -> web.Respons
     return as_json(responses.Restored(refused=refused, unanswered=unanswered_of(replies)))
 
 
-async def _replicas(ask: Ask, _request: web.Request, asked: Fields) -> web.StreamResponse:
-    node, merged = asked["node"], NameStore()
-    for _ in merged.merge(await _quorum_lists(ask, node, asked["wait"]), PAGE):
+async def _replicas(ask: Ask, _request: web.Request, params: Fields) -> web.StreamResponse:
+    node, merged = params["node"], NameStore()
+    for _ in merged.merge(await _fetch_from_quorum(ask, node, params["wait"]), PAGE):
         await give_way()
     kept = [record.kept for record in merged.snapshot().names if record.kept is not None]
     return long_reply(
         kept,
-        lambda some: [allocation_document(allocation, node=Peer(node, 0)) for allocation in some],
+        lambda chunk: [allocation_document(allocation, node=Peer(node, 0)) for allocation in chunk],
     )
 
 
-async def _quorum_lists(ask: Ask, node: str, wait_s: float) -> Sequence[NameList]:
+async def _fetch_from_quorum(ask: Ask, node: str, wait_s: float) -> Sequence[NameList]:
     """
     Fetches the replicas of a member's records from a quorum of the electors.
 
@@ -90,7 +90,7 @@ async def _quorum_lists(ask: Ask, node: str, wait_s: float) -> Sequence[NameList
     if needs_all:  # the second copy may be on a standby member, which only the elector can identify
         members = (await answer_of(ask, AskMembers(None), MemberResponses)).silent
         holders = tuple(member.peer for member in members if member.peer.name != node)
-    lists = await asyncio.gather(*(_list_at(ask, peer, node, wait_s) for peer in holders))
+    lists = await asyncio.gather(*(_fetch_from_holder(ask, peer, node, wait_s) for peer in holders))
     found = {peer: each for peer, each in zip(holders, lists, strict=True) if each is not None}
     if found and (len(found) == len(holders) if needs_all else RULES.is_majority(electors, found)):
         return list(found.values())
@@ -101,7 +101,7 @@ async def _quorum_lists(ask: Ask, node: str, wait_s: float) -> Sequence[NameList
     raise NodeRefusalError(Refusal(Reason.NOT_READY, detail))
 
 
-async def _list_at(ask: Ask, holder: Peer, node: str, wait_s: float) -> NameList | None:
+async def _fetch_from_holder(ask: Ask, holder: Peer, node: str, wait_s: float) -> NameList | None:
     """Fetches all pages from one replica holder. Returns None if it is down or runs an older release."""
     pages: list[RecordPage] = []
     while not pages or pages[-1].continues_after is not None:

@@ -56,14 +56,14 @@ async def _pool_changes(ask: Ask, request: web.Request, query: Fields) -> web.Re
         if recent.after(last, 0) is not None:  # if the feed was reset meanwhile, any pool may have changed
             break
     deleted = sorted(names - {use.pool.name for use in status.pools}) if names else []
-    around: responses.PoolChanges = {
+    envelope: responses.PoolChanges = {
         **state_document(status),
         "pools": [],
         "deleted": deleted,
         "complete": names is None,
         "last": last,
     }
-    return long_reply(status.pools, pool_documents, around)
+    return long_reply(status.pools, pool_documents, envelope)
 
 
 async def _changes(request: web.Request, query: Fields) -> web.Response:

@@ -81,18 +81,18 @@ class _Handlers:
     async def lookup(self, request: web.Request, asked: Fields) -> web.Response:
         """Looks up an address, a key or a pod on all members that may have it."""
         wanted = schema.lookup_request(request.match_info["subject"], asked.get("network"))
-        here = await self.ask(wanted)
+        local = await self.ask(wanted)
         if wanted.address is not None:
             query = GetAllocations(address=wanted.address, network=wanted.network)
-            if not isinstance(here, LookupResult):
-                return await reply(here)  # the address is in no pool
+            if not isinstance(local, LookupResult):
+                return await reply(local)  # the address is in no pool
         else:
             query = GetAllocations(key=wanted.key, network=asked.get("network"))
-            if not isinstance(here, LookupResult):
-                here = LookupResult(None, None, None)
-        finding = finding_document(here, datetime.now(UTC))
+            if not isinstance(local, LookupResult):
+                local = LookupResult(None, None, None)
+        finding = finding_document(local, datetime.now(UTC))
         replies = await self._members(AskMembers(query, wait_s=asked["wait"]))
-        found = [document for response in replies.responses for document in _allocations(response)]
+        found = [document for response in replies.responses for document in _allocation_documents(response)]
         return as_json(responses.ClusterFinding(**finding, found=found, unanswered=unanswered_of(replies)))
 
     async def history(self, request: web.Request, asked: Fields) -> web.Response:
@@ -108,7 +108,7 @@ class _Handlers:
         results = await asyncio.gather(*(self._members(AskMembers(q, names, asked["wait"])) for q in queries))
         members = None if names else await answer_of(self.ask, GetMembers(), MemberList)
         for query, replies in zip(queries, results, strict=True):
-            document = _history(query, replies, members)
+            document = _history_document(query, replies, members)
             if document["entries"]:
                 return as_json(document)
         pools = [use.pool for use in (await answer_of(self.ask, GetPools(), PoolList)).pools]
@@ -138,9 +138,9 @@ class _Handlers:
         separator = b""
         while replies is not None:
             unanswered += unanswered_of(replies)
-            page = [document for answer in replies.responses for document in _allocations(answer)]
+            page = [document for member in replies.responses for document in _allocation_documents(member)]
             if search := asked["search"]:
-                page = [document for document in page if _contains(document, search.casefold())]
+                page = [document for document in page if _matches_search(document, search.casefold())]
             if page:
                 await response.write(separator + json.dumps(page, sort_keys=True).encode()[1:-1])
                 separator = b", "
@@ -152,7 +152,7 @@ class _Handlers:
 
     async def pools(self, _request: web.Request, asked: Fields) -> web.Response:
         """Responds with the usage of each pool, for the whole cluster and for each member."""
-        here = await answer_of(self.ask, GetReport(all_pools=True), MemberReport)
+        local = await answer_of(self.ask, GetReport(all_pools=True), MemberReport)
         replies = await self._members(AskMembers(GetReport(), wait_s=asked["wait"]))
         owners: dict[tuple[str, Family], list[tuple[Peer, PoolCount]]] = {}
         for response in replies.responses:
@@ -161,19 +161,21 @@ class _Handlers:
                     owners.setdefault((count.pool, count.family), []).append((response.peer, count))
                 await give_way()
         return long_reply(
-            here.counts,
-            lambda some: [_pool(count, owners.get((count.pool, count.family), [])) for count in some],
+            local.counts,
+            lambda chunk: [
+                _pool_document(count, owners.get((count.pool, count.family), [])) for count in chunk
+            ],
             responses.ClusterPools(pools=[], unanswered=unanswered_of(replies)),
         )
 
     async def check(self, request: web.Request, asked: Fields) -> web.Response:
         """Responds with each member's state and problems, after a new inspection unless `cached` is set."""
         inspection = Inspection() if asked["cached"] else new_inspection(Depth.HOST)
-        return await self._inspected(inspection, asked["wait"], find_of(request))
+        return await self._inspect_cluster(inspection, asked["wait"], find_of(request))
 
     async def probe(self, request: web.Request, asked: Fields) -> web.Response:
         """Responds like `check`, after each member has probed several other members of its own choice."""
-        return await self._inspected(new_inspection(Depth.PACKETS), asked["wait"], find_of(request))
+        return await self._inspect_cluster(new_inspection(Depth.PACKETS), asked["wait"], find_of(request))
 
     async def audit(self, request: web.Request, asked: Fields) -> web.Response:
         """Compares the allocations of all members with the addresses that Kubernetes reports."""
@@ -183,14 +185,14 @@ class _Handlers:
             if query.address is None:  # for an address, `_pages` queries its owner instead
                 members = (await self._members(AskMembers(None))).silent
                 peers = [member.peer for member in members if member.state <= MemberState.SUSPECT]
-                yield MemberResponses((), tuple(it for it in members if it.state > MemberState.SUSPECT))
+                yield MemberResponses((), tuple(each for each in members if each.state > MemberState.SUSPECT))
             async for page in self._pages(peers, replace(query, limit=PAGE), asked["wait"]):
                 yield page
 
         findings = await request.app.get(AUDIT, audit_nothing)(read)
-        return as_json([*map(_finding, findings)])
+        return as_json([*map(_finding_to_json, findings)])
 
-    async def _inspected(self, inspection: Inspection, wait_s: float, find: Find) -> web.Response:
+    async def _inspect_cluster(self, inspection: Inspection, wait_s: float, find: Find) -> web.Response:
         query = GetReport(check=True, inspection=inspection)
         replies, findings = await asyncio.gather(
             inspect_members(self.ask, AskMembers(query, wait_s=wait_s)),
@@ -200,11 +202,11 @@ class _Handlers:
             return await reply(replies)
         has_probes = inspection.depth is Depth.PACKETS
         members = [
-            _report(response.peer, report, has_probes=has_probes)
+            _report_document(response.peer, report, has_probes=has_probes)
             for response in replies.responses
             if isinstance(report := response.response, MemberReport)
         ]
-        found = [*map(_finding, findings)]
+        found = [*map(_finding_to_json, findings)]
         return as_json(
             responses.ClusterCheck(members=members, unanswered=unanswered_of(replies), findings=found)
         )
@@ -218,8 +220,10 @@ class _Handlers:
         if not everywhere:
             return [], []  # `_pages` then queries the owners of the range
         listed = (await self._members(AskMembers(None))).silent
-        there = [member.peer for member in listed if member.state <= MemberState.SUSPECT]
-        return there, [_silent(member) for member in listed if member.state > MemberState.SUSPECT]
+        reachable = [member.peer for member in listed if member.state <= MemberState.SUSPECT]
+        return reachable, [
+            _silent_document(member) for member in listed if member.state > MemberState.SUSPECT
+        ]
 
     async def _pages(
         self, peers: Sequence[Peer], query: GetAllocations, wait_s: float
@@ -243,8 +247,8 @@ class _Handlers:
             yield await self._members(AskMembers(query, tuple(peer.name for peer in peers), wait_s))
             return
         for start in range(0, len(peers), AT_ONCE):
-            some = peers[start : start + AT_ONCE]
-            for page in await asyncio.gather(*(self._page(peer, query, wait_s) for peer in some)):
+            chunk = peers[start : start + AT_ONCE]
+            for page in await asyncio.gather(*(self._page(peer, query, wait_s) for peer in chunk)):
                 yield page
 
     async def _later_pages(
@@ -267,17 +271,17 @@ class _Handlers:
             refused = Refused(error.refusal.reason.value, error.refusal.detail)
             return MemberResponses((MemberResponse(peer, refused),), ())
 
-    async def _members(self, asked: AskMembers) -> MemberResponses:
-        return await answer_of(self.ask, asked, MemberResponses)
+    async def _members(self, request: AskMembers) -> MemberResponses:
+        return await answer_of(self.ask, request, MemberResponses)
 
 
 def released_document(replies: MemberResponses) -> responses.ClusterReleased:
     """Builds the response to a release request from the responses of the members."""
-    released = [document for response in replies.responses for document in _allocations(response)]
+    released = [document for response in replies.responses for document in _allocation_documents(response)]
     return {"released": released, "unanswered": unanswered_of(replies)}
 
 
-def _allocations(response: MemberResponse) -> Iterator[responses.Allocation]:
+def _allocation_documents(response: MemberResponse) -> Iterator[responses.Allocation]:
     """Yields the allocations in a member's response as JSON documents, tagged with the member's name."""
     now = datetime.now(UTC)
     match response.response:
@@ -291,7 +295,7 @@ def _allocations(response: MemberResponse) -> Iterator[responses.Allocation]:
         yield allocation_document(allocation, each_s, now, response.peer)
 
 
-def _contains(allocation: responses.Allocation, text: str) -> bool:
+def _matches_search(allocation: responses.Allocation, text: str) -> bool:
     """Returns whether case-folded `text` occurs in the key, an address, or the pod, Service or container."""
     labels = allocation["labels"]
     names = [f"{labels.get('namespace', '')}/{labels[kind]}" for kind in ("pod", "service") if kind in labels]
@@ -300,7 +304,9 @@ def _contains(allocation: responses.Allocation, text: str) -> bool:
     return any(text in name.casefold() for name in names)
 
 
-def _history(query: GetHistory, replies: MemberResponses, members: MemberList | None) -> responses.History:
+def _history_document(
+    query: GetHistory, replies: MemberResponses, members: MemberList | None
+) -> responses.History:
     """Merges the members' histories, and keeps only the newest entries so that none is skipped in between."""
     found = {each.peer: each.response for each in replies.responses if isinstance(each.response, History)}
     entries = [(entry, peer) for peer, history in found.items() for entry in history.entries]
@@ -324,7 +330,7 @@ def _history(query: GetHistory, replies: MemberResponses, members: MemberList | 
     }
 
 
-def _pool(whole: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> responses.ClusterPool:
+def _pool_document(whole: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> responses.ClusterPool:
     """Returns the usage of a pool in one family, in total and for each member that has responded."""
     owned = sum(count.owned for _, count in owners)
     used = sum(count.used for _, count in owners)
@@ -355,7 +361,7 @@ def _pool(whole: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> respons
     }
 
 
-def _finding(finding: Finding) -> responses.KubernetesFinding:
+def _finding_to_json(finding: Finding) -> responses.KubernetesFinding:
     return {
         "kind": finding.kind,
         "cure": finding.cure,
@@ -366,7 +372,7 @@ def _finding(finding: Finding) -> responses.KubernetesFinding:
     }
 
 
-def _report(peer: Peer, report: MemberReport, *, has_probes: bool) -> responses.MemberReport:
+def _report_document(peer: Peer, report: MemberReport, *, has_probes: bool) -> responses.MemberReport:
     """Converts a member's report to a JSON document."""
     document: responses.MemberReport = {
         "name": peer.name,
@@ -380,11 +386,11 @@ def _report(peer: Peer, report: MemberReport, *, has_probes: bool) -> responses.
         "problems": [{"kind": problem.kind, "detail": problem.detail} for problem in report.problems],
     }
     if has_probes:
-        document["probing"], document["probes"] = _probes(report)
+        document["probing"], document["probes"] = _probe_results(report)
     return document
 
 
-def _probes(report: MemberReport) -> tuple[str, list[responses.Probe]]:
+def _probe_results(report: MemberReport) -> tuple[str, list[responses.Probe]]:
     """Returns the status of a member's probing, and the result of each probe."""
     network = report.network
     if network is None or report.inspecting:
@@ -418,10 +424,10 @@ def unanswered_of(replies: MemberResponses) -> list[responses.SilentMember]:
         for response in replies.responses
         if isinstance(response.response, Refused)
     ]
-    return refused + [_silent(member) for member in replies.silent]
+    return refused + [_silent_document(member) for member in replies.silent]
 
 
-def _silent(member: SilentMember) -> responses.SilentMember:
+def _silent_document(member: SilentMember) -> responses.SilentMember:
     return {
         **identity(member.peer),
         "state": member.state.name.lower(),

@@ -43,25 +43,25 @@ class _Handlers:
         """Reloads the configuration or previews a reload. Responds with the changes, or with all errors."""
         wait_s, dry_run = query["wait"], query["dry_run"]
         try:
-            done = await (self.reloader.preview() if dry_run else self.reloader.reload(wait_s))
+            result = await (self.reloader.preview() if dry_run else self.reloader.reload(wait_s))
         except ConfigError as error:
             errors = str(error).splitlines()
             refusal = Refusal(Reason.INVALID, "; ".join(errors))
             return problem_reply({**problem(refusal), "errors": errors})
-        if isinstance(done, Refusal):
-            return await reply(done)
+        if isinstance(result, Refusal):
+            return await reply(result)
         pools: list[responses.PoolOutcome] = [
-            {"name": pool.name, "outcome": pool.outcome, "detail": pool.detail} for pool in done.pools
+            {"name": pool.name, "outcome": pool.outcome, "detail": pool.detail} for pool in result.pools
         ]
         response: responses.Reload = {
-            "applied": list(done.applied),
-            "restart": list(done.restart),
+            "applied": list(result.applied),
+            "restart": list(result.restart),
             "pools": pools,
         }
         if dry_run:
-            for document, pool in zip(pools, done.pools, strict=True):
+            for document, pool in zip(pools, result.pools, strict=True):
                 document["changes"] = _changes(pool.differences)
-            response |= {"dry_run": True, "options": _changes(done.options)}
+            response |= {"dry_run": True, "options": _changes(result.options)}
         return as_json(response)
 
 

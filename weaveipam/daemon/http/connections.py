@@ -94,13 +94,13 @@ class Connection(web.RequestHandler):
             return
         loop = asyncio.get_running_loop()
         self.idle_since = loop.time()
-        self._deadline = loop.call_later(self._connections.limits.first_request_s, self._give_up)
+        self._deadline = loop.call_later(self._connections.limits.first_request_s, self._on_deadline)
         super().connection_made(transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:
         """Unregisters the connection."""
         self._connections.present.discard(self)
-        self._heard()
+        self._cancel_deadline()
         super().connection_lost(exc)
 
     def handle_error(
@@ -124,18 +124,18 @@ class Connection(web.RequestHandler):
 
     async def attend(self, response: Awaitable[web.StreamResponse]) -> web.StreamResponse:
         """Awaits the response to a request, and marks the connection as busy in the meantime."""
-        self._heard()
+        self._cancel_deadline()
         self.idle_since = math.inf
         try:
             return await response
         finally:
             self.idle_since = asyncio.get_running_loop().time()
 
-    def _heard(self) -> None:
+    def _cancel_deadline(self) -> None:
         if self._deadline is not None:
             self._deadline.cancel()
 
-    def _give_up(self) -> None:
+    def _on_deadline(self) -> None:
         self._connections.report(Report.debug("http-silent"))
         self.end()
 

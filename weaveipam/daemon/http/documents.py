@@ -109,9 +109,9 @@ def response_document(response: Response, at: datetime | None = None) -> Documen
         case RingView():
             return [_run(response.ring, run) for whole in response.runs for run in _without_names(whole)]
         case PoolChanged(pool):
-            return responses.PoolChanged(pool=None if pool is None else _pool_of(pool))
+            return responses.PoolChanged(pool=None if pool is None else _pool_settings(pool))
         case DecisionProgress():
-            return _roll_call(response)
+            return _decision_progress(response)
         case Conflicts():
             return _conflicts(response)
         case NetworkChanged():
@@ -210,7 +210,7 @@ def _network(network: NetworkView) -> responses.Network:
     }
 
 
-def _roll_call(progress: DecisionProgress) -> responses.RollCall:
+def _decision_progress(progress: DecisionProgress) -> responses.RollCall:
     return {
         "decisions": progress.number,
         "busy": progress.busy,
@@ -237,7 +237,7 @@ def _departure(leave: LeaveProgress) -> responses.Departure:
         "addresses": leave.addresses,
         "ranges": leave.ranges,
         "gifts": [
-            {"heir": gift.heir.name, **_place(gift.ring, gift.range), "leases": gift.allocations}
+            {"heir": gift.heir.name, **_range_fields(gift.ring, gift.range), "leases": gift.allocations}
             for gift in leave.gifts
             if not NAMES.covers(gift.range)
         ],
@@ -250,9 +250,9 @@ def _conflicts(conflicts: Conflicts) -> responses.Conflicts:
     return {
         "contested": [],
         "foreign": [*map(_foreign, conflicts.foreign)],
-        "lent": [{**_place(lent.ring, lent.range), **_holder(lent.holder)} for lent in conflicts.lent],
+        "lent": [{**_range_fields(lent.ring, lent.range), **_holder(lent.holder)} for lent in conflicts.lent],
         "twice": [
-            {**_place(twice.ring, twice.range), "holders": [_holder(twice.one), _holder(twice.other)]}
+            {**_range_fields(twice.ring, twice.range), "holders": [_holder(twice.one), _holder(twice.other)]}
             for twice in conflicts.twice
         ],
     }
@@ -260,7 +260,7 @@ def _conflicts(conflicts: Conflicts) -> responses.Conflicts:
 
 def _foreign(foreign: Foreign) -> responses.ForeignAddresses:
     return {
-        **_place(foreign.ring, foreign.range),
+        **_range_fields(foreign.ring, foreign.range),
         "owner": foreign.owner.name,
         "owner_incarnation": incarnation_of(foreign.owner),
         "key": foreign.key,
@@ -288,7 +288,7 @@ def _member_addresses(member: MemberAddresses) -> responses.MemberAddresses:
     return {"name": member.name, "host": member.host, "owned": owned, "lent": lent}
 
 
-def _place(ring: RingId, addresses: Range) -> responses.Place:
+def _range_fields(ring: RingId, addresses: Range) -> responses.Place:
     return {
         "network": ring.network,
         "family": int(ring.family),
@@ -333,21 +333,21 @@ def time_text(seconds: int) -> str:
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def _assigned(given: Assigned) -> responses.Address:
+def _assigned(assigned: Assigned) -> responses.Address:
     document: responses.Address = {
-        "address": format_address(given.family, given.range.start),
-        "range": format_range(given.family, given.range),
-        "family": int(given.family),
-        "prefix_length": given.prefix_length,
-        "gateway": _gateway(given),
-        "pool": given.pool,
+        "address": format_address(assigned.family, assigned.range.start),
+        "range": format_range(assigned.family, assigned.range),
+        "family": int(assigned.family),
+        "prefix_length": assigned.prefix_length,
+        "gateway": _gateway(assigned),
+        "pool": assigned.pool,
     }
-    document.update(cast("responses.Address", attributes_table(given.attributes)))  # the pool's settings
+    document.update(cast("responses.Address", attributes_table(assigned.attributes)))  # the pool's settings
     return document
 
 
-def _gateway(given: Assigned | PoolRange) -> str | None:
-    return None if given.gateway is None else format_address(given.family, given.gateway)
+def _gateway(assigned: Assigned | PoolRange) -> str | None:
+    return None if assigned.gateway is None else format_address(assigned.family, assigned.gateway)
 
 
 def _member(member: MemberView) -> responses.Member:
@@ -374,7 +374,7 @@ def _interface_addresses(profile: bytes) -> tuple[str, ...]:
 def _run(ring: RingId, run: Run) -> responses.Run:
     """Converts a run of the ring to JSON: a range, its owner, and the daemon that assigned that owner."""
     return {
-        **_place(ring, Range(run.start, run.stop)),
+        **_range_fields(ring, Range(run.start, run.stop)),
         "owner": run.owner.name,
         "owner_incarnation": incarnation_of(run.owner),
         "generation": run.token.generation,
@@ -384,7 +384,7 @@ def _run(ring: RingId, run: Run) -> responses.Run:
     }
 
 
-def _pool_of(pool: Pool) -> responses.ChangedPool:
+def _pool_settings(pool: Pool) -> responses.ChangedPool:
     ranges = pool.ranges
     return {
         "name": pool.name,
@@ -415,7 +415,7 @@ def _pool(use: PoolUse) -> responses.Pool:
     for block in use.blocks:
         blocks.setdefault(block.peer.name, []).append(format_range(block.family, block.range))
     return {
-        **_pool_of(use.pool),
+        **_pool_settings(use.pool),
         "size": use.size,
         "owned": use.owned,
         "used": use.used,

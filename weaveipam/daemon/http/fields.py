@@ -24,7 +24,7 @@ Schema: TypeAlias = dict[str, Any]
 ADDRESSES_CHARACTERS_MAX = 91
 """The maximum length of a range, which is two IPv6 addresses whose last 32 bits are in dotted notation."""
 _CONTROL = r"\x00-\x1f\x7f-\x9f"
-_UNFIT = re.compile(rf"[{_CONTROL}\ud800-\udfff]")
+_FORBIDDEN = re.compile(rf"[{_CONTROL}\ud800-\udfff]")
 """Matches the forbidden characters, which are control characters and lone surrogates."""
 
 
@@ -94,15 +94,15 @@ class Fields(Table):
         """Checks the length and characters of a string from the field `key`, and returns the string."""
         if not 0 < len(text) <= characters_max:
             self.wrong(key, f"expected 1 to {characters_max} characters, not {len(text)}")
-        if _UNFIT.search(text):
+        if _FORBIDDEN.search(text):
             self.wrong(key, "control characters and lone surrogates are not allowed")
         return text
 
     def parse(self, key: str, text: str, parse: Callable[[str], T]) -> T:
         """Validates a string from the field `key`, and converts it to an address or range with `parse`."""
-        fitting = self.fitting(key, text, ADDRESSES_CHARACTERS_MAX)
+        checked = self.fitting(key, text, ADDRESSES_CHARACTERS_MAX)
         try:
-            return parse(fitting)
+            return parse(checked)
         except ValueError as error:
             self.wrong(key, str(error))
 

@@ -21,7 +21,7 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.http.documents import time_text
 
 _PORT = r"(?:[:.#/]\d{1,5})?"
-_LOGGED = tuple(
+_LOG_FORMATS = tuple(
     re.compile(f"{pattern}[:,;]?", re.IGNORECASE)
     for pattern in (
         rf"\[?(?:::ffff:)?(\d+\.\d+\.\d+\.\d+)\]?{_PORT}",
@@ -40,7 +40,7 @@ def logged_address(text: str) -> tuple[Family, int] | None:
     >>> format_address(*logged_address("[::ffff:10.32.0.9]:443"))
     '10.32.0.9'
     """
-    candidates = [text, *(found[1] for pattern in _LOGGED if (found := pattern.fullmatch(text)))]
+    candidates = [text, *(found[1] for pattern in _LOG_FORMATS if (found := pattern.fullmatch(text)))]
     for candidate in candidates:
         with suppress(ValueError):
             family, address = parse_address(candidate)

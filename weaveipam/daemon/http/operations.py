@@ -67,7 +67,7 @@ _AT_MEMBER = {
 _DECISION = {"wait": parameters.WAIT_FOR_DECISION}
 _POOL = {"name": text("The name of the pool.").like("vms")}
 _POOL_CHANGE = {**_DECISION, "drain": parameters.DRAIN}
-_POOL_KEEPS = {
+_POOL_CHANGE_WITHOUT_DRAIN = {
     **_DECISION,
     "drain": parameters.DRAIN.about(
         "Has no effect, because this operation removes no addresses from the pool."
@@ -244,7 +244,7 @@ _POOLS = {
         responses.PoolChanged,
         'Create a pool. It is safe to repeat the request. With a prefix length such as `"ranges":'
         ' "/26"`, and `parent` or `selector`, the pool gets a free block of another pool.',
-        _POOL_KEEPS,
+        _POOL_CHANGE_WITHOUT_DRAIN,
         Body("NewPool"),
         refusals=(404, 409),
     ),
@@ -282,7 +282,7 @@ _POOLS = {
         "POST /v1/pools/{name}/disable",
         responses.PoolChanged,
         "Stop allocating from a pool. Existing allocations are kept.",
-        _POOL_KEEPS,
+        _POOL_CHANGE_WITHOUT_DRAIN,
         variables=_POOL,
         refusals=(404, 409),
     ),
@@ -290,7 +290,7 @@ _POOLS = {
         "POST /v1/pools/{name}/enable",
         responses.PoolChanged,
         "Resume allocating from a pool.",
-        _POOL_KEEPS,
+        _POOL_CHANGE_WITHOUT_DRAIN,
         variables=_POOL,
         refusals=(404, 409),
     ),

@@ -64,21 +64,25 @@ class _Guard:
         name = sticky_name_of(request)
         self._check_key(request.key)
         self._check_key(name)
-        wants = [await self._narrowed(want, request.network) for want in request.wants or (Want(),)]
+        wants = [await self._restrict_want(want, request.network) for want in request.wants or (Want(),)]
         # Check for an existing allocation outside the scope. The node would reject the request too, but might
         # first move that allocation to this daemon or make it durable.
-        here = await self.ask(GetAllocations(key=request.key, network=request.network))
-        existing = [held for held in _listed(here) if held.key == request.key]
+        local = await self.ask(GetAllocations(key=request.key, network=request.network))
+        existing = [allocation for allocation in _allocations_in(local) if allocation.key == request.key]
         if name and not existing:
             query = GetAllocations(address=place_of(name), network=request.network)
             found = await self.ask(AskMembers(query, wait_s=MEMBERS_WAIT_S))
             if isinstance(found, MemberResponses):
-                existing = [held for member in found.responses for held in _listed(member.response)]
-        for held in existing:
-            self._check(held)
+                existing = [
+                    allocation
+                    for member in found.responses
+                    for allocation in _allocations_in(member.response)
+                ]
+        for allocation in existing:
+            self._check_allocation(allocation)
         return await self.ask(replace(request, wants=tuple(wants)))
 
-    async def _narrowed(self, want: Want, network: str) -> Want:
+    async def _restrict_want(self, want: Want, network: str) -> Want:
         """Returns `want` with an explicit list of allowed pools, and without a selector or fallback."""
         for name in want.pools:
             if name not in self.scope.pools:
@@ -87,30 +91,30 @@ class _Guard:
             return want
         status = await answer_of(self.ask, GetStatus(only_pools=self.scope.pools), Status)
         labels = {use.pool.name: use.pool.labels for use in status.pools if use.pool.network == network}
-        own = [name for name in self.scope.pools if name in labels]
+        allowed = [name for name in self.scope.pools if name in labels]
         if want.selector:
             try:
                 selector = parse_selector(want.selector)
             except ValueError as error:
                 raise RequestError(f"selector: {error}") from None
-            own = [name for name in own if selector.matches(dict(labels[name]))]
-            if not own:
+            allowed = [name for name in allowed if selector.matches(dict(labels[name]))]
+            if not allowed:
                 raise self.scope.refusal(f"no allowed pool of network {network} has the labels {selector}")
         # If none of the pools exists, the node either waits for its cluster or reports the missing pool.
-        pools = tuple(dict.fromkeys((*want.pools, *own))) or self.scope.pools
+        pools = tuple(dict.fromkeys((*want.pools, *allowed))) or self.scope.pools
         return replace(want, pools=pools, selector="", fallback=False)
 
     async def release(self, request: Release) -> Response:
         found = await answer_of(self.ask, self._query(request), Allocations)
-        exactly = self._exactly(request, found)
-        if exactly is None and request.key is None:
+        exact = self._exact_release(request, found)
+        if exact is None and request.key is None:
             if not found.elsewhere:
                 return Released(())
             names = " or ".join(peer.name for peer in found.elsewhere)
             return Refusal(Reason.NOT_OWNER, f"{names} has this address. Release it there.")
         # Send the request even if the key has no allocation here, because a leaving daemon responds with the
         # key's new location.
-        response = await self.ask(exactly or replace(request, address=_NO_ADDRESS))
+        response = await self.ask(exact or replace(request, address=_NO_ADDRESS))
         return (
             Released(())
             if isinstance(response, Refusal) and response.reason is Reason.NOT_FOUND
@@ -124,8 +128,8 @@ class _Guard:
         for member in found.responses:
             if not isinstance(member.response, Allocations):
                 responses.append(member)
-            elif exactly := self._exactly(request, member.response):
-                at_member = AskMembers(exactly, (member.peer.name,), members.wait_s)
+            elif exact := self._exact_release(request, member.response):
+                at_member = AskMembers(exact, (member.peer.name,), members.wait_s)
                 done = await answer_of(self.ask, at_member, MemberResponses)
                 responses += done.responses
                 silent += done.silent
@@ -136,28 +140,32 @@ class _Guard:
         key = None if request.address else request.key
         return GetAllocations(key=key, address=request.address, network=request.network)
 
-    def _exactly(self, request: Release, found: Allocations) -> Release | None:
+    def _exact_release(self, request: Release, found: Allocations) -> Release | None:
         """
         Checks the allocation that `request` would free, and returns a release of exactly that allocation.
 
         Returns None if `found` has no matching allocation.
         """
-        for held in found.allocations:
-            if request.key in {None, held.key}:
-                self._check(held)
-                return Release(held.key, (held.given[0].family, held.given[0].range.start), held.network)
+        for allocation in found.allocations:
+            if request.key in {None, allocation.key}:
+                self._check_allocation(allocation)
+                return Release(
+                    allocation.key,
+                    (allocation.given[0].family, allocation.given[0].range.start),
+                    allocation.network,
+                )
         return None
 
-    def _check(self, held: Allocation) -> None:
-        self._check_key(held.key)
-        for assigned in held.given:
+    def _check_allocation(self, allocation: Allocation) -> None:
+        self._check_key(allocation.key)
+        for assigned in allocation.given:
             if assigned.pool not in self.scope.pools:
-                raise self.scope.refusal(f"key {held.key} has an address of pool {assigned.pool}")
+                raise self.scope.refusal(f"key {allocation.key} has an address of pool {assigned.pool}")
 
     def _check_key(self, key: str) -> None:
         if key.startswith(OWN_PREFIXES):
             raise self.scope.refusal(f"keys and names such as {key} belong to weaveipam itself")
 
 
-def _listed(response: object) -> tuple[Allocation, ...]:
+def _allocations_in(response: object) -> tuple[Allocation, ...]:
     return response.allocations if isinstance(response, Allocations) else ()

@@ -67,13 +67,13 @@ class _Handlers:
         wait_s, _ = query["wait"], query["drain"]  # `drain` is only read to validate it
         settings = without_unset(parse_body(await request.read()))
         length = length_alone(settings)
-        create = self._create if length is None else functools.partial(self._carve, length)
+        create = self._create if length is None else functools.partial(self._create_from_parent, length)
         return await reply(await create(settings, wait_s))
 
     async def _create(self, settings: Mapping[str, Any], wait_s: float) -> Response:
-        with _refusing():
+        with _as_request_error():
             # Parse in a thread, so that other clients are served in the meantime.
-            pool = await asyncio.to_thread(_holding, parse_pool, settings)
+            pool = await asyncio.to_thread(_parse_with_hold, parse_pool, settings)
         response = await self.ask(ChangePool(pool.name, None, pool, wait_s=wait_s))
         if isinstance(response, Refusal) and response.reason is Reason.CONFLICT:
             current = await self._current(pool.name)
@@ -81,7 +81,7 @@ class _Handlers:
                 return await self.ask(ChangePool(pool.name, None, current, wait_s=wait_s))
         return response
 
-    async def _carve(self, length: int, settings: Mapping[str, Any], wait_s: float) -> Response:
+    async def _create_from_parent(self, length: int, settings: Mapping[str, Any], wait_s: float) -> Response:
         """Creates a pool from a free block of a parent pool, with the prefix length `length`."""
         wanted = block_request(settings, length, wait_s)
         response: Response = Refusal(Reason.IN_USE, "")
@@ -112,7 +112,7 @@ class _Handlers:
         settings = await _settings(request)
 
         def change(current: Pool) -> Pool:
-            wanted = _holding(functools.partial(edit, current), settings)
+            wanted = _parse_with_hold(functools.partial(edit, current), settings)
             if HOLD not in settings:
                 _protect_hold(current, wanted)
             return wanted
@@ -132,10 +132,10 @@ class _Handlers:
     ) -> web.Response:
         wait_s, drain = query["wait"], query["drain"]
         name = request.match_info["name"]
-        current, wait_s = await self._newest(name, wait_s)
+        current, wait_s = await self._latest_pool(name, wait_s)
         if current is None:
-            return await self._unknown(name)
-        with _refusing():
+            return await self._unknown_pool_reply(name)
+        with _as_request_error():
             wanted = await asyncio.to_thread(change, current)
         return await reply(await self.ask(ChangePool(name, current, wanted, drain, wait_s)))
 
@@ -143,12 +143,12 @@ class _Handlers:
         """Deletes a pool. It also succeeds if the pool does not exist."""
         wait_s, drain = query["wait"], query["drain"]
         name = request.match_info["name"]
-        current, wait_s = await self._newest(name, wait_s)
+        current, wait_s = await self._latest_pool(name, wait_s)
         if current is not None:
             _protect_hold(current, None)
         return await reply(await self.ask(ChangePool(name, current, None, drain, wait_s)))
 
-    async def _newest(self, name: str, wait_s: float) -> tuple[Pool | None, float]:
+    async def _latest_pool(self, name: str, wait_s: float) -> tuple[Pool | None, float]:
         """Catches up with missed decisions, and returns the pool (or None) and the remainder of `wait_s`."""
         clock = asyncio.get_running_loop().time
         deadline = clock() + wait_s
@@ -161,7 +161,7 @@ class _Handlers:
         assert isinstance(response, PoolList)
         return next((use.pool for use in response.pools if use.pool.name == name), None)
 
-    async def _unknown(self, name: str) -> web.Response:
+    async def _unknown_pool_reply(self, name: str) -> web.Response:
         """Returns the error response for an unknown pool, or `not-ready` if there is no cluster yet."""
         status = await self.ask(GetStatus(only_pools=()))
         if isinstance(status, Status) and not status.cluster_id:
@@ -170,7 +170,7 @@ class _Handlers:
         return await reply(Refusal(Reason.NO_SUCH_POOL, detail))
 
 
-def _holding(read: Callable[[Mapping[str, Any]], Pool], body: Mapping[str, Any]) -> Pool:
+def _parse_with_hold(read: Callable[[Mapping[str, Any]], Pool], body: Mapping[str, Any]) -> Pool:
     """Parses a body's settings with `read`, and applies its hold fields to the pool. Raises ValueError."""
     fields = (HOLD, HELD_BLOCKS)
     pool = read({key: value for key, value in body.items() if key not in fields})
@@ -204,7 +204,7 @@ def _has_settings(current: Pool, settings: Mapping[str, Any]) -> bool:
     Default gateways, which only new pools get, are ignored in the comparison.
     """
     try:
-        return _holding(functools.partial(parse_pool, current=current), settings) == current
+        return _parse_with_hold(functools.partial(parse_pool, current=current), settings) == current
     except ValueError:
         return False
 
@@ -219,7 +219,7 @@ async def _settings(request: web.Request) -> dict[str, Any]:
 
 
 @contextlib.contextmanager
-def _refusing() -> Iterator[None]:
+def _as_request_error() -> Iterator[None]:
     """Converts a ValueError from invalid settings to a RequestError, which is reported to the client."""
     try:
         yield

@@ -27,7 +27,7 @@ ANSWER_S = 60.0
 """Seconds to wait for the daemon to respond. This includes any time that it waits for other members."""
 HELD_BYTES = 1 << 20
 """How much of a response is buffered, so that the browser gets an error if the daemon stops within it."""
-_HERE = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:[0-9]{1,5})?", re.IGNORECASE)
+_LOCAL_HOST = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:[0-9]{1,5})?", re.IGNORECASE)
 """The accepted `Host` headers. Any port is allowed, because the browser may use a forwarded port."""
 _ENDPOINT: web.AppKey[Endpoint] = web.AppKey("endpoint")
 _DAEMON: web.AppKey[aiohttp.ClientSession] = web.AppKey("daemon")
@@ -46,7 +46,7 @@ def application(endpoint: Endpoint, login: Login) -> web.Application:
 
     @web.middleware
     async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
-        if not _HERE.fullmatch(request.headers.get("Host", "")):
+        if not _LOCAL_HOST.fullmatch(request.headers.get("Host", "")):
             return _refusal(403, "forbidden", "open this page as http://localhost or http://127.0.0.1")
         if WRITING_PARAMETER in request.query:
             return _refusal(403, "forbidden", f"the page only reads. Leave out {WRITING_PARAMETER}")
@@ -56,34 +56,34 @@ def application(endpoint: Endpoint, login: Login) -> web.Application:
             return login.form()
         return _refusal(401, "unauthorized", "open the address that `weaveipam ui` has printed")
 
-    async def connected(api: web.Application) -> AsyncIterator[None]:
+    async def daemon_session(api: web.Application) -> AsyncIterator[None]:
         async with session_for(endpoint) as daemon:
             api[_DAEMON] = daemon
             yield
 
     api = web.Application(middlewares=[attended, problems, guard])
     api[_ENDPOINT] = endpoint
-    api.cleanup_ctx.append(connected)
-    api.add_routes([*routes(login), web.get("/v1/{path:.+}", _pass_on)])
+    api.cleanup_ctx.append(daemon_session)
+    api.add_routes([*routes(login), web.get("/v1/{path:.+}", _forward)])
     return api
 
 
-async def _pass_on(request: web.Request) -> web.StreamResponse:
+async def _forward(request: web.Request) -> web.StreamResponse:
     """Forwards a request to the daemon. A long response is streamed, and truncated if the daemon stops."""
     endpoint = request.app[_ENDPOINT]
     timeout = aiohttp.ClientTimeout(sock_connect=ANSWER_S, sock_read=ANSWER_S)
     # Keep the original percent-encoding, because allocation keys can contain slashes.
     address = URL(f"{endpoint.url}{request.rel_url.raw_path_qs}", encoded=True)
     try:
-        async with request.app[_DAEMON].get(address, timeout=timeout, allow_redirects=False) as answer:
-            start = bytearray()
-            while len(start) < HELD_BYTES and (part := await answer.content.readany()):
-                start += part
-            response = web.StreamResponse(status=answer.status)
-            response.headers["Content-Type"] = answer.headers.get("Content-Type", "application/json")
+        async with request.app[_DAEMON].get(address, timeout=timeout, allow_redirects=False) as upstream:
+            buffered = bytearray()
+            while len(buffered) < HELD_BYTES and (part := await upstream.content.readany()):
+                buffered += part
+            response = web.StreamResponse(status=upstream.status)
+            response.headers["Content-Type"] = upstream.headers.get("Content-Type", "application/json")
             await response.prepare(request)
-            await response.write(start)
-            async for part in answer.content.iter_any():
+            await response.write(buffered)
+            async for part in upstream.content.iter_any():
                 await response.write(part)
             await response.write_eof()
     except aiohttp.ClientConnectorCertificateError as error:

@@ -29,18 +29,18 @@ def routes(ask: Ask) -> list[web.RouteDef]:
     return routes_of(release_anywhere=partial(_handle, ask))
 
 
-async def _handle(ask: Ask, request: web.Request, asked: Fields) -> web.Response:
-    named = schema.release_request(request.match_info["key"], None, asked.get("network"))
-    release = Release(named.key, asked["address"], named.network)
+async def _handle(ask: Ask, request: web.Request, params: Fields) -> web.Response:
+    by_key = schema.release_request(request.match_info["key"], None, params.get("network"))
+    release = Release(by_key.key, params["address"], by_key.network)
     try:
-        here = (await answer_of(ask, release, Released)).allocations
+        local = (await answer_of(ask, release, Released)).allocations
     except NodeRefusalError as error:
         if release.address is None or error.refusal.reason is not Reason.NOT_FOUND:
             raise
-        here = ()
-    if here:
-        return as_json(responses.ClusterReleased(released=[*map(allocation_document, here)], unanswered=[]))
-    return as_json(await _release_elsewhere(ask, release, asked["wait"]))
+        local = ()
+    if local:
+        return as_json(responses.ClusterReleased(released=[*map(allocation_document, local)], unanswered=[]))
+    return as_json(await _release_elsewhere(ask, release, params["wait"]))
 
 
 async def _release_elsewhere(ask: Ask, release: Release, wait_s: float) -> responses.ClusterReleased:
@@ -60,5 +60,5 @@ async def _release_elsewhere(ask: Ask, release: Release, wait_s: float) -> respo
     )
     if not holders:
         return {**released_document(found), "released": []}
-    exactly = Release(release.key, address, release.network)
-    return released_document(await answer_of(ask, AskMembers(exactly, holders, wait_s), MemberResponses))
+    exact = Release(release.key, address, release.network)
+    return released_document(await answer_of(ask, AskMembers(exact, holders, wait_s), MemberResponses))

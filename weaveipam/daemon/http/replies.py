@@ -57,14 +57,16 @@ async def answer_of(ask: Ask, request: Request, kind: type[T]) -> T:
 async def reply(response: Response) -> web.Response:
     """Converts a response from the node to an HTTP response."""
     if isinstance(response, Allocations) and len(response.allocations) > AT_ONCE:
-        held, left_s, at = response.allocations, response.expires_in_s, datetime.now(UTC)
+        allocations, left_s, at = response.allocations, response.expires_in_s, datetime.now(UTC)
         return long_reply(
-            range(len(held)),
-            lambda some: [allocation_document(held[n], left_s[n] if left_s else None, at) for n in some],
+            range(len(allocations)),
+            lambda chunk: [
+                allocation_document(allocations[n], left_s[n] if left_s else None, at) for n in chunk
+            ],
         )
     if isinstance(response, Status | PoolList) and len(response.pools) > AT_ONCE:
-        around = response_document(replace(response, pools=()))
-        return long_reply(response.pools, pool_documents, around if isinstance(around, dict) else None)
+        envelope = response_document(replace(response, pools=()))
+        return long_reply(response.pools, pool_documents, envelope if isinstance(envelope, dict) else None)
     if isinstance(response, Status | PoolList | PoolChanged):
         # Serialize in a thread, because formatting thousands of ranges would delay other clients.
         return await asyncio.to_thread(_response, response)
@@ -90,8 +92,8 @@ def long_reply(
     async def body() -> AsyncIterator[bytes]:
         yield head.encode()
         separator = b""
-        async for some in pieces(items, AT_ONCE):
-            if documents := convert(some):
+        async for chunk in pieces(items, AT_ONCE):
+            if documents := convert(chunk):
                 yield separator + json.dumps(documents, sort_keys=True).encode()[1:-1]
                 separator = b", "
         yield f"]{tail}".encode()

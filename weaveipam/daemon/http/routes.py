@@ -39,7 +39,7 @@ def routes(ask: Ask) -> list[web.RouteDef]:
     return routes_of(get_routes=_Handlers(ask).routes)
 
 
-class _Written(NamedTuple):
+class _Serialized(NamedTuple):
     """A response from the node, with its version and serialized body."""
 
     response: RoutingView
@@ -50,45 +50,45 @@ class _Written(NamedTuple):
 class _Handlers:
     def __init__(self, ask: Ask) -> None:
         self._ask = ask
-        self._written: dict[GetRouting, _Written] = {}
+        self._cache: dict[GetRouting, _Serialized] = {}
 
     async def routes(self, request: web.Request, query: Fields) -> web.Response:
         """Responds as soon as the version differs from the client's, or when the wait time has expired."""
         wait_s, wanted = query["wait"], GetRouting(query["pools"])
-        turned = request.app.get(TURNED, _at_any_time)
+        wait_for_change = request.app.get(TURNED, _return_immediately)
         loop = asyncio.get_running_loop()
-        until = loop.time() + wait_s
+        deadline = loop.time() + wait_s
         while True:
-            looked_at = loop.time()
+            polled_at = loop.time()
             response = await self._ask(wanted)
             if not isinstance(response, RoutingView):
                 return await reply(response)
-            written = self._written.get(wanted)
-            is_news = written is None or written.response is not response
-            if written is None or is_news:
-                written = await self._write(wanted, response)
-            if written.version != query["after"] or loop.time() >= until:
-                return web.Response(body=written.body, content_type="application/json")
-            if is_news:
+            serialized = self._cache.get(wanted)
+            has_changed = serialized is None or serialized.response is not response
+            if serialized is None or has_changed:
+                serialized = await self._serialize(wanted, response)
+            if serialized.version != query["after"] or loop.time() >= deadline:
+                return web.Response(body=serialized.body, content_type="application/json")
+            if has_changed:
                 continue  # the state may have changed during serialization
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout_at(until):
-                    await turned()
-                    await asyncio.sleep(looked_at + LOOK_S - loop.time())
+                async with asyncio.timeout_at(deadline):
+                    await wait_for_change()
+                    await asyncio.sleep(polled_at + LOOK_S - loop.time())
 
-    async def _write(self, wanted: GetRouting, response: RoutingView) -> _Written:
+    async def _serialize(self, wanted: GetRouting, response: RoutingView) -> _Serialized:
         """Serializes a response, and caches the result for all clients."""
         # Serialize in a thread, because formatting thousands of ranges would delay other clients.
-        written = await asyncio.to_thread(_write, response)
-        if len(self._written) >= WRITTEN_MAX:
-            self._written.clear()
-        self._written[wanted] = written
-        return written
+        serialized = await asyncio.to_thread(_serialize, response)
+        if len(self._cache) >= WRITTEN_MAX:
+            self._cache.clear()
+        self._cache[wanted] = serialized
+        return serialized
 
 
-async def _at_any_time() -> None:
+async def _return_immediately() -> None:
     """Returns immediately. This is the default for `TURNED`, and makes the handler poll the node."""
 
 
-def _write(response: RoutingView) -> _Written:
-    return _Written(response, *versioned(json.dumps(response_document(response), sort_keys=True)))
+def _serialize(response: RoutingView) -> _Serialized:
+    return _Serialized(response, *versioned(json.dumps(response_document(response), sort_keys=True)))

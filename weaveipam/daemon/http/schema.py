@@ -269,7 +269,7 @@ NEW_KEY = Body(
     },
 )
 KEY_CHOICE = Body("KeyChoice", {"id": line("The ID of a key that the daemon accepts.").required()})
-_PLACE: Form = {"key": KEY, "address": ADDRESS, "network": NETWORK}
+_SELECTION: Form = {"key": KEY, "address": ADDRESS, "network": NETWORK}
 
 
 def allocate_request(document: Mapping[str, Any]) -> Allocate:
@@ -303,7 +303,7 @@ def release_request(key: str | None, address: str | None, network: str | None) -
     """
     if (key is None) == (address is None):
         raise RequestError("key, address: name one of the two, and not both")
-    fields = Fields({"key": key, "address": address, "network": network}, _PLACE)
+    fields = Fields({"key": key, "address": address, "network": network}, _SELECTION)
     if address is None:
         return Release(key=fields["key"], network=fields["network"])
     return Release(address=fields["address"], network=fields["network"])
@@ -316,7 +316,7 @@ def lookup_request(subject: str, network: str | None) -> Lookup:
     Raises:
         RequestError: the key is empty or too long.
     """
-    fields = Fields({"key": subject, "network": network}, _PLACE)
+    fields = Fields({"key": subject, "network": network}, _SELECTION)
     try:
         return Lookup(address=parse_address(subject), network=fields["network"])
     except ValueError:
@@ -410,8 +410,8 @@ def _subject(fields: Fields | None) -> Subject:
     """Parses the description of the pod that gets the address. Omitted labels count as unknown."""
     if fields is None:
         return Subject()
-    of_pod, of_namespace = fields["labels"], fields["namespace_labels"]
-    return Subject(fields["namespace"], fields["name"], of_pod, of_namespace)
+    pod_labels, namespace_labels = fields["labels"], fields["namespace_labels"]
+    return Subject(fields["namespace"], fields["name"], pod_labels, namespace_labels)
 
 
 def _wants(fields: Fields) -> tuple[Want, ...]:
@@ -433,7 +433,7 @@ def _wants(fields: Fields) -> tuple[Want, ...]:
     if listed := fields["addresses"]:
         if len(set(listed)) < len(listed):
             fields.wrong("addresses", "an address is listed twice")
-        return tuple(_exactly(fields, "addresses", address, want) for address in listed)
+        return tuple(_exact_want(fields, "addresses", address, want) for address in listed)
     if within := fields["within"]:
         return (replace(want, family=within[0], within=(within[1],), ranged=True),)
     if family == "dual":
@@ -441,14 +441,14 @@ def _wants(fields: Fields) -> tuple[Want, ...]:
             fields.wrong("family", "with dual, leave out address and prefix_length")
         return tuple(replace(want, family=version) for version in Family)
     address = fields["address"]
-    return (want if address is None else _exactly(fields, "address", address, want),)
+    return (want if address is None else _exact_want(fields, "address", address, want),)
 
 
 def _is_given(fields: Fields, key: str) -> bool:
     return fields.get(key) not in (None, [])
 
 
-def _exactly(fields: Fields, key: str, given: tuple[Family, int], want: Want) -> Want:
+def _exact_want(fields: Fields, key: str, given: tuple[Family, int], want: Want) -> Want:
     """Narrows `want` to a specific address, or to the block of its prefix length that starts there."""
     family, address = given
     length = family.bits if want.prefix_length is None else want.prefix_length

@@ -39,7 +39,7 @@ class Certificate:
     def __init__(self, certificate: Path, key: Path, report: LogSink) -> None:
         self._paths = certificate, key
         self._report = report
-        self._complaint = ""
+        self._last_error = ""
         self._contents = self._read()
         self._context = self._load()
 
@@ -53,11 +53,11 @@ class Certificate:
             if (contents := self._read()) != self._contents:
                 self._context, self._contents = self._load(), contents
                 self._report(Report.info("http-certificate-renewed"))
-            self._complaint = ""
+            self._last_error = ""
         except ConfigError as error:
-            if str(error) != self._complaint:
-                self._complaint = str(error)
-                self._report(Report.warning("http-certificate-unusable", detail=self._complaint))
+            if str(error) != self._last_error:
+                self._last_error = str(error)
+                self._report(Report.warning("http-certificate-unusable", detail=self._last_error))
         return self._context
 
     def _read(self) -> list[bytes]:
@@ -106,7 +106,7 @@ class TlsServer:
 
     async def _accept(self, listening: socket.socket) -> None:
         while True:
-            await _readable(listening)
+            await _wait_readable(listening)
             if len(self._handshakes) >= self._limits.connections_max:
                 oldest = next(iter(self._handshakes))
                 oldest.cancel()
@@ -116,17 +116,17 @@ class TlsServer:
             except OSError:
                 await asyncio.sleep(ACCEPT_PAUSE_S)
                 continue
-            task = start_task(self._greet(accepted), "handshake")
+            task = start_task(self._handshake(accepted), "handshake")
             self._handshakes[task] = accepted
             task.add_done_callback(lambda done: self._handshakes.pop(done).close())
 
-    async def _greet(self, accepted: socket.socket) -> None:
+    async def _handshake(self, accepted: socket.socket) -> None:
         with suppress(OSError):  # the client reports a failed handshake, so it is not logged here
             accepted.settimeout(0)
             async with asyncio.timeout(self._limits.first_request_s):
-                await _readable(accepted)
+                await _wait_readable(accepted)
                 if accepted.recv(1, socket.MSG_PEEK) != _HANDSHAKE:
-                    await _refuse_plain(accepted)
+                    await _reject_plain_http(accepted)
                     return
                 # From here on, the event loop owns the socket.
                 owned = socket.socket(fileno=accepted.detach())
@@ -134,7 +134,7 @@ class TlsServer:
                 await loop.connect_accepted_socket(self._protocol, owned, ssl=self._certificate.context())
 
 
-async def _readable(sock: socket.socket) -> None:
+async def _wait_readable(sock: socket.socket) -> None:
     loop, ready = asyncio.get_running_loop(), asyncio.Event()
     loop.add_reader(sock.fileno(), ready.set)
     try:
@@ -143,7 +143,7 @@ async def _readable(sock: socket.socket) -> None:
         loop.remove_reader(sock.fileno())
 
 
-async def _refuse_plain(accepted: socket.socket) -> None:
+async def _reject_plain_http(accepted: socket.socket) -> None:
     detail = "this port needs TLS. Write https:// before the host. If you sent a token, it was not encrypted"
     body = json.dumps(problem(Refusal(Reason.INVALID, detail)))
     headers = f"Content-Type: application/problem+json\r\nContent-Length: {len(body)}\r\nConnection: close"
@@ -152,4 +152,4 @@ async def _refuse_plain(accepted: socket.socket) -> None:
     # Drain the request, because closing a socket with unread data would reset the connection before the
     # client has read the response.
     while accepted.recv(1 << 16):
-        await _readable(accepted)
+        await _wait_readable(accepted)

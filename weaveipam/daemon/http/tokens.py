@@ -64,7 +64,7 @@ class Tokens:
     def __init__(self, path: Path, reporter: Reporter) -> None:
         self._path = path
         self._reporter = reporter
-        self._changing = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._requests: dict[Callable[[], None], Token] = {}
         """The token of each request in progress, keyed by the function that aborts the request."""
         try:
@@ -138,7 +138,7 @@ class Tokens:
         """Stores a new token, and returns it with its secret. Raises NodeRefusalError."""
         secret = f"weaveipam_{secrets.token_urlsafe(32)}"
         token = Token(name, pools, f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}", _hash(secret))
-        async with self._changing:
+        async with self._lock:
             if any(other.name == name for other in self):
                 detail = f"there is a token {name} already. Revoke it, or choose another name"
                 raise NodeRefusalError(Refusal(Reason.CONFLICT, detail))
@@ -149,7 +149,7 @@ class Tokens:
 
     async def revoke(self, name: str) -> None:
         """Deletes a token, and aborts its requests in progress. Raises NodeRefusalError."""
-        async with self._changing:
+        async with self._lock:
             if all(token.name != name for token in self):
                 detail = (
                     f"this daemon has no token {name}, and tokens are per daemon. "

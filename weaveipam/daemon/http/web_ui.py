@@ -37,7 +37,7 @@ HEADERS = {
 
 _TYPES = {"html": "text/html", "js": "text/javascript", "css": "text/css", "svg": "image/svg+xml"}
 _SIGN_IN = "/sign-in"
-_FOR_ALL = (_SIGN_IN, "/ui/sign-in.js", "/ui/base.css", "/ui/icon.svg")
+_PUBLIC_PATHS = (_SIGN_IN, "/ui/sign-in.js", "/ui/base.css", "/ui/icon.svg")
 """The paths that need no authentication, because a browser uses them to sign in."""
 
 
@@ -69,20 +69,22 @@ class Login:
 
     def admits(self, request: web.Request) -> bool:
         """Returns whether a request needs no sign-in, or is a read with the main token's session cookie."""
-        if request.path in _FOR_ALL:
+        if request.path in _PUBLIC_PATHS:
             return True
-        return self._has(request, self._session)
+        return self._has_session(request, self._session)
 
     def token_of(self, request: web.Request) -> Token | None:
         """Returns the named token that the browser signed in with, or None. Only reads are authenticated."""
         if self._tokens is None or self._cookie not in request.cookies:
             return None
-        return next((token for token in self._tokens if self._has(request, self._session_of(token))), None)
+        return next(
+            (token for token in self._tokens if self._has_session(request, self._session_of(token))), None
+        )
 
     def _session_of(self, token: Token) -> str:
         return hmac.new(self._token, token.sha256.encode(), hashlib.sha256).hexdigest()
 
-    def _has(self, request: web.Request, session: str) -> bool:
+    def _has_session(self, request: web.Request, session: str) -> bool:
         given = request.cookies.get(self._cookie, "").encode(errors="replace")
         return request.method in {"GET", "HEAD"} and hmac.compare_digest(given, session.encode())
 
@@ -123,16 +125,16 @@ class Login:
 
 def routes(login: Login) -> list[web.RouteDef]:
     """Returns the routes for the web UI, its static files, and the sign-in form."""
-    return [web.get("/", _page), web.get("/ui/{name}", _file), web.post(_SIGN_IN, login.sign_in)]
+    return [web.get("/", _index), web.get("/ui/{name}", _file), web.post(_SIGN_IN, login.sign_in)]
 
 
-async def _page(_request: web.Request) -> web.Response:
+async def _index(_request: web.Request) -> web.Response:
     return _response("html", _read("index.html"))
 
 
 async def _file(request: web.Request) -> web.Response:
     name = request.match_info["name"]
-    if name not in _names():
+    if name not in _file_names():
         detail = f"the page has no file {name}"
         return problem_reply({"type": "not-found", "title": "Not found", "status": 404, "detail": detail})
     return _response(name.rpartition(".")[2], _read(name))
@@ -143,7 +145,7 @@ def _response(kind: str, body: bytes, status: int = 200) -> web.Response:
 
 
 @functools.cache
-def _names() -> frozenset[str]:
+def _file_names() -> frozenset[str]:
     """Returns the names of the static files that may be served."""
     found = files("weaveipam.daemon").joinpath("ui").iterdir()
     return frozenset(file.name for file in found if file.name.rpartition(".")[2] in _TYPES)

@@ -73,13 +73,13 @@ def build_backup(records: Sequence[Record], configured: Sequence[Pool], now_s: i
     stored = (record.config.pools for record in records if isinstance(record, ConfigRecord))
     previous = next(stored, genesis.pools)
     # Later entries are more reliable, so they replace earlier ones that have the same addresses.
-    latest = {(it.network, it.given): (it, node) for it, node in _list_allocations(records)}
-    kept = [(durable, node) for it, node in latest.values() if (durable := _surviving_part(it))]
+    latest = {(item.network, item.given): (item, node) for item, node in _list_allocations(records)}
+    kept = [(durable, node) for item, node in latest.values() if (durable := _surviving_part(item))]
     if not kept:
         return None
     names = {address.pool for allocation, _ in kept for address in allocation.given}
     used = [pool for pool in previous if pool.name in names]
-    needed = (pool for pool in previous if pool.name in names or any(_encloses(pool, it) for it in used))
+    needed = (pool for pool in previous if pool.name in names or any(_encloses(pool, item) for item in used))
     pools = (_fit_pool(pool, configured) for pool in needed)
     return {
         "format": FORMAT,
@@ -97,7 +97,7 @@ def build_backup(records: Sequence[Record], configured: Sequence[Pool], now_s: i
 def _list_allocations(records: Sequence[Record]) -> Iterator[tuple[Allocation, str]]:
     """Yields each allocation with its node's name: first replicas and grants, then local allocations."""
     runs = by_ring((record.ring, record.run) for record in records if isinstance(record, Owned))
-    rings = {ring: Ring.of(its_runs) for ring, its_runs in runs.items()}
+    rings = {ring: Ring.of(ring_runs) for ring, ring_runs in runs.items()}
     for replica in NameStore.restore(records).all():
         if replica.kept is not None:
             run = rings[replica.ring].at(replica.address.start) if replica.ring in rings else None
@@ -115,13 +115,13 @@ def _surviving_part(allocation: Allocation) -> Allocation | None:
 
     The allocations of nodes, pods and Services end with their cluster.
     """
-    is_of_kubernetes = (
+    belongs_to_kubernetes = (
         allocation.key.startswith((keys.NODE, keys.GATEWAY))
         or allocation.name.startswith(keys.CLAIM)
         or OF_SERVICES in allocation.labels
         or STATEFUL_POD_LABEL in dict(allocation.labels)
     )
-    if is_of_kubernetes or not allocation.given:
+    if belongs_to_kubernetes or not allocation.given:
         return None
     if allocation.durable and not allocation.shared:
         return allocation

@@ -67,7 +67,12 @@ class Damage:
     @property
     def outcome(self) -> str:
         """A human-readable description of the counts, without a final full stop."""
-        lost = {None: "all", 0: "0"}.get(self.lost) or f"up to {self.lost:,}"
+        if self.lost is None:
+            lost = "all"
+        elif self.lost == 0:
+            lost = "0"
+        else:
+            lost = f"up to {self.lost:,}"
         return (
             f"Records recovered: {self.intact:,} (allocations: {self.allocations:,}). "
             f"Records that may be lost: {lost}"

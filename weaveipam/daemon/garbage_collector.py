@@ -36,7 +36,10 @@ def short_collections() -> Iterator[None]:
             began_s = time.thread_time()
         elif time.thread_time() - began_s > SLOW_S:
             freezes += 1
-            (gc.freeze if freezes % FREEZES_MAX else gc.unfreeze)()
+            if freezes % FREEZES_MAX:
+                gc.freeze()
+            else:
+                gc.unfreeze()
 
     gc.callbacks.append(on_collection)
     try:

@@ -134,4 +134,6 @@ class KeyringEditor:
 
 
 def _reason(error: OSError | ValueError) -> str:
-    return error.strerror or "" if isinstance(error, OSError) else str(error)
+    if isinstance(error, OSError):
+        return error.strerror or ""
+    return str(error)

@@ -101,12 +101,12 @@ async def _fetch_allocations(ask: Ask, request: GetAllocations) -> Response:
 
 async def _fetch_report(ask: Ask, query: GetReport) -> Response:
     pages: list[MemberReport] = []
-    while isinstance(
-        page := await ask(_next_page_query(query, pages[-1].last_pool if pages else "")), MemberReport
-    ):
+    after = ""
+    while isinstance(page := await ask(_next_page_query(query, after)), MemberReport):
         pages.append(page)
         if not page.last_pool:
             return _joined(pages)
+        after = page.last_pool
         await give_way()
     return page
 

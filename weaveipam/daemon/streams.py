@@ -120,7 +120,9 @@ class StreamLimits:
         `outgoing` has all connections and `idle` has the idle ones, both with the least recently used first.
         """
         closed = list(islice(idle, max(0, len(outgoing) + 1 - self.outgoing_max)))
-        return closed or list(islice(outgoing, len(outgoing) >= self.busy_max))
+        if not closed and len(outgoing) >= self.busy_max:
+            return list(islice(outgoing, 1))
+        return closed
 
 
 class _Outgoing:

@@ -393,8 +393,10 @@ def _report_document(peer: Peer, report: MemberReport, *, has_probes: bool) -> r
 def _probe_results(report: MemberReport) -> tuple[str, list[responses.Probe]]:
     """Returns the status of a member's probing, and the result of each probe."""
     network = report.network
-    if network is None or report.inspecting:
-        return "earlier-release" if network is None else "unfinished", []
+    if network is None:
+        return "earlier-release", []
+    if report.inspecting:
+        return "unfinished", []
     probes: list[responses.Probe] = [
         {
             "to": probe.node,

@@ -1,4 +1,9 @@
-"""The commands that let packets pass a firewall, for the program that makes its rules. Without I/O."""
+"""
+Builds the shell commands that `weaveipam check` suggests when a firewall drops our packets.
+
+Each command is written for the tool that manages the firewall: firewalld, ufw, iptables or nft. This module
+performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -10,48 +15,52 @@ from weaveipam.routing.check.verdicts import Packet
 from weaveipam.routing.model import Address, Prefix
 
 NODES = "NETWORK_OF_THE_NODES"
-"""In a command, the operator must replace this word."""
+"""A placeholder in a command, which the operator must replace with the CIDR of the nodes."""
 _FAMILIES = {4: "ip", 6: "ip6"}
 _SEGMENT_LENGTHS = {4: 24, 6: 64}
 _PRIVATE_LENGTH_MIN = 8
 
 
 class Drop(NamedTuple):
-    """The place at which a firewall drops a packet."""
+    """The place where a firewall drops a packet."""
 
     table: str
-    """A table of nftables with its family, or the name of a program of iptables."""
+    """An nftables table with its family, such as `inet firewalld`, or the name of an iptables binary."""
     chain: str
     manager: str = ""
-    """`firewalld` or `ufw`, if one of them makes the rules."""
+    """`firewalld` or `ufw` if one of them manages the rules, and otherwise empty."""
     by_policy: bool = False
-    """Whether the packet reaches the end of a chain of iptables."""
+    """Whether the packet is dropped by the policy of an iptables chain, rather than by a rule."""
 
     @property
     def is_iptables(self) -> bool:
-        """Whether `table` is a program."""
+        """Whether the firewall uses iptables, so that `table` is the name of a binary."""
         return " " not in self.table
 
     @property
     def place(self) -> str:
-        """The firewall, as the subject of a sentence."""
+        """A description of the firewall, for use as the subject of a sentence."""
         table = self.table if self.is_iptables else f"nftables table {self.table}"
         return f"{self.manager or 'a firewall'} ({table}, chain {self.chain})"
 
 
 def for_pods(drop: Drop, prefix: Prefix, senders: str) -> str:
-    """Lets packets from and to a range pass. firewalld only knows their `senders`."""
+    """
+    Returns the command that allows forwarding from and to `prefix`.
+
+    firewalld matches only on the source, so its command trusts the network `senders` instead.
+    """
     if drop.manager == "firewalld":
         return _firewalld(f"--zone=trusted --add-source={senders}")
     if drop.manager == "ufw":
         return f"ufw route allow from {prefix}; ufw route allow to {prefix}"
-    if drop.is_iptables:  # our own chain exists only in one variant
+    if drop.is_iptables:  # our own FORWARD chain exists in only one iptables variant
         return _iptables(drop, "forward", f"-s {prefix}", f"-d {prefix}")
     return _nft(drop, *(f"{_FAMILIES[prefix.version]} {side} {prefix}" for side in ("saddr", "daddr")))
 
 
 def for_tunnel(drop: Drop, packet: Packet) -> str:
-    """Opens the UDP port of a packet."""
+    """Returns the command that opens the UDP port of a dropped tunnel packet."""
     if drop.manager == "firewalld" and packet.hook == "input":
         return _firewalld(f"--add-port={packet.port}/udp")
     if drop.manager == "ufw":
@@ -63,9 +72,10 @@ def for_tunnel(drop: Drop, packet: Packet) -> str:
 
 def for_gossip(drop: Drop, packet: Packet, nodes: Collection[Address]) -> str:
     """
-    Opens the port of a packet for UDP and TCP.
+    Returns the command that opens the port of a dropped gossip packet, for UDP and TCP.
 
-    It does so only for the network of `nodes`: without a key, any host that reaches it can change owners.
+    The port is opened only to the network of `nodes`, because without an encryption key, any host that
+    reaches the port can change address ownership.
     """
     port, version, is_input = packet.port, packet.source.version, packet.hook == "input"
     network = _private_network([node for node in nodes if node.version == version])
@@ -75,7 +85,7 @@ def for_gossip(drop: Drop, packet: Packet, nodes: Collection[Address]) -> str:
     if drop.manager == "ufw":
         way = f"in from {network} to any" if is_input else f"out to {network}"
         return f"ufw prepend allow {way} port {port}"
-    # The rule for TCP also matches answers, for which the firewall may have no rule.
+    # The TCP rule also matches replies, for which the firewall may have no rule of its own.
     if drop.is_iptables:
         ports = f"-p udp --dport {port}", f"-p tcp -m conntrack --ctorigdstport {port}"
         far = f"{'-s' if is_input else '-d'} {network}"
@@ -85,7 +95,7 @@ def for_gossip(drop: Drop, packet: Packet, nodes: Collection[Address]) -> str:
 
 
 def _private_network(nodes: Collection[Address]) -> str:
-    """The smallest network with the segments of these nodes; `NODES` if it has public addresses."""
+    """Returns the smallest CIDR that covers the subnets of `nodes`, or `NODES` if it is not private."""
     first, last = min(nodes, key=int), max(nodes, key=int)
     length = min(first.max_prefixlen - (int(first) ^ int(last)).bit_length(), _SEGMENT_LENGTHS[first.version])
     network = ip_network((first, length), strict=False)
@@ -93,7 +103,12 @@ def _private_network(nodes: Collection[Address]) -> str:
 
 
 def _iptables(drop: Drop, hook: str, *matches: str) -> str:
-    """Appends the rules if that is enough, so that network policies still come first."""
+    """
+    Returns iptables commands that accept packets with any of the `matches`.
+
+    If only the chain's policy drops the packets, the rules are appended, so that network policies still come
+    first.
+    """
     where = f"{'-A' if drop.by_policy else '-I'} {hook.upper()}"
     return "; ".join(f"{drop.table} {where} {match} -j ACCEPT" for match in matches)
 

@@ -1,7 +1,8 @@
 """
-Finds out from the facts about a host why pods lose packets, and which command helps. Without I/O.
+Diagnoses from the facts about a host why pods lose packets, and suggests a command that fixes the problem.
 
-`weaveipam.routing.check.facts` reads them. A healthy host must have no finding, so a doubt counts as health.
+`weaveipam.routing.check.facts` collects the facts, and this module performs no I/O. A healthy host must
+produce no findings, so a check that is in doubt reports nothing.
 """
 
 from __future__ import annotations
@@ -19,22 +20,23 @@ from weaveipam.routing.tunnel import DEVICE, OVERHEAD_BYTES
 
 MAIN_TABLE = 254
 _ROUTING_DAEMONS = frozenset({11, 12, 186, 187, 188})
-"""Protocols of routes: zebra, bird, bgp, isis, ospf. Such routes can come from `routes.export_table`."""
+"""The route protocols zebra, bird, bgp, isis and ospf. Such routes can originate in `routes.export_table`."""
 _POD = Device(f"{POD_DEVICES}0a1b2c3d", (1 << 31) - 1)
+"""A fictitious pod interface for the test packets."""
 _POD_PORT = 49732
-"""A port for which no firewall has a rule."""
+"""An arbitrary port, for which no firewall is expected to have a rule."""
 _PREFIXES_MAX = 8
 NODES_MAX = 3
-"""Nodes whose packets are followed through the firewalls."""
+"""The most nodes whose packets are traced through the firewalls."""
 _FULL = 0.95
-"""The share from which the conntrack table counts as full. Entries end all the time, also in a full one."""
+"""The usage at which the conntrack table counts as full. Even a full table constantly loses entries."""
 
 
 class RouteLookup(NamedTuple):
-    """The kernel's answer to the question where it sends a packet."""
+    """The result of a route lookup in the kernel, as with `ip route get`."""
 
     device: Device = Device()
-    """Empty if the packet is refused."""
+    """The outgoing device, which has an empty name if there is no usable route."""
     mtu: int = 0
     source: Address | None = None
     route: Prefix | None = None
@@ -42,96 +44,106 @@ class RouteLookup(NamedTuple):
     protocol: int = 0
     is_local: bool = False
     is_blocked: bool = False
-    """Whether a route or rule of type `blackhole` or `prohibit` refuses the packet."""
+    """Whether a `blackhole` or `prohibit` route or rule rejects the packet."""
 
 
 class PathToAddress(NamedTuple):
-    """How this host reaches an address of a pool."""
+    """The path from this host to one pool address, and to the node that owns it."""
 
     member: str
-    """The owner of the address."""
+    """The name of the member that owns the address."""
     prefix: Prefix
-    """The range of the pool that contains the address."""
+    """The pool prefix that contains the address."""
     address: Address
     to_address: RouteLookup
     node: Address | None = None
-    """The address of the owner; None if that is this node."""
+    """The owner's node address, or None if this node is the owner."""
     to_node: RouteLookup = RouteLookup()
 
     @property
     def is_tunnelled(self) -> bool:
-        """Whether packets go through the tunnel."""
+        """Whether packets to the address go through the tunnel."""
         return self.node is not None and self.to_address.device.name == DEVICE
 
 
 class Duplicate(NamedTuple):
-    """Another host that answers for an address of this one."""
+    """Another host that responds to ARP for an address of this host."""
 
     address: Address
     device: str
     hardware: str
-    """The hardware address of the other host."""
+    """The MAC address of the other host."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Facts:
-    """The state of a host."""
+    """The observed network state of a host."""
 
     own: Address | None
-    """The address that this node uses between the nodes."""
+    """This node's underlay address, or None if it is not known."""
     has_own: bool = True
-    """Whether a device has this address."""
+    """Whether a device of this host has the address `own`."""
     port: int
+    """The UDP port of the tunnel."""
     mtu: int
     """The MTU of the tunnel and of new pods."""
     protocol: int
     """The protocol number of our routes."""
     prefixes: Sequence[Prefix]
     ways: Sequence[PathToAddress]
-    """The paths to a sample of addresses from all over the pools."""
+    """The paths to a sample of addresses from across the pools."""
     borrows: bool = False
-    """Whether pods here use IPv4 addresses that other nodes own."""
+    """Whether local pods use IPv4 addresses that other nodes own."""
     not_forwarding: Collection[str] = ()
-    """The devices of the ways that do not forward IPv4 although the host does."""
+    """The devices on these paths that have IPv4 forwarding disabled, although the host has it enabled."""
     strict: Collection[str] = ()
-    """The devices of the ways whose reverse path filter is strict."""
+    """The devices on these paths that have a strict reverse path filter."""
     strict_for_services: Collection[str] = ()
-    """Devices with a strict filter and addresses of Services, if the default route uses another device."""
+    """The devices that have Service addresses and a strict reverse path filter, but not the default route."""
     ipvs_answers_arp: bool = False
-    """Whether this node announces an address, and kube-proxy's IPVS device would answer ARP for it anyway."""
+    """
+    Whether kube-proxy's IPVS device would respond to ARP for a Service address that this node announces.
+
+    The device has the address on every node, so the node would respond even if it were not elected.
+    """
     filtered: int = 0
-    """The packets that reverse path filters have dropped since the host started."""
+    """The number of packets that reverse path filters have dropped since the host booted."""
     connections: int = 0
-    """The entries of the conntrack table."""
+    """The number of entries in the conntrack table."""
     connections_max: int = 0
-    """0: there is no limit."""
+    """The capacity of the conntrack table, or 0 if it is unlimited."""
     nodes: Collection[Address] = ()
     """The addresses of all nodes."""
     peers: Mapping[Address, RouteLookup] = field(default_factory=dict)
-    """The paths from this daemon to a sample of the others."""
+    """The routes from this daemon to a sample of the other daemons, by node address."""
     gossip_ports: Collection[int] = ()
     """The ports that the daemon listens on and advertises."""
     duplicates: Sequence[Duplicate] = ()
     drops: Mapping[Packet, Drop] = field(default_factory=dict)
-    """The entries of `packets` that a firewall drops."""
+    """Where each test packet from `packets` is dropped. Packets that may pass are omitted."""
 
 
 def diagnose(facts: Facts) -> list[Report]:
-    """The findings of a host."""
+    """Runs all checks on a host's facts, and returns the findings without duplicates."""
     of_kernel = (_forwarding, _reverse_paths, _routed_clients, _ipvs, _conntrack, _other_routes, _mtu)
     judges = (*of_kernel, _nat, _duplicates, _dropped_pods, _dropped_tunnel, _dropped_gossip)
     return list(dict.fromkeys(report for judge in judges for report in judge(facts)))
 
 
 def packets(facts: Facts) -> list[Packet]:
-    """The packets that the firewalls of this host must let pass."""
+    """Returns test packets that this host's firewalls must allow."""
     pairs = (*_of_pods(facts), *_of_nodes(facts))
     gossip = (packet for alike in _of_gossip(facts) for packet in alike)
     return [*(packet for _, pair in pairs for packet in pair), *_of_tunnel(facts), *gossip]
 
 
 def _of_pods(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]:
-    """Pairs of packets with swapped addresses. A network policy for a single pod does not drop both."""
+    """
+    Yields pairs of pod-to-pod test packets, each with its prefix.
+
+    The packets of a pair have swapped addresses, so that a network policy for a single pod does not drop
+    both.
+    """
     for prefix in sorted(facts.prefixes, key=lambda prefix: -prefix.num_addresses)[:_PREFIXES_MAX]:
         devices = {way.to_address.device for way in facts.ways if way.node and way.prefix == prefix} - {
             Device()
@@ -143,7 +155,7 @@ def _of_pods(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]:
 
 
 def _of_nodes(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]:
-    """Without the tunnel, a node sends to pods from its own address."""
+    """Yields pairs of node-to-pod test packets. Without the tunnel, a node sends from its own address."""
     direct = {
         way.prefix: way
         for way in facts.ways
@@ -156,6 +168,7 @@ def _of_nodes(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]:
 
 
 def _of_tunnel(facts: Facts) -> Iterator[Packet]:
+    """Yields incoming and outgoing VXLAN test packets for a sample of the nodes behind the tunnel."""
     far = {way.node: way.to_node.device for way in facts.ways if way.node and way.is_tunnelled}
     for node, device in list(far.items())[:NODES_MAX]:
         if facts.own is not None and facts.own.version == node.version and device.name:
@@ -164,7 +177,11 @@ def _of_tunnel(facts: Facts) -> Iterator[Packet]:
 
 
 def _of_gossip(facts: Facts) -> Iterator[list[Packet]]:
-    """Lists of packets that differ in the port. Behind NAT, only one of the ports must be open."""
+    """
+    Yields groups of gossip test packets that differ only in their port.
+
+    Only one packet of a group has to pass, because behind NAT only one of the ports needs to be open.
+    """
     ports = sorted(facts.gossip_ports)
     for node, path in facts.peers.items():
         if path.source is not None and not path.is_local:
@@ -187,7 +204,12 @@ def _forwarding(facts: Facts) -> Iterator[Report]:
 
 
 def _reverse_paths(facts: Facts) -> Iterator[Report]:
-    """Packets to a borrowed address come by way of its owner, and so on another device than answers leave."""
+    """
+    Reports a strict reverse path filter that drops packets to borrowed addresses.
+
+    Such packets arrive via the owner of the address, and so on a different device than the one through which
+    the replies leave.
+    """
     devices = {way.to_address.device.name for way in facts.ways if way.node and way.to_address.device.name}
     if facts.borrows and len(devices) > 1 and facts.strict:
         why = (
@@ -199,7 +221,8 @@ def _reverse_paths(facts: Facts) -> Iterator[Report]:
 
 
 def _routed_clients(facts: Facts) -> Iterator[Report]:
-    """If the filter has dropped nothing, all clients may be neighbours."""
+    """Reports strict reverse path filters that drop packets from Service clients behind a router."""
+    # If the filters have dropped nothing, all clients may be on the local segment.
     if not facts.filtered:
         return
     for device in sorted(facts.strict_for_services):
@@ -235,7 +258,11 @@ def _conntrack(facts: Facts) -> Iterator[Report]:
 
 
 def _duplicates(facts: Facts) -> Iterator[Report]:
-    """The finding has no command that deletes the address, because it may be the only way to a host."""
+    """
+    Reports duplicate node addresses.
+
+    The finding does not suggest deleting the address, because it may be the only way to reach a host.
+    """
     for address, device, hardware in facts.duplicates:
         why = (
             f"two hosts have the node address {address}: this one on {device}, and the one with the hardware "
@@ -255,9 +282,9 @@ def _other_routes(facts: Facts) -> Iterator[Report]:
 
 
 def _other_route(way: PathToAddress, protocol: int) -> str:
-    """Where the packets go instead, and what to do; empty if they follow our routes."""
+    """Describes how a foreign route diverts the packets, and the remedy. Empty if none diverts them."""
     found, ip = way.to_address, {4: "ip", 6: "ip -6"}[way.prefix.version]
-    if found.is_blocked and way.node is not None:  # BGP daemons block the node's own ranges
+    if found.is_blocked and way.node is not None:  # BGP daemons blackhole the node's own ranges
         return f"are refused by a foreign rule or route. To find it: {ip} rule; {ip} route show table all"
     if found.route is None or found.is_local or found.protocol in {protocol, *_ROUTING_DAEMONS}:
         return ""
@@ -268,7 +295,8 @@ def _other_route(way: PathToAddress, protocol: int) -> str:
             f"{ip} rule add to {way.prefix} lookup main priority 100"
         )
     is_pod = found.route.num_addresses == 1
-    if way.node is None or is_pod or found.route.prefixlen < way.prefix.prefixlen:  # ours are not set yet
+    # A route that is shorter than the pool prefix only matches because our routes are not installed yet.
+    if way.node is None or is_pod or found.route.prefixlen < way.prefix.prefixlen:
         return ""
     return (
         f"on {way.member} go to {found.device.name or 'another way'}, because another program's route to "
@@ -304,7 +332,7 @@ def _nat(facts: Facts) -> Iterator[Report]:
 
 
 def _dropped_pods(facts: Facts) -> Iterator[Report]:
-    """If both kinds of packets are dropped, those of nodes are reported after those of pods pass."""
+    """Reports firewalls that drop pod-to-pod packets or, only if those pass, node-to-pod packets."""
     between = [(prefix, pair) for prefix, pair in _of_pods(facts) if facts.drops.keys() >= set(pair)]
     for prefix, pair in between:
         drop = facts.drops[pair[0]]

@@ -1,7 +1,8 @@
 """
-Asks with ARP whether another host has an address of this host that a node uses.
+Uses ARP probes to detect another host that has this node's IPv4 address.
 
-For IPv6 the kernel does that itself, and the answer to a probe would change the tables of all neighbours.
+IPv6 is not probed, because the kernel does duplicate address detection itself, and the reply to a probe would
+update the caches of all neighbours.
 """
 
 from __future__ import annotations
@@ -23,15 +24,17 @@ from weaveipam.routing.underlay import read_link
 
 _PROBES, _GAP_S = 2, 0.06
 _LINK_BYTES, _HARDWARE = 16, 1
-"""The size of `ifinfomsg`, and `IFLA_ADDRESS`."""
+"""The size of `ifinfomsg`, and the attribute number `IFLA_ADDRESS`."""
 
 
 def find_duplicates(nodes: Collection[Address | None]) -> list[Duplicate]:
     """
-    The other hosts that answer. `nodes` are the addresses of all nodes. Empty without the capability NET_RAW.
+    Returns the other hosts that respond for an address of this host that is among the node addresses `nodes`.
+
+    The result is empty if the process lacks the NET_RAW capability.
 
     Raises:
-        OSError: the kernel does not answer.
+        OSError: a netlink request fails.
     """
     found: set[Duplicate] = set()
     with Netlink() as netlink:
@@ -41,7 +44,7 @@ def find_duplicates(nodes: Collection[Address | None]) -> list[Duplicate]:
                 if link is not None and link.is_segment:
                     with suppress(OSError):
                         found |= _ask(interface.ip, socket.if_indextoname(device))
-        # This host answers too, if it has a second device on the segment.
+        # Ignore this host's own replies, which occur if it has a second device on the segment.
         links = netlink.read(Request(RTM_GETLINK, {})) if found else ()
         own = {attributes(entry, _LINK_BYTES).get(_HARDWARE, b"").hex(":") for entry in links}
     return sorted(duplicate for duplicate in found if duplicate.hardware not in own)

@@ -1,4 +1,4 @@
-"""Sends ICMP echo requests that must not be fragmented, and measures the time until their answers."""
+"""Sends ICMP echo requests that must not be fragmented, and measures their round-trip times."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ from weaveipam.routing.model import Address
 from weaveipam.routing.netlink import FAMILIES
 
 SMALL_BYTES = 84
-"""The size of the packets of `ping`."""
+"""The default packet size of `ping`, including the IPv4 header."""
 _PAUSE_S = 0.25
 _ANSWERS = 2
-"""The first packet may wait for ARP, so each is timed twice."""
+"""How many replies to time for each echo. One is not enough, because the first packet may wait for ARP."""
 _TOKEN_BYTES = 8
 _PACKET_BYTES_MAX = 1 << 16
 _BUFFER_BYTES = 1 << 20
 _PMTUDISC_PROBE = 3
-"""Forbids fragments, and ignores the MTU that the kernel has learned for a path."""
+"""`IP_PMTUDISC_PROBE`: forbids fragmentation, and ignores the path MTU that the kernel has cached."""
 
 
 class _Version(NamedTuple):
     header_bytes: int
     discovery: tuple[int, int]
-    """Level and number of the option `IP_MTU_DISCOVER`."""
+    """The level and number of the socket option `IP_MTU_DISCOVER` or `IPV6_MTU_DISCOVER`."""
 
 
 _VERSIONS: Mapping[int, _Version] = {
@@ -39,7 +39,7 @@ _VERSIONS: Mapping[int, _Version] = {
 
 
 class Echo(NamedTuple):
-    """A kind of packet."""
+    """The source, target and size of an echo request to measure."""
 
     source: Address
     target: Address
@@ -49,15 +49,17 @@ class Echo(NamedTuple):
 
 def measure(echoes: Collection[Echo], most_s: float) -> dict[Echo, float]:
     """
-    The shortest time to an answer in seconds. Packets are repeated, and those without any answer are missing.
+    Returns the shortest round-trip time of each echo in seconds, and omits those that got no reply.
+
+    Requests are repeated for up to `most_s` seconds.
 
     Raises:
-        OSError: the process lacks the capability NET_RAW, or the host lacks a source address.
+        OSError: the process lacks the NET_RAW capability, or the host does not have a source address.
     """
     token, until = os.urandom(_TOKEN_BYTES), time.monotonic() + most_s
     times: dict[Echo, list[float]] = {echo: [] for echo in echoes}
     sent: list[tuple[Echo, float]] = []
-    """By sequence number."""
+    """The echo and the send time of each request, indexed by sequence number."""
     with ExitStack() as stack:
         sockets = {source: _open(stack, source) for source in {echo.source for echo in echoes}}
 
@@ -72,7 +74,7 @@ def measure(echoes: Collection[Echo], most_s: float) -> dict[Echo, float]:
             for echo in due:
                 packet = _request(echo, token, len(sent))
                 sent.append((echo, time.monotonic()))
-                with suppress(OSError):  # no route, too large, or a firewall here: it is lost
+                with suppress(OSError):  # no route, too large, or a local firewall: it counts as lost
                     sockets[echo.source].sendto(packet, (str(echo.target), 0))
                 receive(0)
             next_at = time.monotonic() + _PAUSE_S
@@ -94,14 +96,14 @@ def _open(stack: ExitStack, source: Address) -> socket.socket:
 
 
 def _request(echo: Echo, token: bytes, sequence: int) -> bytes:
-    """An echo request. The zeros after the token add nothing to its checksum."""
+    """Returns an echo request, padded to its size with zeros, which do not affect the checksum."""
     version = echo.source.version
     packet = ECHO_FORMATS[version].request(int.from_bytes(token[:2], "big"), sequence, token)
     return packet.ljust(echo.size_bytes - _VERSIONS[version].header_bytes, b"\0")
 
 
 def _answers(sockets: Mapping[Address, socket.socket], token: bytes, wait_s: float) -> Sequence[int]:
-    """The sequence numbers of our answers that arrive next."""
+    """Waits up to `wait_s` seconds, and returns the sequence numbers of the replies with our token."""
     ready = select.select(list(sockets.values()), [], [], wait_s)[0]
     found = []
     for source, raw in sockets.items():

@@ -1,4 +1,4 @@
-"""Reads the facts about this host that `weaveipam.routing.check.diagnosis` judges. It changes nothing."""
+"""Collects the facts about this host that `diagnosis` evaluates. This module only reads from the host."""
 
 from __future__ import annotations
 
@@ -28,27 +28,33 @@ from weaveipam.routing.underlay import read_link
 from weaveipam.routing.uplinks import hops
 
 WAYS_MAX = 16
-"""Addresses that are looked up in each family. So the cost does not grow with the cluster."""
+"""The most pool addresses that are looked up per family, so that the cost does not grow with the cluster."""
 _SETTINGS = Path("/proc/sys/net")
 _COUNTERS = Path("/proc/thread-self/net/netstat")
 _FAR_CLIENT = IPv4Address("192.0.0.8")
-"""No network has this address (RFC 7600), so a default route leads to it. No packet is sent to it."""
+"""A dummy address (RFC 7600), which only a default route matches. No packet is sent to it."""
 _FIB_MATCH = {4: 0x3000, 6: 0x2000}
-"""Asks for the route itself, and not for the result of using it. IPv4 needs another flag for its table."""
+"""
+Flags that request the matching route itself, by IP version. IPv4 needs an extra flag to report the table.
+"""
 _LOCAL = 2
 _BLOCKED = frozenset({errno.EINVAL, errno.EACCES})
-"""The errors of `blackhole` and `prohibit`. Our own routes without a node are `unreachable`."""
+"""
+The errors for `blackhole` and `prohibit` routes. Our own routes without a node are `unreachable` instead.
+"""
 _ARP_BY_DEVICE = (1, 2, 8)
-"""The values of `arp_ignore` with which a device does not answer for the addresses of other devices."""
+"""The `arp_ignore` values with which a device does not respond for the addresses of other devices."""
 _ATTEMPTS = 3
 
 
 def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu: int) -> Facts:
     """
-    All facts except ports, firewalls and duplicates. `prefixes` are routed, and `mtu` is that of pods.
+    Returns all facts except the gossip ports, firewall drops and duplicate addresses.
+
+    `prefixes` are the routed prefixes, and `mtu` is the pod MTU.
 
     Raises:
-        OSError: the kernel does not answer.
+        OSError: a netlink request fails.
     """
     own = config.node_address or view.nodes.get(view.name)
     with Netlink() as netlink:
@@ -83,7 +89,12 @@ def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu
 
 
 def _peers(netlink: Netlink, view: View) -> dict[Address, RouteLookup]:
-    """The paths to some other daemons. Their source is the daemon's address, unless that is behind NAT."""
+    """
+    Returns the routes to a sample of the other daemons, by node address.
+
+    The routes are looked up from the daemon's advertised address, unless the host does not have that address
+    because it is behind NAT.
+    """
     own = view.nodes.get(view.name)
     source = own if own is not None and look_up(netlink, own).is_local else None
     others = [node for node in view.nodes.values() if node is not None and node != own]
@@ -95,7 +106,12 @@ def _peers(netlink: Netlink, view: View) -> dict[Address, RouteLookup]:
 
 
 def _ipvs_answers_arp(addresses: HostAddresses, service_device: str) -> bool:
-    """kube-proxy's `strictARP` sets `arp_ignore`. Remote addresses and IPv6 do not need it."""
+    """
+    Returns whether the host responds to ARP for Service addresses on kube-proxy's IPVS device.
+
+    kube-proxy's `strictARP` prevents that by setting `arp_ignore`. `remote` (BGP) addresses and IPv6
+    addresses do not need the setting.
+    """
     names = dict(socket.if_nameindex())
     proxied = {own.interface.ip for own in addresses.own if names.get(own.device) == IPVS_DEVICE}
     devices = {
@@ -110,6 +126,7 @@ def _ipvs_answers_arp(addresses: HostAddresses, service_device: str) -> bool:
 
 
 def _strict_for_services(netlink: Netlink, addresses: HostAddresses) -> list[str]:
+    """Returns the devices with Service addresses and a strict reverse path filter, but no default route."""
     devices = {held.device for held in addresses.held if isinstance(held.interface, IPv4Address)}
     default = {device for device, _ in hops(netlink, IPv4Address(0), _FAR_CLIENT)}
     links = {device: read_link(netlink, device) for device in devices - default if default}
@@ -118,6 +135,7 @@ def _strict_for_services(netlink: Netlink, addresses: HostAddresses) -> list[str
 
 
 def _filtered() -> int:
+    """Returns the number of packets that reverse path filters have dropped, or 0 if it cannot be read."""
     with suppress(OSError, ValueError):
         names, values = (line.split() for line in _COUNTERS.read_text().splitlines()[:2])
         return int(values[names.index("IPReversePathFilter")])
@@ -127,7 +145,7 @@ def _filtered() -> int:
 def _ways(
     netlink: Netlink, view: View, prefixes: Sequence[Prefix], family: Family, own: Address | None
 ) -> Iterator[PathToAddress]:
-    """The ways to addresses in ranges that are spread evenly over those of all nodes."""
+    """Yields the path to one address in each of an evenly spread sample of the nodes' ranges."""
     pieces = [piece for piece in view.owned if piece.family is family and view.nodes.get(piece.member)]
     for piece in pieces[:: len(pieces) // WAYS_MAX + 1]:
         middle = (piece.range.start + piece.range.stop) // 2
@@ -140,10 +158,10 @@ def _ways(
 
 
 def look_up(netlink: Netlink, address: Address, sender: Address | None = None) -> RouteLookup:
-    """Asks the kernel where it sends this host's packets to an address, as `ip route get` does."""
+    """Asks the kernel how it routes this host's packets to an address, as `ip route get` does."""
     fields = {"family": FAMILIES[address.version], "dst_len": address.max_prefixlen}
     values = [("RTA_DST", str(address))]
-    if sender is not None and sender.version == address.version:  # rules can choose a table by it
+    if sender is not None and sender.version == address.version:  # policy rules can select a table by source
         fields["src_len"] = sender.max_prefixlen
         values.append(("RTA_SRC", str(sender)))
     request = Request(RTM_GETROUTE, fields, values)
@@ -174,18 +192,27 @@ def _route_mtu(route: Any) -> int | None:
 
 
 def _is_strict(device: str) -> bool:
-    """Whether the reverse path filter is strict. The kernel uses the higher of two settings."""
+    """
+    Returns whether a device's reverse path filter is strict.
+
+    The kernel uses the higher of the device's setting and the setting of `all`.
+    """
     return max(_setting(f"conf/{name}/rp_filter") or 0 for name in ("all", device)) == 1
 
 
 def _setting(name: str, folder: str = "ipv4") -> int | None:
+    """Returns an integer sysctl below `net`, or None if it cannot be read."""
     with suppress(OSError, ValueError):
         return int((_SETTINGS / folder / name).read_text())
     return None
 
 
 def read_drops(nftables: Nftables, packets: Collection[Packet], *, afresh: bool) -> dict[Packet, Drop]:
-    """The packets that a firewall of this host drops, as far as it can be read. See `Nftables.drops`."""
+    """
+    Returns where this host's firewalls drop each packet, as far as their rules can be read.
+
+    Packets that may pass are omitted. See `Nftables.drops` for `afresh`.
+    """
     drops: dict[Packet, Drop] = {}
     for _ in range(_ATTEMPTS):
         with suppress(OSError):
@@ -204,15 +231,16 @@ def read_drops(nftables: Nftables, packets: Collection[Packet], *, afresh: bool)
 
 
 def _filter_table(iptables: Iptables, version: int) -> FilterTable:
-    """Reads the table `filter`. `iptables-save -t filter` would read all of kube-proxy's `nat` too."""
+    """Reads the `filter` table. `iptables-save` is avoided, because it also reads kube-proxy's `nat`."""
     with suppress(IptablesError):
         return FilterTable(iptables.run(version, ["-t", "filter", "-S"]) or "")
     return FilterTable("")
 
 
 def _manager(rules: FilterTable, chain: str) -> str:
-    """The program that makes the rules. ufw has none that drop in FORWARD itself."""
+    """Returns the tool that manages the rules of a dropping chain: `firewalld`, `ufw` or an empty string."""
     if rules.has("INPUT_ZONES"):
         return "firewalld"
+    # ufw adds no dropping rules to the FORWARD chain itself.
     has_ufw = rules.has("ufw-user-input") or rules.has("ufw6-user-input")
     return "ufw" if has_ufw and (chain.startswith("ufw") or chain in {"INPUT", "OUTPUT"}) else ""

@@ -1,8 +1,9 @@
 """
-The problems that cut off pods or Services on this node. `weaveipam check` shows them. Without I/O.
+Turns logged problems that affect this node's pods or Services into findings for `weaveipam check`.
 
-To add one, report a warning or an error with `PlainLog.update` or `update_all`, and end it there when its
-cause ends. The event is the kind of the finding. The field `why` has the cause and the command that helps.
+To add a finding, report a warning or an error with `PlainLog.update` or `update_all`, and clear it the same
+way once its cause is gone. The event name becomes the kind of the finding, and the `why` field should contain
+the cause and the command that fixes it. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -15,24 +16,24 @@ from weaveipam.core.protocol.reports import Level, Report
 HARMLESS = frozenset(
     {"daemon-away", "routes-waiting", "neighbours-not-told", "connections-not-passed", "cni-not-installed"}
 )
-"""Warnings that mean no outage. As errors, they are findings."""
+"""Events that imply no outage as warnings, and therefore become findings only as errors."""
 OF_A_KIND_MAX = 5
-"""Most findings of one kind. They travel in packets, and people read them."""
+"""The most findings of one kind, because they must fit into packets and stay readable."""
 _VALUE_CHARACTERS_MAX = 120
 _DETAIL_CHARACTERS_MAX = 900
 
 
 class Finding(NamedTuple):
-    """A problem of this node's network."""
+    """A problem with this node's network."""
 
     kind: str
     """The name of the event."""
     detail: str
-    """The cause, and what to do."""
+    """The cause and the remedy."""
 
 
 def findings_of(standing: Iterable[Report]) -> list[Finding]:
-    """The findings among the reports whose problems go on, sorted."""
+    """Returns the sorted findings for `standing`, the reports of problems that are still unresolved."""
     details: dict[str, set[str]] = {}
     for report in standing:
         if report.level >= (Level.ERROR if report.event in HARMLESS else Level.WARNING):
@@ -47,12 +48,12 @@ def findings_of(standing: Iterable[Report]) -> list[Finding]:
 
 
 def _detail(report: Report) -> str:
-    """The field `why`, after the fields that say what it is about."""
+    """Returns a report's `why` field, preceded by its other fields, which identify what is affected."""
     fields = {name: str(value) for name, value in report.fields}
     why = fields.pop("why", "")
     about = ", ".join(f"{name} {_cut(value, _VALUE_CHARACTERS_MAX)}" for name, value in fields.items())
     detail = _cut(": ".join(filter(None, (about, why))), _DETAIL_CHARACTERS_MAX)
-    return detail.encode(errors="replace").decode()  # names of files and chains may have any bytes
+    return detail.encode(errors="replace").decode()  # file and chain names can contain arbitrary bytes
 
 
 def _cut(text: str, most: int) -> str:

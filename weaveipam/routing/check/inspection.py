@@ -1,4 +1,13 @@
-"""Answers the requests of `weaveipam.daemon.network_check` for the state of this node's network."""
+"""
+Handles the daemon's requests to inspect this node's network, sent by `weaveipam.daemon.network_check`.
+
+Each request has a `depth`, which specifies how much work to do:
+
+- `last`: return the latest findings, and inspect the host only if a periodic inspection is due.
+- `host`: reconcile the routes and firewall rules, and then inspect the host.
+- `addresses`: make sure that this node has pool addresses that other nodes can probe.
+- `packets`: send probes to the request's `targets`.
+"""
 
 from __future__ import annotations
 
@@ -26,14 +35,15 @@ from weaveipam.routing.model import Prefix, View
 from weaveipam.system.log import PlainLog
 
 LOOK_S = 60.0
-"""Seconds between two inspections of the host while no check runs."""
+"""Seconds between periodic inspections of the host."""
 LOOK_AGAIN_S = 15.0
-"""The same while the host has findings."""
+"""Seconds between periodic inspections while the host has findings."""
 _PROBE_FIELDS = ProbeResult._fields[:-2]
+"""The fields of a probe result that are sent to the daemon."""
 
 
 class Routed(NamedTuple):
-    """The result of a comparison whose routes and rules are set."""
+    """The outcome of a reconciliation whose routes and firewall rules have been applied."""
 
     view: View
     prefixes: Sequence[Prefix]
@@ -43,13 +53,13 @@ class Routed(NamedTuple):
 
 class HostInspector:
     """
-    Inspects the host and sends probes, in the threads of the requests.
+    Inspects the host and sends probes. The work runs in the thread that handles each request.
 
     Args:
-        config: The configuration.
-        log: Gets the findings, and has those of the other parts.
-        repair: Returns when routes and rules were compared once more.
-        others: Returns further findings about the host.
+        config: The `[routes]` settings.
+        log: Receives the findings, and also holds those that the rest of the process has reported.
+        repair: Reconciles the routes and firewall rules once more, and waits for that.
+        others: Returns additional findings about the host.
     """
 
     def __init__(
@@ -72,10 +82,10 @@ class HostInspector:
         self._duplicates: Sequence[Duplicate] = ()
         self._results: Sequence[ProbeResult] = ()
         self.routed: Routed | None = None
-        """The main loop sets this after each comparison."""
+        """The latest outcome, which the main loop sets after each reconciliation. None before the first."""
 
     def answer(self, request: Any) -> Mapping[str, object]:
-        """Does as much as the request's `depth` says, and returns the whole state."""
+        """Performs the inspection that the request's `depth` specifies, and returns the network state."""
         depth, addresses = request["depth"], []
         if depth == "host":
             self._repair()
@@ -83,7 +93,7 @@ class HostInspector:
             try:
                 self._inspect(routed, depth, request.get("targets", ()))
                 addresses = [str(address) for address in self._prober.addresses(routed.prefixes).values()]
-            except Exception as error:  # noqa: BLE001 - other programs' rules must not end the routes
+            except Exception as error:  # noqa: BLE001 - other programs' rules must not crash this process
                 why = f"cannot inspect the network: {error!r}. If this persists, {REPORT_BUG}"
                 self._tell("host", [Report.warning("inspection-failed", why=why)])
                 self._look_at = time.monotonic() + LOOK_AGAIN_S
@@ -107,7 +117,7 @@ class HostInspector:
 
     def _look(self, routed: Routed, *, afresh: bool) -> None:
         facts = read_facts(self._config, routed.view, routed.prefixes, routed.mtu)
-        if afresh or self._duplicates:  # a healthy node sends no probes by itself
+        if afresh or self._duplicates:  # a healthy node sends ARP probes only on request
             self._duplicates = find_duplicates({facts.own, *facts.nodes})
         facts = replace(facts, gossip_ports=routed.gossip_ports, duplicates=self._duplicates)
         facts = replace(facts, drops=read_drops(self._nftables, packets(facts), afresh=afresh))
@@ -124,7 +134,7 @@ class HostInspector:
             self._log.update_all(group, {str(report): report for report in reports})
 
     def _settings(self) -> list[tuple[str, str]]:
-        """The values that all nodes must have in common, as far as this node uses them."""
+        """Returns the settings that must be equal on all nodes, limited to those that this node uses."""
         config = self._config
         settings: dict[str, object] = {"mode": config.mode}
         if self._has_tunnel:
@@ -133,7 +143,12 @@ class HostInspector:
 
 
 def matters(report: Report, pools: Collection[str], routed: Routed | None) -> bool:
-    """False for a pool that does not exist, if `*` routes others. The manifests name `pods` beside it."""
+    """
+    Returns whether a report should become a finding.
+
+    A report about a nonexistent pool should not if `*` routes other pools, because the default manifests list
+    `pods` in addition to `*`.
+    """
     if report.event != "pool-not-routed" or "*" not in pools or not (routed and routed.prefixes):
         return True
     return dict(report.fields)["pool"] not in routed.view.missing

@@ -1,4 +1,4 @@
-"""Applies the rules in the output of `iptables -S` to a packet. Without I/O."""
+"""Evaluates the rules in the output of `iptables -S` for a test packet. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from weaveipam.routing.check.verdicts import Action, Packet, Step, dropping_chai
 _ACTIONS: dict[str, Action] = {"ACCEPT": "accept", "DROP": "drop", "REJECT": "drop", "RETURN": "return"}
 _WITHOUT_VERDICT = frozenset({"", "LOG", "NFLOG", "MARK", "CONNMARK", "TCPMSS", "AUDIT", "SET"})
 _MODULES = frozenset({"tcp", "udp", "multiport", "comment", "conntrack", "state", "addrtype", "mark"})
-"""Matches that depend on their options alone."""
+"""The match extensions whose result depends only on their options."""
 _KUBE_PROXY_MARK = "0x4000/0x4000"
-"""The mark of kube-proxy. Only packets to Services have it."""
+"""kube-proxy's masquerade mark, which only packets to Services have."""
 
 
 class FilterTable:
-    """The table `filter` of one family. Only the chains that a packet enters are parsed."""
+    """The `filter` table of one IP version. Rules are parsed only when a packet enters their chain."""
 
     def __init__(self, listed: str) -> None:
         self._rules: dict[str, list[str]] = {}
@@ -32,18 +32,18 @@ class FilterTable:
                 self._rules.setdefault(name, []).append(rule)
 
     def has(self, chain: str) -> bool:
-        """Whether a chain exists."""
+        """Returns whether a chain exists."""
         return chain in self._policies
 
     def dropping_chain(self, packet: Packet) -> str | None:
-        """The chain that drops or rejects a packet; None if it may pass."""
+        """Returns the name of the chain that drops or rejects a packet, or None if the packet may pass."""
         base = packet.hook.upper()
         return dropping_chain(
             partial(self._steps, packet), base, policy_drops=self._policies.get(base) == "DROP"
         )
 
     def passes_rules(self, packet: Packet) -> bool:
-        """Whether a packet may pass if the policy of its chain accepts."""
+        """Returns whether the rules alone may let a packet pass, regardless of the base chain's policy."""
         return dropping_chain(partial(self._steps, packet), packet.hook.upper(), policy_drops=False) is None
 
     def _steps(self, packet: Packet, chain: str) -> Iterator[Step]:
@@ -56,30 +56,32 @@ class FilterTable:
                 yield step
 
     def _step(self, packet: Packet, words: Sequence[str]) -> Step | None:
+        """Returns the verdict of a rule, or None if the rule does not match or has no verdict."""
         is_certain, target, how = True, "", "-j"
         for is_negated, option, value in _options(words):
             if option in {"-j", "-g"}:
                 how, target = option, value
                 break
             matches = _matches(packet, option, value)
+            # The rule fails if a plain option does not match or a negated one does. None is neither.
             if matches is is_negated:
                 return None
             is_certain &= matches is not None
         if self.has(target):
             return Step("jump" if how == "-j" else "goto", is_certain, target)
-        # Other targets, such as NFQUEUE, may accept.
+        # Assume that unknown targets, such as NFQUEUE, accept the packet.
         return None if target in _WITHOUT_VERDICT else Step(_ACTIONS.get(target, "accept"), is_certain)
 
 
 def _options(words: Sequence[str]) -> Iterator[tuple[bool, str, str]]:
-    """Each option of a rule: whether `!` is before it, its name, and the word after it."""
+    """Yields each option of a rule as: whether it is negated with `!`, its name, and the following word."""
     for at, word in enumerate(words):
         if word.startswith("-") and (at == 0 or words[at - 1] != "--comment"):
             yield at > 0 and words[at - 1] == "!", word, words[at + 1] if at + 1 < len(words) else ""
 
 
 def _matches(packet: Packet, option: str, value: str) -> bool | None:  # noqa: C901 - a case for each option
-    """Whether an option matches the packet. None: it is not known."""
+    """Returns whether an option matches the packet, or None if that cannot be determined."""
     match option:
         case "-s" | "-d":
             return (packet.source if option == "-s" else packet.destination) in ip_network(value)

@@ -1,9 +1,9 @@
 """
-Finds out whether kube-proxy masquerades the connections of our pods to Services.
+Detects whether kube-proxy masquerades connections from our pods to Services.
 
 kube-proxy masquerades clients of a cluster IP that its `detectLocalMode` does not recognize as pods. The
-setting is read from kube-proxy's rules, because each distribution stores the configuration elsewhere, and
-because only the rules show whether kube-proxy was restarted after a change.
+setting is read from kube-proxy's rules, because each distribution stores the configuration in a different
+place, and because only the rules show whether kube-proxy was restarted after a change.
 """
 
 from __future__ import annotations
@@ -40,7 +40,11 @@ _ADDRESS_BYTES = {4: 4, 6: 16}
 
 
 def pod_prefixes(view: View, routed: Sequence[Prefix]) -> list[Prefix]:
-    """The routed ranges that pods use. A manual pool may serve other clients, so it needs a local pod."""
+    """
+    Returns the routed prefixes that pods use.
+
+    A manual pool may serve other clients, so its prefixes count only if they contain a local pod.
+    """
     manual = {prefix for pool in view.pools if pool.manual for prefix in pool.prefixes}.intersection(routed)
     if not manual:
         return list(routed)
@@ -54,14 +58,14 @@ def _local_pods() -> list[Address]:
 
 
 def _is_recognized(prefix: Prefix, detector: Prefix) -> bool:
-    """Whether a CIDR contains a pod range, or, as with `NodeCIDR`, the part that this node's pods use."""
+    """Returns whether the detector covers a pod prefix or, as with `NodeCIDR`, all local pods in it."""
     if prefix[0] in detector and prefix[-1] in detector:
         return True
     return detector[0] in prefix and all(pod in detector for pod in _local_pods() if pod in prefix)
 
 
 def kube_proxy_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:
-    """One finding for each family in which kube-proxy does not recognize the pods of these ranges."""
+    """Yields a finding for each IP version in which kube-proxy does not recognize the pods in `prefixes`."""
     for version in sorted({prefix.version for prefix in prefixes}):
         pods = [prefix for prefix in prefixes if prefix.version == version]
         detector = read_detector(version)
@@ -97,7 +101,7 @@ def _explain(sign: str, missed: Sequence[Prefix], pods: Sequence[Prefix]) -> str
 
 
 def _is_pod_interface(pattern: str, pods: Sequence[Prefix]) -> bool:
-    """Whether the pattern matches our veth devices, or a bridge with an address in the pod ranges."""
+    """Returns whether the pattern matches our veth devices, or a bridge with an address in a pod prefix."""
     stem = pattern.removesuffix("+")
     if pattern != stem and POD_DEVICES.startswith(stem):
         return True
@@ -109,7 +113,7 @@ def _is_pod_interface(pattern: str, pods: Sequence[Prefix]) -> bool:
 
 
 def read_detector(version: int) -> Detector | None:
-    """The detector for an IP version, in any proxy mode. None if there is none, or it cannot be read."""
+    """Returns kube-proxy's detector for an IP version, in any proxy mode, or None if none can be found."""
     for iptables in in_use():
         with suppress(IptablesError):
             if detector := _read_iptables(iptables, version):
@@ -120,7 +124,11 @@ def read_detector(version: int) -> Detector | None:
 
 
 def _read_iptables(iptables: Iptables, version: int) -> Detector | None:
-    """IPVS mode has one rule in KUBE-SERVICES. iptables mode repeats it in the chain of each Service."""
+    """
+    Reads the detector from kube-proxy's iptables rules.
+
+    IPVS mode has a single rule in KUBE-SERVICES, whereas iptables mode repeats it in each Service's chain.
+    """
     rules = iptables.run(version, ["-t", "nat", "-S", "KUBE-SERVICES"]) or ""
     if service := _SERVICE_CHAIN.search(rules):
         rules = iptables.run(version, ["-t", "nat", "-S", service[1]]) or ""
@@ -131,7 +139,11 @@ def _read_iptables(iptables: Iptables, version: int) -> Detector | None:
 
 
 def _read_nftables(version: int) -> Detector | None:
-    """Newer releases have one rule in `services`. Older ones repeat it in the chain of each Service."""
+    """
+    Reads the detector from kube-proxy's nftables rules.
+
+    Newer releases have a single rule in `services`, whereas older ones repeat it in each Service's chain.
+    """
     if detector := _find_in_chain(version, "services"):
         return detector
     with closing(mapped_chains(version, _TABLE, "service-ips")) as chains:
@@ -147,7 +159,7 @@ def _find_in_chain(version: int, chain: str) -> Detector | None:
 
 
 def _parse_rule(version: int, rule: Sequence[Expression]) -> Detector | None:
-    """The value in a rule's `saddr !=` or `iif !=` match."""
+    """Returns the detector in a rule's `saddr !=` or `iif !=` match, or None if it has no such match."""
     load, mask = Expression("", {}), b""
     for expression in rule:
         name, values = expression
@@ -161,9 +173,10 @@ def _parse_rule(version: int, rule: Sequence[Expression]) -> Detector | None:
 
 
 def _parse_match(version: int, load: Expression, mask: bytes, value: bytes) -> Detector | None:
-    """The detector in a comparison. A prefix of whole bytes has a shorter value instead of a mask."""
+    """Returns the detector that a comparison implements, or None if it compares something else."""
     key = number(load.values.get(2, b""))
     if (load.name, key) == ("payload", _NETWORK_HEADER) and number(load.values[3]) == _SOURCE_OFFSET[version]:
+        # A prefix of whole bytes is encoded as a shorter value, without a mask.
         length = int.from_bytes(mask).bit_count() if mask else 8 * len(value)
         return ip_network((ip_address(value.ljust(_ADDRESS_BYTES[version], b"\0")), length))
     if (load.name, key) == ("meta", _INTERFACE_NAME):

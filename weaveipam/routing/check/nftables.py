@@ -1,8 +1,8 @@
 """
-Reads the firewall tables of nftables with netlink, because the image has no program `nft`.
+Reads the nftables ruleset over netlink, because the container image has no `nft` binary.
 
-It reads only the chains that a packet enters, and asks the kernel for single elements of sets. So the size of
-kube-proxy's rules does not matter.
+This module reads only the chains that a packet enters, and looks up set elements individually, so the size of
+kube-proxy's ruleset does not matter. Attribute numbers are from `linux/netfilter/nf_tables.h`.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ _GET_TABLE, _GET_CHAIN, _GET_RULE, _GET_SET, _GET_ELEMENT, _GET_GENERATION = 1, 
 _REQUEST, _DUMP, _INTERRUPTED, _NESTED = 0x1, 0x300, 0x10, 0x8000
 _ERROR, _DONE = 2, 3
 _GENERAL = struct.Struct("=BBH")
-"""`nfgenmsg`: family, version, resource."""
+"""`nfgenmsg`: family, version and resource ID."""
 _ATTRIBUTE = struct.Struct("=HH")
 _INET = 1
 _FAMILY_NAMES: Mapping[int, str] = {_INET: "inet", 2: "ip", 10: "ip6"}
 _HOOKS: Mapping[int, Hook] = {1: "input", 2: "forward", 3: "output"}
 _DORMANT = 1
 _SKIPPED = frozenset({"nat", "mangle", "raw", "kube-proxy"})
-"""Tables that may be large or change often, and are no firewalls."""
+"""Tables that are not firewalls, and that may be large or change often."""
 _ANSWER_BYTES_MAX = 1 << 16
 _TIMEOUT_S = 10.0
 
@@ -43,25 +43,25 @@ class _Name(NamedTuple):
 
 
 class Nftables:
-    """The tables of this host."""
+    """This host's nftables firewalls, with a cache of their base chains."""
 
     def __init__(self) -> None:
         self._tables: Mapping[_Name, bytes] = {}
-        """With the handle of each and its number of objects, when `_bases` was read."""
+        """The handle and object count of each table when `_bases` was read, to detect changes."""
         self._bases: list[tuple[_Name, str]] = []
-        """The chains that the kernel calls."""
+        """The table and name of each base chain, which the kernel calls from a filter hook."""
 
     def drops(self, packets: Sequence[Packet], *, afresh: bool) -> dict[Packet, tuple[str, str]]:
         """
-        The table, as `inet firewalld`, and the chain that drop or reject each packet. Others are left out.
+        Returns the table, such as `inet firewalld`, and the chain that drop or reject each packet.
 
         Args:
-            packets: Those to try.
-            afresh: Whether to list all chains, also if the tables seem to be as before. The kernel cannot
-                list those of one table, and kube-proxy can have 100,000.
+            packets: The test packets. Those that may pass are omitted from the result.
+            afresh: Whether to list all chains again even if the tables seem unchanged. That is expensive,
+                because the kernel cannot list the chains of a single table, and kube-proxy can have 100,000.
 
         Raises:
-            OSError: the kernel has no nftables, or the rules changed while they were read.
+            OSError: the kernel has no nftables, or the rules changed while they were being read.
         """
         found: dict[Packet, tuple[str, str]] = {}
         with _Connection() as connection:
@@ -96,7 +96,7 @@ class Nftables:
 
 
 def generation() -> int | None:
-    """A number that changes with each change of any table. None if the kernel does not tell it."""
+    """Returns the generation, which changes whenever any table changes, or None if it is unavailable."""
     with suppress(OSError), _Connection() as connection:
         for _, values in connection.ask(_GET_GENERATION, 0, b""):
             return number(values[1])
@@ -105,10 +105,10 @@ def generation() -> int | None:
 
 def chain_rules(version: int, table: str, chain: str) -> Sequence[Sequence[Expression]]:
     """
-    The rules of a chain in a table of the family `ip` or `ip6`. Empty if the chain does not exist.
+    Returns the rules of a chain in an `ip` or `ip6` table, or no rules if the chain does not exist.
 
     Raises:
-        OSError: as `Nftables.drops`.
+        OSError: the kernel has no nftables, or the rules changed while they were being read.
     """
     with _Connection() as connection:
         return _Table(connection, _Name(FAMILIES[version], table)).rules(chain)
@@ -116,7 +116,7 @@ def chain_rules(version: int, table: str, chain: str) -> Sequence[Sequence[Expre
 
 def mapped_chains(version: int, table: str, name: str) -> Generator[str, None, None]:
     """
-    The chains to which a verdict map leads. Reads only as much of the map as the caller consumes.
+    Yields the chains that a verdict map jumps to. Reads only as much of the map as the caller consumes.
 
     Raises:
         OSError: the map does not exist, or the kernel has no nftables.
@@ -131,11 +131,13 @@ def mapped_chains(version: int, table: str, name: str) -> Generator[str, None, N
 
 
 def _hook(chain: Mapping[int, bytes]) -> Hook | None:
-    """The hook of a chain. None: only other chains call it, or it is no filter."""
+    """Returns the hook of a base chain of type `filter`, or None for any other chain."""
     return _HOOKS.get(number(attributes(chain[4], 0)[1])) if chain.get(7) == b"filter\0" else None
 
 
 class _Connection(socket.socket):
+    """A netlink socket for the nftables subsystem."""
+
     def __init__(self) -> None:
         super().__init__(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
         self.settimeout(_TIMEOUT_S)
@@ -143,13 +145,17 @@ class _Connection(socket.socket):
     def ask(
         self, kind: int, family: int, body: bytes, flags: int = 0
     ) -> Iterator[tuple[int, dict[int, bytes]]]:
-        """The family and the attributes of each answer. Read all of them before the next request."""
+        """
+        Sends a request, and yields the family and the attributes of each response.
+
+        The caller must consume all responses before it sends the next request.
+        """
         body = _GENERAL.pack(family, 0, 0) + body
         self.send(HEADER.pack(HEADER.size + len(body), _SUBSYSTEM | kind, _REQUEST | flags, 0, 0) + body)
         while True:
             for response, answer_flags, _, _, payload in parsed(self.recv(_ANSWER_BYTES_MAX)):
                 code = -struct.unpack_from("=i", payload)[0] if response in {_ERROR, _DONE} else 0
-                # Chains that kube-proxy adds meanwhile do not matter, but a rule that is missed does.
+                # Chains that kube-proxy adds during a dump do not matter, but a missed rule does.
                 if kind == _GET_RULE and answer_flags & _INTERRUPTED:
                     code = errno.EAGAIN
                 if code:
@@ -162,7 +168,7 @@ class _Connection(socket.socket):
 
 
 class _Table:
-    """As `nftables_rules.RuleTable`."""
+    """An implementation of `nftables_rules.RuleTable` that queries the kernel and caches the results."""
 
     def __init__(self, connection: _Connection, name: _Name) -> None:
         self._connection = connection
@@ -194,7 +200,7 @@ class _Table:
     def element(self, name: str, key: bytes) -> bytes | None:
         if (name, key) not in self._elements:
             elements = _attribute(1, key)
-            for outer in (1, 1, 3):  # the key, of an element, in a list
+            for outer in (1, 1, 3):  # wrap the value in a key, an element, and a list of elements
                 elements = _attribute(_NESTED | outer, elements)
             try:
                 (element,) = _items(self.ask(_GET_ELEMENT, _name(2, name) + elements)[0][3])
@@ -213,7 +219,7 @@ def _name(kind: int, name: str) -> bytes:
 
 
 def _items(nested: bytes) -> Iterator[dict[int, bytes]]:
-    """The attributes of each item of a list."""
+    """Yields the attributes of each item in a nested list attribute."""
     start = 0
     while start < len(nested):
         length = _ATTRIBUTE.unpack_from(nested, start)[0]

@@ -1,8 +1,8 @@
 """
-Applies the rules of nftables to a packet. Without I/O.
+Evaluates nftables rules for a test packet. This module performs no I/O.
 
-A rule is a list of expressions, which load values into registers and compare them. The numbers are those of
-`linux/netfilter/nf_tables.h`. A byte whose value is not known is None.
+A rule is a list of expressions, which load values into registers and compare them. The numeric constants and
+attribute numbers are from `linux/netfilter/nf_tables.h`.
 """
 
 from __future__ import annotations
@@ -17,69 +17,79 @@ from weaveipam.routing.check.verdicts import Action, Packet, Step
 from weaveipam.routing.netlink import attributes
 
 Bytes: TypeAlias = Sequence[int | None]
+"""A byte string in which None stands for a byte whose value is unknown."""
 
 FAMILIES: Mapping[int, int] = {4: 2, 6: 10}
-"""`NFPROTO_...`, by version of IP."""
+"""The `NFPROTO_*` constant for each IP version."""
 _ACTIONS: Mapping[int, Action] = {0: "drop", 1: "accept", -3: "jump", -4: "goto", -5: "return"}
 _COMPARISONS = (operator.eq, operator.ne, operator.lt, operator.le, operator.gt, operator.ge)
 _PROTOCOLS = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP}
 _WITHOUT_EFFECT = frozenset({"counter", "log", "notrack", "flow_offload"})
 _CONDITIONS = frozenset({"limit", "quota", "match", "dynset", "connlimit", "objref", "last"})
-"""Expressions that may end a rule, for reasons that are not known here."""
+"""Expressions that may or may not match, depending on state that is not modelled here."""
 _LOADS = frozenset({"fib", "rt", "exthdr", "hash", "numgen", "socket", "xfrm", "byteorder", "osf"})
-"""Expressions that load values which are not known here."""
+"""Expressions that load values that are not modelled here."""
 _REGISTER_BYTES, _REGISTERS_BYTES = 16, 80
 _FIRST_SHORT_REGISTER = 8
 _CONNECTION: Mapping[int, bytes] = {0: struct.pack("=I", 8), 2: bytes(4)}
-"""By `NFT_CT_...`: the state `new`, and a status without NAT."""
+"""The conntrack values of a test packet, by `NFT_CT_*` key: the state `new`, and a status without NAT."""
 _UNKNOWN: Bytes = (None,) * _REGISTER_BYTES
 
 
 class Expression(NamedTuple):
-    """A part of a rule."""
+    """One expression of an nftables rule."""
 
     name: str
     values: Mapping[int, bytes]
-    """Its attributes, by number."""
+    """The expression's netlink attributes, by number."""
 
 
 class RuleTable(Protocol):
-    """The content of a table."""
+    """Read access to the chains and sets of one nftables table."""
 
     def rules(self, chain: str) -> Sequence[Sequence[Expression]]:
-        """The rules of a chain."""
+        """Returns the rules of a chain."""
 
     def key_bytes(self, name: str) -> int:
-        """The length of the keys of a set."""
+        """Returns the key length of a set, in bytes."""
 
     def element(self, name: str, key: bytes) -> bytes | None:
-        """The value of a key in a map, as an attribute; empty in a set. None: the key is not in it."""
+        """
+        Looks up a key in a set or map.
+
+        Returns None if the key is absent. Otherwise returns the value attribute, which is empty for a set.
+        """
 
 
 def steps(table: RuleTable, packet: Packet, chain: str) -> Iterator[Step]:
-    """The verdicts of the rules of a chain that match a packet, or may."""
+    """Yields the verdict of each rule in a chain that matches, or may match, a packet."""
     for rule in table.rules(chain):
         if (step := _Run(table, packet).step(rule)) is not None:
             yield step
 
 
 def number(value: bytes) -> int:
-    """The value of a numeric attribute."""
+    """Decodes a numeric attribute."""
     return int.from_bytes(value, "big", signed=True)
 
 
 def text(value: bytes) -> str:
-    """The value of an attribute that is a name."""
+    """Decodes a string attribute."""
     return value.rstrip(b"\0").decode(errors="surrogateescape")
 
 
 def data(value: bytes) -> bytes:
-    """The bytes of an attribute that is a constant."""
+    """Returns the constant in a data attribute."""
     return attributes(value, 0)[1]
 
 
 class _Run:
-    """One packet in one rule. Each method for an expression returns whether the rule goes on, or None."""
+    """
+    The evaluation of one rule for one packet.
+
+    The method for each kind of expression returns whether evaluation continues with the next expression, or
+    None if that cannot be determined.
+    """
 
     def __init__(self, table: RuleTable, packet: Packet) -> None:
         self._table = table
@@ -88,6 +98,7 @@ class _Run:
         self._verdict: Step | None = None
 
     def step(self, rule: Sequence[Expression]) -> Step | None:
+        """Returns the rule's verdict, or None if the rule does not match or has no verdict."""
         methods: Mapping[str, Callable[[Mapping[int, bytes]], bool | None]] = {
             "meta": self._meta,
             "ct": self._connection,
@@ -113,7 +124,7 @@ class _Run:
             self._registers = [None] * _REGISTERS_BYTES
         elif name in _CONDITIONS:
             return None
-        elif name not in _WITHOUT_EFFECT:  # others, such as `queue`, may accept
+        elif name not in _WITHOUT_EFFECT:  # assume that unknown expressions, such as `queue`, accept
             self._verdict = Step("drop" if name == "reject" else "accept")
         return True
 
@@ -148,7 +159,7 @@ class _Run:
     def _bitwise(self, values: Mapping[int, bytes]) -> bool:
         size = number(values[3])
         source = self._load(values[1], size)
-        if source is None or number(values.get(6, b"")):  # not a mask, but a shift
+        if source is None or number(values.get(6, b"")):  # a shift rather than a mask
             return self._store(values[2], [None] * size)
         parts = zip(source, data(values[4]), data(values[5]), strict=True)
         return self._store(values[2], [byte & mask ^ flip for byte, mask, flip in parts])
@@ -168,7 +179,7 @@ class _Run:
         key = self._load(values[2], self._table.key_bytes(name))
         if key is None:
             if target is not None and not number(target):
-                self._verdict = Step("accept")  # the map may have any verdict
+                self._verdict = Step("accept")  # the verdict map could return any verdict
             self._store(target, _UNKNOWN)
             return None
         element = self._table.element(name, key)
@@ -186,20 +197,21 @@ class _Run:
         return action is not None
 
     def _store(self, register: bytes | None, value: Bytes) -> bool:
-        """Without a register, the expression changes the packet, which is ignored."""
+        """Writes a register. An expression without one modifies the packet instead, which is ignored."""
         if register is not None:
             start, padded = _offset(register), [*value, *[0] * (-len(value) % 4)]
             self._registers[start : start + len(padded)] = padded
         return True
 
     def _load(self, register: bytes, size: int) -> bytes | None:
+        """Returns `size` bytes from a register, or None if any of them is unknown."""
         start = _offset(register)
         known = [byte for byte in self._registers[start : start + size] if byte is not None]
         return bytes(known) if len(known) == size else None
 
 
 def _offset(register: bytes) -> int:
-    """Registers have two numberings: in steps of 16 bytes, and of 4 bytes."""
+    """Returns a register's byte offset. Registers are numbered in units of either 16 or 4 bytes."""
     index = number(register)
     if index < _FIRST_SHORT_REGISTER:
         return index * _REGISTER_BYTES

@@ -1,4 +1,4 @@
-"""Judges the results of probes: what their losses mean, and what helps. Without I/O."""
+"""Interprets probe results: why packets were lost, and how to fix that. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.tunnel import DEVICE
 
 COMMON_MTUS = (1280, 1360, 1380, 1400, 1420, 1440, 1450, 1460, 1480, 1492, 1500, 8896, 9000)
-"""The usual MTUs of VPNs, clouds and DSL. If large packets are lost, these are tried."""
+"""Typical MTUs of VPNs, clouds and DSL, which are tried if full-sized packets are lost."""
 _OTHER_CAUSES = (
     "If weaveipam check --all has another finding for either end, such as a full conntrack table, begin with "
     "that. If not, watch the packets of the next check at both ends:"
@@ -18,22 +18,29 @@ _PING = "If none leave, or all arrive, let the hosts send and accept ping with a
 
 
 class ProbeResult(NamedTuple):
-    """The packets to one node in one family. All but the last two fields are those of `Probe`."""
+    """
+    The result of probing one node in one IP version.
+
+    All but the last two fields are sent to the daemon, which stores them as a `Probe`.
+    """
 
     node: str
     family: int
     size_bytes: int = 0
     small_us: int | None = None
+    """The round-trip time of a small packet in microseconds, or None if there was no reply."""
     full_us: int | None = None
+    """The round-trip time of a packet of `size_bytes` in microseconds, or None if there was no reply."""
     skipped: str = ""
+    """Why no packets were sent, or an empty string if they were."""
     device: str = ""
-    """The device by which the packets leave. Empty: there is no route."""
+    """The outgoing device, or an empty string if there is no route."""
     passing_bytes: int = 0
-    """The largest size that passes, if the full one does not. 0: none of those that were tried."""
+    """If full-sized packets are lost, the largest tested size that gets through, or 0 if none does."""
 
 
 def judge(results: Sequence[ProbeResult], port: int) -> Iterator[Report]:
-    """The findings. `port` is that of the tunnel."""
+    """Yields a finding for each kind of packet loss in `results`. `port` is the tunnel's UDP port."""
     lost = [result for result in results if not result.skipped and result.full_us is None]
     silent = [result for result in lost if result.small_us is None]
     if unrouted := [result for result in silent if not result.device]:

@@ -1,8 +1,8 @@
 """
-Finds out whether Calico's packet mark makes kube-router allow traffic that a NetworkPolicy denies.
+Detects whether Calico's packet mark makes kube-router allow traffic that a NetworkPolicy denies.
 
 Calico ends its forward chain with a rule that sets its accept mark on every packet. In iptables mode,
-kube-router has decided by then. In nftables mode Calico has its own table, which can run first.
+kube-router has already decided by then. In nftables mode, Calico has its own table, which can run first.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _META_MARK, _BITWISE_XOR = 3, 5
 
 
 def mark_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:
-    """A finding if kube-router and Calico use the same mark in a family of these pod ranges."""
+    """Yields a finding if kube-router and Calico use the same mark, in any IP version of `prefixes`."""
     versions = {prefix.version for prefix in prefixes}
     if any(_calico_sets_mark(version) and _has_kube_router(version) for version in versions):
         why = (
@@ -44,7 +44,7 @@ def _calico_sets_mark(version: int) -> bool:
 
 
 def _added_mark(rule: Sequence[Expression]) -> int:
-    """The bits that a rule `meta mark set mark or BITS` sets. 0 for other rules."""
+    """Returns the bits that a rule of the form `meta mark set mark or BITS` sets, or 0 for any other rule."""
     parts = [part for part in rule if part.name != "counter"]
     if [part.name for part in parts] != ["meta", "bitwise", "meta"]:
         return 0

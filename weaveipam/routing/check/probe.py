@@ -1,8 +1,9 @@
 """
-Sends the packets of `weaveipam check --network`, between addresses that the nodes take from the pools.
+Sends the probes of `weaveipam check --network`, which are pings between pool addresses of the nodes.
 
-They take the same path as packets of pods. A node with a tunnel has these addresses already. Any other takes
-them for a short time, and puts them on `lo`. Both the kernel and the daemon end them by themselves.
+Because both ends use pool addresses, the probes take the same path as pod traffic. A node with a tunnel
+already has such addresses. Any other node allocates temporary ones and adds them to `lo`. They expire
+automatically, both in the kernel and in the daemon.
 """
 
 from __future__ import annotations
@@ -29,32 +30,34 @@ from weaveipam.routing.tunnel import DEVICE, OVERHEAD_BYTES, find_device, tunnel
 from weaveipam.routing.underlay import DeviceAddress, address_request
 
 LIFETIME_S = 40
-"""The lifetime of an address on `lo`. It is allocated for twice as long."""
+"""Seconds for which a temporary address stays on `lo`. Its allocation lasts twice as long."""
 ANSWER_S = 3.0
-"""Seconds after which packets count as lost. Routes to a new address need some of this time."""
+"""Seconds after which a probe counts as lost. This includes time for routes to a new address to appear."""
 _SIZES_S = 0.6
+"""Seconds to wait for replies when smaller packet sizes are tried."""
 _ALLOCATE_S = 2
 _HOST_SCOPE = 254
 
 
 class Prober:
-    """This node's end of the probes."""
+    """This node's end of the probes, which provides addresses for other nodes to ping, and pings them."""
 
     def __init__(self, client: RoutesClient) -> None:
         self._client = client
         self._short: dict[int, tuple[Address, float]] = {}
-        """The addresses on `lo` by family, each with the time until which probes may begin."""
+        """The temporary address of each IP version, and the time until which a probe may start using it."""
         self._troubles: dict[int, str] = {}
+        """Why the last attempt to get a temporary address failed, by IP version."""
 
     def addresses(self, prefixes: Sequence[Prefix]) -> dict[int, Address]:
-        """This node's addresses of the routed pools now, by family."""
+        """Returns the addresses that this node currently has in the routed pools, by IP version."""
         now = time.monotonic()
         short = {version: address for version, (address, until) in self._short.copy().items() if now < until}
         with Netlink() as netlink:
             return {**short, **_in_tunnel(netlink, prefixes)}
 
     def prepare(self, view: View, prefixes: Sequence[Prefix]) -> None:
-        """Takes or renews an address for each family in which the tunnel has none."""
+        """Allocates or renews a temporary address for each IP version in which the tunnel has no address."""
         pools = {
             prefix.version: pool.name
             for pool in reversed(view.pools)
@@ -79,9 +82,10 @@ class Prober:
         self, view: View, prefixes: Sequence[Prefix], mtu: int, targets: Sequence[Any]
     ) -> list[ProbeResult]:
         """
-        Sends small packets, and packets of the size `mtu`.
+        Pings each target with small packets and with packets of `mtu` bytes.
 
-        Each target has `node`, its `addresses`, and `skipped`. Packets only go to addresses of routed pools.
+        Each target is a mapping with the keys `node`, `addresses` and `skipped`. Packets are sent only to
+        addresses in the routed `prefixes`.
         """
         sources = self.addresses(prefixes)
         results: list[ProbeResult] = []
@@ -107,6 +111,7 @@ class Prober:
     def _obstacle(
         self, me: str, node: str, version: int, sources: Mapping[int, Address], targets: Mapping[int, Address]
     ) -> str:
+        """Returns why `node` cannot be probed in an IP version, or an empty string if it can."""
         if version not in sources:
             why = self._troubles.get(version, "its daemon was too slow")
             return f"{me} has got no IPv{version} address for the probe: {why}"
@@ -118,6 +123,11 @@ class Prober:
 def _measure(
     echoes: Mapping[tuple[str, int], Echo], nodes: Mapping[str, Address | None]
 ) -> dict[tuple[str, int], ProbeResult]:
+    """
+    Measures the echoes, which are keyed by node name and IP version.
+
+    Where only small packets get through, common MTUs are tried to find the largest size that works.
+    """
     small = {pair: echo._replace(size_bytes=SMALL_BYTES) for pair, echo in echoes.items()}
     times = measure([*small.values(), *echoes.values()], ANSWER_S)
     with Netlink() as netlink:
@@ -153,6 +163,10 @@ def _in_tunnel(netlink: Netlink, prefixes: Sequence[Prefix]) -> dict[int, Addres
 
 
 def _assignment(address: Address) -> Request:
-    """Puts an address on `lo`: deprecated and with scope `host`, so that no other program sends from it."""
+    """
+    Returns the request that adds a temporary address to `lo`.
+
+    The address is deprecated and has the scope `host`, so that no other program uses it as a source address.
+    """
     assigned = DeviceAddress(ip_interface(address), socket.if_nametoindex("lo"))
     return address_request(RTM_NEWADDR, assigned, *expiring(LIFETIME_S, has_route=False), scope=_HOST_SCOPE)

@@ -1,4 +1,4 @@
-"""Lets one thread wait until the loop of another one has done its work once more."""
+"""Lets one thread trigger an iteration of another thread's loop, and wait for it to finish."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 
 class Rounds:
-    """Counts the rounds of a loop. `wake` makes the loop begin one soon."""
+    """A counter of a loop's rounds (iterations). `wake` must make the loop start a round soon."""
 
     def __init__(self, wake: Callable[[], None]) -> None:
         self._wake = wake
@@ -17,7 +17,7 @@ class Rounds:
 
     @contextmanager
     def one(self) -> Iterator[None]:
-        """Encloses one round of the loop."""
+        """Marks the start and the end of one round. The loop wraps its body in this context manager."""
         with self._changed:
             self._begun += 1
         yield
@@ -26,7 +26,7 @@ class Rounds:
             self._changed.notify_all()
 
     def await_next(self, most_s: float) -> bool:
-        """Waits for the end of a round that begins after this call. False if the time is over before."""
+        """Waits up to `most_s` seconds for a newly started round. Returns whether it finished in time."""
         with self._changed:
             begun = self._begun
             self._wake()

@@ -1,8 +1,8 @@
 """
-The socket at which the daemon asks this process for its findings: one line of JSON in each direction.
+The Unix socket on which the daemon requests this process's findings, with one line of JSON each way.
 
-The socket stays when the process ends. So the daemon can tell a process that has ended from a host that
-never had one.
+The socket file remains when the process exits, so the daemon can distinguish a stopped routes process from a
+host that never had one.
 """
 
 from __future__ import annotations
@@ -20,21 +20,26 @@ from typing import Any, TypeAlias
 from weaveipam.config.options import ROUTES_SOCKET_NAME
 
 Handler: TypeAlias = Callable[[Any], Mapping[str, object]]
-"""Answers a decoded request, in a thread of its own. A bad one: ValueError, KeyError or TypeError."""
+"""
+Returns the response to a decoded request. Each call runs in its own thread.
+
+It raises ValueError, KeyError or TypeError for a malformed request.
+"""
 
 _CREDENTIALS = struct.Struct("=iII")
-"""`ucred`: process, user, group."""
+"""`struct ucred`: process ID, user ID and group ID."""
 _REQUEST_BYTES_MAX = 1 << 16
 _TIMEOUT_S = 10.0
 
 
 def serve(api: str, handler: Handler) -> None:
     """
-    Answers requests until the process ends. Call it only with the lock of the state file.
+    Starts a thread that serves requests until the process exits. The caller must hold the state file's lock.
 
     Args:
-        api: The path of the daemon's socket. Its owner may ask, and so may this process's own user.
-        handler: Answers each request.
+        api: The path of the daemon's socket. Only the owner of that socket and this process's own user may
+            connect.
+        handler: Responds to each request.
 
     Raises:
         OSError: the socket cannot be created.
@@ -75,7 +80,7 @@ def _is_allowed(connection: socket.socket, api: str) -> bool:
 
 
 def _answer(connection: socket.socket, handler: Handler) -> None:
-    """Answers one connection. An unreadable request gets no answer. The daemon reports that."""
+    """Serves one connection. A malformed request gets no response, which the daemon reports as a finding."""
     with connection, connection.makefile("rb") as lines, suppress(OSError, ValueError, KeyError, TypeError):
         connection.settimeout(_TIMEOUT_S)
         document = handler(json.loads(lines.readline(_REQUEST_BYTES_MAX)))

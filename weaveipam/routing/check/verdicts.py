@@ -1,8 +1,9 @@
 """
-Follows a made-up packet through the chains of a firewall, to see whether it is dropped. Without I/O.
+Traces a test packet through a firewall's chains to determine whether it is dropped.
 
-A rule may depend on something that is not known here, such as a rate or an ipset. Then both ways are
-followed, and the packet counts as dropped only if it is on all of them. So a finding is no guess.
+A rule may depend on state that is not known here, such as a rate limit or an ipset. In that case both
+outcomes are followed, and the packet counts as dropped only if it is dropped on every path, so a finding is
+never a guess. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ Hook: TypeAlias = Literal["input", "forward", "output"]
 Action: TypeAlias = Literal["accept", "drop", "return", "jump", "goto"]
 
 _DEPTH_MAX = 32
-"""The kernel allows no loops, but chains can change while they are read."""
+"""A limit on nested jumps. The kernel forbids loops, but chains can change while they are being read."""
 
 
 class Device(NamedTuple):
@@ -24,11 +25,11 @@ class Device(NamedTuple):
 
     name: str = ""
     number: int = 0
-    """The kernel's index."""
+    """The interface index."""
 
 
 class Packet(NamedTuple):
-    """The first packet of a connection."""
+    """A hypothetical first packet of a connection."""
 
     hook: Hook
     source: Address
@@ -42,7 +43,7 @@ class Packet(NamedTuple):
 
 
 class Step(NamedTuple):
-    """The verdict of a rule that matches a packet, or may match it."""
+    """The verdict of a rule that matches a packet or, if `is_certain` is false, may match it."""
 
     action: Action
     is_certain: bool = True
@@ -51,11 +52,11 @@ class Step(NamedTuple):
 
 
 Steps: TypeAlias = Callable[[str], Iterable[Step]]
-"""The steps of one packet in a chain, in the order of its rules."""
+"""Returns one packet's steps in the chain with the given name, in rule order."""
 
 
 class _ChainResult(NamedTuple):
-    """The possible results of a chain for one packet."""
+    """The possible outcomes of a chain for one packet."""
 
     may_pass: bool = False
     may_return: bool = False
@@ -63,7 +64,7 @@ class _ChainResult(NamedTuple):
 
 
 def dropping_chain(steps: Steps, base: str, *, policy_drops: bool) -> str | None:
-    """The name of the chain that drops a packet which enters the chain `base`; None if it may pass."""
+    """Returns the name of the chain that drops a packet entering `base`, or None if the packet may pass."""
     result = _result(steps, base, {}, 0)
     if result.may_pass or (result.may_return and not policy_drops):
         return None
@@ -71,6 +72,7 @@ def dropping_chain(steps: Steps, base: str, *, policy_drops: bool) -> str | None
 
 
 def _result(steps: Steps, chain: str, known: dict[str, _ChainResult], depth: int) -> _ChainResult:
+    """Returns the possible outcomes of a chain. `known` caches the outcomes of the chains that it calls."""
     if depth > _DEPTH_MAX:
         return _ChainResult(may_pass=True)
     may_return = False
@@ -83,6 +85,8 @@ def _result(steps: Steps, chain: str, known: dict[str, _ChainResult], depth: int
             result = _ChainResult(step.action == "accept", step.action == "return", chain)
         if result.may_pass:
             return result
+        # After a `jump`, a return from the target continues in this chain. After a `goto`, it leaves this
+        # chain.
         goes_on = step.action == "jump" and result.may_return
         may_return |= result.may_return and not goes_on
         if step.is_certain and not goes_on:

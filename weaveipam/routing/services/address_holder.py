@@ -1,4 +1,10 @@
-"""Makes this host's kernel hold the addresses of Services that the daemon has chosen it for."""
+"""
+Adds, renews and removes the Service addresses that the daemon has elected this host to announce.
+
+A *local* (layer 2) address goes on one node's interface to the address's segment, after `claims` has probed
+for it there. A *remote* (BGP) address goes on a dummy device. Every address has a limited lifetime in the
+kernel, so it disappears if this process stops renewing it.
+"""
 
 from __future__ import annotations
 
@@ -24,19 +30,23 @@ from weaveipam.routing.underlay import DeviceAddress
 from weaveipam.system.log import PlainLog
 
 LOCAL_S = 60
-"""Lifetime of a local address. It outlasts an upgrade. The next node waits until it has ended."""
+"""
+The lifetime of a local address in seconds.
+
+It is long enough to outlast an upgrade, but it also determines how long the next node may have to wait.
+"""
 REMOTE_S = 60
-"""Lifetime of a remote address. It outlasts a restart, so that routers notice nothing."""
+"""The lifetime of a remote address in seconds. It outlasts a restart, so that routers notice nothing."""
 RENEWED_BELOW = 0.9
-"""The addresses are renewed when one has this share of its lifetime left."""
+"""All addresses are renewed when any of them has less than this fraction of its lifetime left."""
 RETRY_S = 60.0
-"""Seconds for which this node leaves an address that the kernel has refused to other nodes."""
+"""Seconds for which this node leaves an address to other nodes after it has failed to add it."""
 SETTLING_S = 3.0
 """
-Seconds until an address without a node is reported.
+Seconds before an address that no node announces is reported.
 
-Daemons that start or fail over need a moment. And the previous node looks like another host if its bond
-answers with the hardware address of a port.
+Daemons need a moment to start or to fail over. The previous node can also briefly look like a foreign host,
+if its bond responds with the MAC address of one of its ports.
 """
 _KUBELET = (
     "the kubelet has taken it for the node's own address. Give the kubelet --node-ip, or on Talos set "
@@ -45,7 +55,7 @@ _KUBELET = (
 
 
 class AddressHolder:
-    """The addresses of Services on this host. Each method raises an OSError if the kernel refuses."""
+    """The Service addresses on this host. Any method that uses netlink raises OSError if a request fails."""
 
     def __init__(self, config: RoutesConfig, netlink: Netlink, log: PlainLog) -> None:
         self._config = config
@@ -56,21 +66,24 @@ class AddressHolder:
         self._claims = Claims()
         self._prober = AddressProber()
         self.own: frozenset[Address] = frozenset()
-        """The host's own addresses at the last `look`."""
+        """The host's own addresses, as of the last `look`."""
         self._dummies: set[int] = set()
-        """The indices of the devices for remote addresses."""
+        """The indexes of the dummy devices that hold remote addresses."""
         self._inherited = frozenset(read_all(netlink).held)
+        """The Service addresses that the host already had when this process started."""
         self._refused: dict[Address, Choice] = {}
-        """The choices that have failed because Calico could take the address."""
+        """
+        The choices that this node has declined because Calico could take the address for the node's own.
+        """
         self._announced: set[DeviceAddress] = set()
         self._arp = GratuitousArp(log, last_s=LOCAL_S + 1.0)
         self._failures: dict[Address, tuple[float, str]] = {}
-        """Until when this node does not take an address, and why."""
+        """For each address that this node cannot hold, when it may try again and the reason."""
         self._unannounced: dict[Address, float] = {}
-        """From when each address without a node is reported."""
+        """For each address that no node announces, the time from which that is reported."""
 
     def look(self, now: float) -> NodeProfile:
-        """Reads the kernel's interfaces and addresses. Returns the report for the daemon."""
+        """Reads the kernel's interfaces and addresses, and returns the node profile for the daemon."""
         self._present = read_all(self._netlink)
         self.interfaces.read(self._present.own, now)
         indices = self.interfaces.indices
@@ -93,25 +106,26 @@ class AddressHolder:
         )
 
     def remote_prefixes(self) -> frozenset[Prefix]:
-        """The networks of the remote addresses at the last `look`."""
+        """Returns the prefixes of the remote addresses, as of the last `look`."""
         return frozenset(
             held.interface.network for held in self._present.held if held.device in self._dummies
         )
 
     def held(self) -> frozenset[Address]:
-        """The addresses of Services that the host had at the last `look`."""
+        """Returns the Service addresses that the host had at the last `look`."""
         return frozenset(held.interface.ip for held in self._present.held)
 
     def repeat_arp(self, now: float) -> None:
-        """Tells the neighbours of all local addresses, as another node may have announced them meanwhile."""
+        """Announces all local addresses again, because another node may have announced them meanwhile."""
         for assigned in self._announced:
             self._start_arp(assigned, now)
 
     def keep(self, choices: Sequence[Choice], now: float, calico: Sequence[Detection] = ()) -> float:
         """
-        Adds, renews and removes addresses. Returns when it must be called again.
+        Adds, renews and removes addresses. Returns the time at which to call it again.
 
-        The choices and `calico` must be the daemon's answer to the report of the last `look`.
+        `choices` and `calico` must come from the daemon's response to the profile that the last `look`
+        returned.
         """
         by_address = {choice.address: choice for choice in choices}
         held, reported = self.held(), ({*self._failures}, dict(self._claims.conflicts))
@@ -141,19 +155,25 @@ class AddressHolder:
         self._warn(choices, now)
         is_added = any(assigned.interface.ip not in held for assigned in wanted)
         if is_added or reported != ({*self._failures}, self._claims.conflicts):
-            return now  # the daemon needs a new report
+            return now  # the profile has changed, so the daemon needs a new report
         warnings = (at for at in self._unannounced.values() if at > now)
         return min(steps.due_at, self._arp.due_at, self.interfaces.due_at, *warnings)
 
     def _choose_devices(self, choices: Iterable[Choice], calico: Sequence[Detection]) -> dict[Choice, str]:
-        """The device of each address for this node. Notes a failure if Calico could choose the address."""
-        # Where weaveipam is the pod network, annotations without a pod are left over from a migration.
+        """
+        Returns the device name for each choice of this node.
+
+        Records a failure if Calico could take the address.
+        """
+        # If weaveipam is the pod network, Calico annotations without a calico-node pod are migration
+        # leftovers.
         detections = [detection for detection in calico if detection.method or not self._config.pod_network]
         guard = CalicoGuard(detections, self._present, self.interfaces.indices, self._inherited)
         refused, self._refused = self._refused, {}
         devices, reports = {}, {}
         for current in choices:
-            # After a refusal the daemon no longer chooses this node, so the refused choice is checked again.
+            # Once this node declines an address, the daemon stops electing it, so recheck the declined
+            # choice.
             address, choice = current.address, current
             if address in refused:
                 del self._failures[address]
@@ -170,14 +190,14 @@ class AddressHolder:
                 self._failures[address] = math.inf, refusal(address)
             elif choice is current:
                 devices[choice] = device
-                # If this host has used the usual device, a BGP daemon may export only that one.
+                # If this host has used the usual device before, its BGP daemon may export only that device.
                 if names[0] in self.interfaces.indices and guard.is_at_risk(choice, names[0]):
                     reports[str(address)] = risk_report(address, names[0], device)
         self._log.update_all("calico", reports)
         return devices
 
     def _places(self, devices: Mapping[Choice, str], now: float) -> dict[DeviceAddress, Choice]:
-        """Where the addresses belong. Notes a failure for each that has no place."""
+        """Returns the choices by the address and device to configure. Records failures for the rest."""
         why, dummies = "another program has put it on this node", {}
         for name in sorted({name for choice, name in devices.items() if choice.is_remote}):
             try:
@@ -200,17 +220,18 @@ class AddressHolder:
         return places
 
     def _local_place(self, choice: Choice) -> DeviceAddress | None:
-        """Where a local address belongs. None if the daemon has chosen an interface from an old report."""
+        """Returns where to put a local address, or None if the daemon's choice of interface is stale."""
         device = self.interfaces.indices.get(choice.device or "")
         if device is None or device not in self.interfaces.links:
             return None
-        # With the length of the host's own address, Linux makes an IPv4 address a secondary one.
+        # With the same prefix length as the host's own address, Linux makes an IPv4 address a secondary
+        # address.
         lengths = self._lengths_around(choice.address, device)
         length = choice.length or max(lengths) if lengths else choice.address.max_prefixlen
         return DeviceAddress(ip_interface((choice.address, length)), device)
 
     def _lengths_around(self, address: Address, device: int) -> list[int]:
-        """The prefix lengths of the host's networks on a device that contain an address."""
+        """Returns the prefix lengths of the host's subnets on `device` that contain `address`."""
         link = self.interfaces.links.get(device)
         return [network.prefixlen for network in (link.networks if link else ()) if address in network]
 
@@ -218,11 +239,12 @@ class AddressHolder:
         interface = ip_interface((choice.address, choice.length or choice.address.max_prefixlen))
         networks = (network for link in self.interfaces.links.values() for network in link.networks)
         if any(interface.network.overlaps(network) for network in networks):
-            interface = ip_interface(choice.address)  # its route would cut off neighbours
+            # A route for the whole prefix would make neighbours unreachable.
+            interface = ip_interface(choice.address)
         return DeviceAddress(interface, device)
 
     def _claim(self, places: Iterable[DeviceAddress], choices: Mapping[Address, Choice], now: float) -> Steps:
-        """Probes for the local addresses that come or go. Returns which ones the host may have now."""
+        """Probes for local addresses that are arriving or leaving, and returns what the host may hold now."""
         links = self.interfaces.links
         used = [place for place, held in self._present.held.items() if held.is_usable]
         at = {place.interface.ip: links.get(place.device) for place in (*used, *places)}
@@ -231,7 +253,7 @@ class AddressHolder:
             choice.address: link.name
             for choice in local
             if (link := at[choice.address]) and link.hardware and link.state != "down"
-            # An answer of a proxy cannot harm an address that leaves anyway.
+            # Always probe for an address that is leaving anyway, because a proxy ARP reply cannot harm it.
             if choice.device is None or (self._config.probe and not choice.skips_dad)
         }
         held, report = {place.interface.ip for place in used}, None
@@ -239,7 +261,7 @@ class AddressHolder:
             responses = self._prober.answers(devices, {link.hardware for link in links.values()} - {""})
             steps = self._claims.step(local, held, at.keys() - devices.keys(), responses, now)
             self._prober.ask(steps.ask, {address: devices[address] for address in self._claims.awaited}, held)
-        except OSError as error:  # a Service without this check is better than none
+        except OSError as error:  # an unchecked Service address is better than none
             steps, report = self._claims.step(local, held, at, {}, now), unsent_report(error)
             self._prober.ask((), {}, ())
         if steps.ask or report:
@@ -252,6 +274,7 @@ class AddressHolder:
         leaving: Collection[Address],
         choices: Mapping[Address, Choice],
     ) -> None:
+        """Removes unwanted and unusable addresses, except those that stay for a moment during a handover."""
         unwanted = [
             assigned
             for assigned, held in self._present.held.items()
@@ -265,16 +288,24 @@ class AddressHolder:
             if choice is not None and (choice.node or choice.here):
                 why = f"it moves to {'another interface or prefix' if choice.here else choice.node}"
             self._log(Report.info("address-withdrawn", address=str(assigned.interface), why=why))
-        if unwanted:  # Linux may delete the other addresses of their networks with them
+        if unwanted:  # Linux may have deleted the other addresses of the same subnets too
             self._present = read_all(self._netlink)
 
     def _can_stay(self, assigned: DeviceAddress) -> bool:
-        """False if the host has lost its own address. It would get it back as a secondary one of ours."""
+        """
+        Returns whether a leaving address may stay. It may not if the host has lost its own in that subnet.
+
+        The host's address would otherwise come back as a secondary address of the Service address.
+        """
         is_single = assigned.interface.network.num_addresses == 1
         return is_single or bool(self._lengths_around(assigned.interface.ip, assigned.device))
 
     def _step_back(self, wanted: Mapping[DeviceAddress, Choice]) -> None:
-        """Removes local addresses that come before the host's own, as after DHCP has set that again."""
+        """
+        Removes local addresses that precede the host's own address, so that `_hold` adds them again after it.
+
+        This happens, for example, when a DHCP client has removed and re-added the host's address.
+        """
         while ahead := [
             assigned
             for assigned, held in self._present.held.items()
@@ -288,7 +319,7 @@ class AddressHolder:
         """Adds and renews addresses."""
         held = self._present.held
         lifetimes = {place: REMOTE_S if choice.is_remote else LOCAL_S for place, choice in wanted.items()}
-        # All are renewed together, because after each renewal Linux reports all multicast groups of IPv6.
+        # Renew all addresses together, because Linux reports all IPv6 multicast groups after each renewal.
         is_due = any(held[place].left_s < RENEWED_BELOW * lifetimes[place] for place in held.keys() & wanted)
         requests = {
             place: hold(place, lifetimes[place], has_route=choice.is_remote)
@@ -303,7 +334,7 @@ class AddressHolder:
                 self._note_announced(assigned, choice, now)
 
     def _warn(self, choices: Sequence[Choice], now: float) -> None:
-        """Reports the addresses that this node cannot hold, and those with endpoints that no node has."""
+        """Reports addresses that this node cannot hold, and unannounced addresses that have endpoints."""
         lost = [choice for choice in choices if choice.reason not in {"", "NoEndpoints"}]
         self._unannounced = {
             choice.address: self._unannounced.get(choice.address, now + SETTLING_S) for choice in lost

@@ -1,8 +1,8 @@
 """
-Reads and changes the addresses of Services in the kernel, and the device for remote ones.
+Reads and changes Service addresses in the kernel, and manages the dummy device for `remote` (BGP) addresses.
 
-They are marked with a metric, which the kernel stores for both families. They are deprecated from the start,
-so that the host does not send from them, and they end unless they are renewed.
+A Service address is marked with a metric, which the kernel stores for both IP versions. It is deprecated from
+the start, so that the host does not use it as a source address, and it expires unless it is renewed.
 """
 
 from __future__ import annotations
@@ -31,42 +31,46 @@ from weaveipam.routing.underlay import (
 _CACHEINFO = 6
 _NO_DAD, _TENTATIVE, _NO_PREFIX_ROUTE = 0x02, 0x40, 0x200
 _LIFETIMES = struct.Struct("=II8x")
-"""`ifa_cacheinfo`: preferred and valid seconds."""
+"""`ifa_cacheinfo`: the preferred and valid lifetimes in seconds."""
 _UP, _NO_ARP = 0x1, 0x80
 _IFINFO = struct.Struct("=4xi8x")
 _IFALIAS = 20
 _ALIAS = "addresses of Services, by weaveipam"
-"""Marks a device that this program has created."""
+"""The interface alias that marks a device as created by weaveipam."""
 
 
 class HeldAddress(NamedTuple):
-    """The state of a Service's address in the kernel."""
+    """The state of a Service address in the kernel."""
 
     left_s: int
+    """The remaining lifetime in seconds."""
     is_usable: bool
-    """COMPAT(0.2.0, stored): False while the kernel's duplicate address detection, which it left on, runs."""
+    """
+    COMPAT(0.2.0, stored): False during the kernel's duplicate address detection, which 0.2.0 left enabled.
+    """
     is_first: bool
     """
-    Whether it is an IPv4 address before the host's own, in its network or on its device.
+    Whether this is an IPv4 address that precedes the host's own address in its subnet or on its device.
 
-    Linux then sends from it, or a kubelet takes it for the address of the node.
+    Linux would then use it as a source address, or a kubelet would take it for the node's address.
     """
 
 
 class HostAddresses(NamedTuple):
-    """The addresses of this host with global scope."""
+    """This host's addresses with global scope."""
 
     own: list[DeviceAddress]
+    """The host's own addresses, in the kernel's order."""
     held: dict[DeviceAddress, HeldAddress]
-    """The addresses of Services."""
+    """The Service addresses, each with its state."""
 
 
 def read_all(netlink: Netlink) -> HostAddresses:
     """
-    Reads the addresses.
+    Reads the host's global addresses, and separates the Service addresses from the host's own.
 
     Raises:
-        OSError: the kernel refuses.
+        OSError: the kernel rejects the request.
     """
     found = HostAddresses([], {})
     states: dict[DeviceAddress, tuple[int, bool, int]] = {}
@@ -91,29 +95,30 @@ def read_all(netlink: Netlink) -> HostAddresses:
 
 
 def hold(assigned: DeviceAddress, lifetime_s: int, *, has_route: bool) -> Request:
-    """The change that adds an address, or renews it. `has_route`: with a route to its network."""
+    """Returns the request that adds or renews a Service address, with a prefix route if `has_route`."""
     values = expiring(lifetime_s, has_route=has_route)
     return address_request(RTM_NEWADDR, assigned, *values, ("IFA_RT_PRIORITY", SERVICE_METRIC))
 
 
 def expiring(lifetime_s: int, *, has_route: bool) -> list[tuple[str, object]]:
-    """The attributes of an address that is deprecated from the start, and ends unless it is renewed."""
-    flags = _NO_DAD | (0 if has_route else _NO_PREFIX_ROUTE)  # our own probes need a fraction of the time
+    """Returns the attributes of an address that is deprecated from the start, and expires unless renewed."""
+    # Our own probes are much faster than the kernel's DAD.
+    flags = _NO_DAD | (0 if has_route else _NO_PREFIX_ROUTE)
     lifetimes = {"ifa_preferred": 0, "ifa_valid": lifetime_s, "cstamp": 0, "tstamp": 0}
     return [("IFA_FLAGS", flags), ("IFA_CACHEINFO", lifetimes)]
 
 
 def drop(assigned: DeviceAddress) -> Request:
-    """The change that removes an address."""
+    """Returns the request that removes an address."""
     return address_request(RTM_DELADDR, assigned)
 
 
 def keep_dummy(netlink: Netlink, name: str) -> int:
     """
-    The index of the device for remote addresses, which is created and set up if necessary.
+    Returns the index of a device for remote addresses, which is created and brought up if necessary.
 
     Raises:
-        OSError: the kernel refuses.
+        OSError: the kernel rejects a request.
     """
     read = Request(RTM_GETLINK, {}, [("IFLA_IFNAME", name)])
     link = netlink.get(read)
@@ -123,7 +128,7 @@ def keep_dummy(netlink: Netlink, name: str) -> int:
         except OSError as error:
             if error.errno != errno.EOPNOTSUPP:
                 raise
-            netlink.demand(_creation(name, "bridge"))  # without ports, it also drops all packets
+            netlink.demand(_creation(name, "bridge"))  # a bridge without ports also drops all packets
         link = netlink.get(read)
         if link is None:
             raise OSError(errno.ENODEV, f"another program has deleted the device {name}")
@@ -140,10 +145,10 @@ def _creation(name: str, kind: str) -> Request:
 
 def remove_all(netlink: Netlink) -> Iterator[str]:
     """
-    Removes the addresses, and the devices that `keep_dummy` has created. Yields a sentence about each part.
+    Removes all Service addresses and the devices that `keep_dummy` created. Yields a message for each step.
 
     Raises:
-        OSError: the kernel refuses.
+        OSError: the kernel rejects a request.
     """
     if held := read_all(netlink).held:
         for assigned in held:

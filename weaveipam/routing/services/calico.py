@@ -1,8 +1,9 @@
 """
-Predicts whether Calico's IP autodetection could choose a Service address as the node's address. Without I/O.
+Predicts whether Calico's IP autodetection could choose a Service address as the node's address.
 
 Calico repeats the detection every minute, and moves its tunnels and BGP sessions to the result. Most methods
-take the first matching address of the newest matching interface, even if that address is deprecated.
+take the first matching address of the newest matching interface, even if that address is deprecated. This
+module performs no I/O.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ _SKIPPED_PREFIXES = (
     *("br-", "cali", "cbr", "cni", "docker", "dummy", "flannel", "kube-ipvs", "lo", "lxcbr", "nodelocaldns"),
     *("podman", "tunl", "veth", "virbr", "vxlan-v6.calico", "vxlan.calico", "wg-v6.cali", "wireguard.cali"),
 )
+"""The name prefixes of the interfaces that Calico skips by default."""
 _RISK = "Calico could take it for the node's own address"
 _BUCKETS = 256
 """Older kernels list the interfaces by their index modulo this number."""
@@ -40,14 +42,14 @@ class Candidate(NamedTuple):
 
 
 class Detection(NamedTuple):
-    """How Calico detects this node's address in one family. The fields are as in `CalicoDetection`."""
+    """How Calico detects this node's address in one IP version. `CalicoDetection` documents the fields."""
 
     version: int
     method: str
     address: str = ""
 
     def could_choose(self, new: Candidate, own: Iterable[Candidate]) -> bool:
-        """Whether Calico could prefer a Service address to all of the host's `own` addresses."""
+        """Returns whether Calico could prefer the Service address `new` to the host's `own` addresses."""
         if not self._matches(new):
             return False
         return not any(_precedes(other, new) and self._matches(other) for other in own)
@@ -71,17 +73,17 @@ class Detection(NamedTuple):
 
 
 def detections_in(response: Any) -> list[Detection]:
-    """How Calico detects the addresses of this host."""
+    """Returns Calico's autodetection settings for this host, from the daemon's announcements response."""
     entries = response.get("calico", ())
     return [Detection(entry["version"], entry["method"], entry["address"]) for entry in entries]
 
 
 class CalicoGuard:
     """
-    Decides on which devices Service addresses may be, at one moment.
+    Decides, for one snapshot of the host, which devices can hold a Service address without confusing Calico.
 
     Args:
-        detections: Those that may run on this host.
+        detections: The autodetection methods that may run on this host.
         present: The host's addresses.
         indices: The index of each device, by name.
         inherited: The Service addresses that the host had when this process started.
@@ -102,7 +104,8 @@ class CalicoGuard:
             for own in present.own
             if own.device in names
         ]
-        # An address that was there before we knew the method works, unless Calico has taken one of ours.
+        # An address that was in place before the method was known counts as harmless, unless Calico has
+        # actually taken a Service address of that IP version.
         held = {str(place.interface.ip) for place in present.held}
         taken = {detection.version for detection in detections if detection.address in held}
         is_guess = not all(detection.method for detection in detections)
@@ -113,30 +116,31 @@ class CalicoGuard:
         }
 
     def is_at_risk(self, choice: Choice, device: str) -> bool:
-        """Whether Calico could choose the address on a device."""
+        """Returns whether Calico could choose the address if it were on `device`."""
         index = _NEWEST if choice.is_remote else self._indices.get(device, _NEWEST)
         new = Candidate(choice.address, device, index)
         return any(detection.could_choose(new, self._own) for detection in self._detections)
 
     def allows(self, choice: Choice, device: str) -> bool:
-        """Whether the address is safe on a device, or is already there and does no harm."""
+        """Returns whether the address is safe on `device`, or is already there and does no harm."""
         return (choice.address, device) in self._working or not self.is_at_risk(choice, device)
 
 
 def _precedes(own: Candidate, new: Candidate) -> bool:
-    """Whether Calico sees the host's own address first. Linux lists a new IPv6 address before older ones."""
+    """Returns whether Calico sees the host's own address before the Service address."""
     if own.device == new.device:
+        # Linux lists a new IPv4 address after the existing ones, but a new IPv6 address before them.
         return isinstance(new.address, IPv4Address)
     return own.device_index > new.device_index and own.device_index % _BUCKETS > new.device_index % _BUCKETS
 
 
 def refusal(address: Address) -> str:
-    """Why this node does not add an address, and what to set."""
+    """Returns the message that explains why this node does not add an address, and what to configure."""
     return f"{_RISK}. {_advice(address.version)}"
 
 
 def risk_report(address: Address, usual: str, device: str) -> Report:
-    """The warning for an address that is on `device`, and that Calico could choose on its `usual` device."""
+    """Returns the warning for an address on `device` that Calico could choose on its `usual` device."""
     why = f"{_RISK}, so it will not be added to {usual} again. {_advice(address.version)}"
     if device != usual:
         why = (
@@ -147,7 +151,7 @@ def risk_report(address: Address, usual: str, device: str) -> Report:
 
 
 def _advice(version: int) -> str:
-    """The Calico setting that makes all Service addresses of a family safe."""
+    """Returns advice on the Calico setting that makes all Service addresses of an IP version safe."""
     variable = {4: "IP_AUTODETECTION_METHOD", 6: "IP6_AUTODETECTION_METHOD"}[version]
     return (
         f"Set {variable}=kubernetes-internal-ip on calico-node, or with the Tigera operator "

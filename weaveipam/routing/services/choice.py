@@ -1,4 +1,4 @@
-"""Reads the daemon's answer to `/v1/announcements`."""
+"""Parses the daemon's response to `/v1/announcements`: the election results, and the hosts to probe."""
 
 from __future__ import annotations
 
@@ -11,39 +11,46 @@ from weaveipam.routing.services.node_probe import Target
 
 
 class Choice(NamedTuple):
-    """The daemon's answer for one address."""
+    """The result of the daemon's election for one Service address."""
 
     address: Address
     services: str
+    """The Services that use the address, as space-separated `NAMESPACE/NAME`."""
     is_remote: bool
+    """Whether the address is announced in `remote` (BGP) mode, rather than `local` (layer 2) mode."""
     here: bool
+    """Whether this node should hold the address now."""
     node: str | None = None
+    """The node that announces a local address, or None if there is none."""
     why: str = ""
+    """Why that node was elected, or why no node announces the address."""
     length: int | None = None
+    """The prefix length on the interface, or None for the default."""
     skips_dad: bool = False
+    """Whether to skip duplicate address detection."""
     ports: frozenset[Port] | None = None
-    """The ports of all its Services. None: not known."""
+    """The ports of all Services that use the address, or None if they are not known."""
     device: str | None = None
-    """The interface for a local address if this node is chosen, also while another host has the address."""
+    """The interface for a local address if this node is elected, even while another host still has it."""
     reason: str = ""
-    """Why no node announces it, in one word; empty if one does."""
+    """A one-word reason why no node announces the address, or an empty string if one does."""
     is_own: bool = False
-    """Whether Kubernetes or the members know this node by the address."""
+    """Whether the address is this node's own node IP, as Kubernetes or the other members know it."""
     previous: Address | None = None
-    """The own address of the running node from which it comes here."""
+    """The node IP of the previous announcer, if the address is moving here from a running node."""
     is_fast: bool = False
-    """Whether its pool has `fast_failover`."""
+    """Whether the address is from a pool with `fast_failover`."""
     rechecks: bool = False
-    """Whether this node goes on probing for the address while it has it."""
+    """Whether this node continues to probe for the address while holding it, because it may be isolated."""
 
 
 def choices_in(response: Any) -> list[Choice]:
-    """One for each address."""
+    """Returns the choice for each Service address in a response."""
     return [_choice(entry, response["name"]) for entry in response["addresses"]]
 
 
 def targets_in(response: Any) -> list[Target]:
-    """The hosts that this one probes."""
+    """Returns the hosts that this node probes, according to a response."""
     return [
         Target(
             address=ip_address(entry["address"]),

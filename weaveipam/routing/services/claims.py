@@ -1,7 +1,9 @@
 """
-Decides when this host takes a local address, and when it lets go. Without I/O.
+Decides when this host adds or removes a `local` (layer 2) Service address. This module performs no I/O.
 
-The daemon's choice says where an address belongs. Probes for the address show where it is.
+The daemon's election determines where an address belongs, and ARP or NDP probes show where it actually is. A
+*conflict* means that another host responds for the address. Conflicts are reported to the daemon, whose next
+response takes them into account.
 """
 
 from __future__ import annotations
@@ -15,55 +17,64 @@ from weaveipam.routing.model import Address
 from weaveipam.routing.services.choice import Choice
 
 PROBES = 3
+"""The number of probes in one round."""
 GAP_S = 0.06
-"""Seconds that each probe waits for an answer."""
+"""Seconds to wait for a response to each probe."""
 AGAIN_S = (0.5, 5.0)
-"""Least and most seconds between two rounds of probes. The pause grows with the time since the first one."""
+"""The minimum and maximum seconds between rounds. The pause grows with the time since the first round."""
 PATIENCE_S = 2.6
-"""Seconds for which a node that this host waits for may fail to answer, unless the address is fast."""
+"""
+Seconds for which the current holder may fail to respond before this host takes over.
+
+This does not apply to pools with `fast_failover`.
+"""
 OVERLAP_S = 2.0
-"""Least seconds for which a node keeps an address that moves. Meanwhile the next one tells the neighbours."""
+"""The minimum seconds for which a node keeps an address that is moving, while the next node announces it."""
 
 
 @dataclass(slots=True)
 class _Probe:
+    """The state of the probing for one address."""
+
     began_at: float
     due_at: float
     is_held: bool
     sent: int = 0
-    """Probes that were sent in this round."""
+    """The number of probes sent in the current round."""
     unanswered_at: float = math.inf
-    """When the first probe after the last answer was sent."""
+    """When the first probe since the last response was sent."""
     is_free: bool = False
+    """Whether the probes have shown that no other host has the address."""
 
 
 class Steps(NamedTuple):
-    """What the host does now."""
+    """The actions that the host must take now."""
 
     ask: list[Address]
-    """It sends a probe for each."""
+    """The addresses to send a probe for."""
     hold: set[Address]
-    """It adds or renews these."""
+    """The addresses to add or renew."""
     leaving: set[Address]
-    """It keeps these, but does not renew them. It removes all others."""
+    """The addresses to keep without renewing them. Addresses in neither `hold` nor `leaving` are removed."""
     retell: set[Address]
-    """It tells the neighbours of these again, because a second holder has let go."""
+    """The addresses to announce again with gratuitous ARP, because a second holder has removed them."""
     due_at: float
+    """When to call `Claims.step` again."""
 
 
 class Claims:
-    """The local addresses that this host has, or is chosen for."""
+    """The state of the local addresses that this host holds or is elected for."""
 
     def __init__(self) -> None:
         self._probes: dict[Address, _Probe] = {}
         self._leaving: dict[Address, float] = {}
-        """When the overlap of each address ends."""
+        """For each address that is moving to another node, when its overlap ends."""
         self.conflicts: dict[Address, str] = {}
-        """The addresses that another host answers for, with its hardware address."""
+        """The MAC address of the other host, for each address that another host responds for."""
 
     @property
     def awaited(self) -> list[Address]:
-        """The addresses whose last probe may still get an answer."""
+        """The addresses whose last probe may still get a response."""
         return [address for address, probe in self._probes.items() if probe.sent]
 
     def step(
@@ -75,14 +86,14 @@ class Claims:
         now: float,
     ) -> Steps:
         """
-        Notes the answers, and decides.
+        Records the responses to probes, and returns what the host must do next.
 
         Args:
-            choices: The daemon's answer to a report with the present `conflicts`.
+            choices: The daemon's response to a profile that contained the current `conflicts`.
             held: The addresses that the host has.
-            unprobed: Those for which it may not or cannot send probes.
-            responses: To the probes since the last call.
-            now: The time.
+            unprobed: The addresses for which the host must not or cannot send probes.
+            responses: The MAC address that has responded for each address since the last call.
+            now: The current time in seconds.
         """
         reported = set(self.conflicts)
         moving = (choice.address for choice in choices if choice.node and not choice.here)
@@ -93,7 +104,9 @@ class Claims:
         ask = [
             choice.address for choice in probed if self._advance(choice, responses.get(choice.address), now)
         ]
-        # If the daemon says `here` in spite of a conflict, the other host is a node that must let go.
+        # Add an address only once the probes show that it is free. The exception is a conflict that was
+        # already reported: if the daemon still sets `here`, the other host is a node that has to remove the
+        # address.
         unclear = {key for key, probe in self._probes.items() if not (probe.is_free or probe.is_held)}
         hold = {choice.address for choice in choices if choice.here} - (unclear - reported)
         untaken = self._probes.keys() - self.conflicts.keys()
@@ -107,6 +120,7 @@ class Claims:
         )
 
     def _asks(self, choice: Choice, held: Collection[Address]) -> bool:
+        """Returns whether the address needs probing."""
         if choice.address in held:
             return choice.rechecks or choice.address in self.conflicts or choice.address in self._leaving
         return choice.device is not None
@@ -119,7 +133,7 @@ class Claims:
         return probe
 
     def _advance(self, choice: Choice, response: str | None, now: float) -> bool:
-        """Returns whether a probe is due."""
+        """Advances the probing for one address, and returns whether to send a probe now."""
         probe = self._probes[choice.address]
         if probe.sent and response is not None:
             self.conflicts[choice.address] = response
@@ -140,5 +154,5 @@ class Claims:
 
 
 def _waits(choice: Choice, probe: _Probe) -> bool:
-    """Whether a gap in the answers of the node that has the address must move nothing."""
+    """Returns whether to allow the current holder `PATIENCE_S`, so that a short outage moves no address."""
     return bool(choice.node) and not (choice.here or choice.is_fast or probe.is_held)

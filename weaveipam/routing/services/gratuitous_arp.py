@@ -1,4 +1,4 @@
-"""Sends and repeats gratuitous ARP and neighbour advertisements, so that neighbours update their tables."""
+"""Sends gratuitous ARP and unsolicited neighbour advertisements, so that neighbours update their caches."""
 
 from __future__ import annotations
 
@@ -15,22 +15,31 @@ from weaveipam.routing.underlay import DeviceAddress
 from weaveipam.system.log import PlainLog
 
 SEND_AT_S = (0.0, 0.5, 1.5, 3.0, 11.0)
-"""Seconds after the start at which they are sent. Some may be lost, or another node may answer later."""
+"""
+When to send announcements, in seconds after the first.
+
+They are repeated because packets can be lost, and because another node may still respond for the address.
+"""
 
 ETHERNET, IP, ARP = 1, 0x0800, 0x0806
 REQUEST, REPLY = 1, 2
 BROADCAST = b"\xff" * 6
 ARP_PACKET = struct.Struct("!HHBBH6s4s6s4s")
-"""RFC 826: kinds and lengths of addresses, operation, the sender's addresses, and the target's."""
+"""RFC 826: address types and lengths, operation, the sender's addresses, and the target's addresses."""
 _ADVERTISEMENT = struct.Struct("!BBHI16sBB6s")
-"""RFC 4861, section 4.4: type, code, checksum, flags, target, and an option with its hardware address."""
+"""RFC 4861, section 4.4: type, code, checksum, flags, target, and the target link-layer address option."""
 NEIGHBOUR_ADVERTISEMENT, _OVERRIDE, _TARGET_OPTION = 136, 1 << 29, 2
 HOPS = 255
-"""Receivers drop advertisements with another hop limit."""
+"""The hop limit for neighbour discovery. Receivers drop packets with any other value."""
 
 
 class GratuitousArp:
-    """Sends at `SEND_AT_S`, and again after `last_s`, when the previous node no longer has the address."""
+    """
+    The schedule of announcements for each Service address.
+
+    An address is announced at the times in `SEND_AT_S`, and once more after `last_s` seconds, by which time
+    it has expired on the previous node.
+    """
 
     def __init__(self, log: PlainLog, last_s: float) -> None:
         self._log = log
@@ -43,11 +52,11 @@ class GratuitousArp:
         return min((times[0] for times in self._times.values()), default=math.inf)
 
     def start(self, assigned: DeviceAddress, now: float) -> None:
-        """Begins the repetitions for an address, or begins them again."""
+        """Starts or restarts the announcements for an address."""
         self._times[assigned] = [now + after_s for after_s in self._after_s]
 
     def send_due(self, announced: Collection[DeviceAddress], now: float) -> None:
-        """Sends the packets that are due, and ends the repetitions of addresses that are not `announced`."""
+        """Sends the packets that are due, and cancels the schedule of any address not in `announced`."""
         due: dict[int, list[Address]] = {}
         for assigned in list(self._times):
             times = self._times.pop(assigned)
@@ -65,17 +74,17 @@ class GratuitousArp:
 
 
 def unsent_report(error: OSError) -> Report:
-    """The warning for a packet to the neighbours that cannot be sent."""
+    """Returns the warning for an ARP or NDP packet that could not be sent."""
     advice = ". The process needs the capability NET_RAW" if error.errno == errno.EPERM else ""
     return Report.warning("neighbours-not-told", why=f"{error.strerror or error}{advice}")
 
 
 def tell_neighbours(device: int, addresses: list[Address]) -> None:
     """
-    Sends gratuitous ARP or an unsolicited neighbour advertisement for each address of a device.
+    Sends gratuitous ARP or an unsolicited neighbour advertisement for each address on a device.
 
     Raises:
-        OSError: the process lacks the capability NET_RAW, or the device is down.
+        OSError: the process lacks the NET_RAW capability, or the device is down.
     """
     name = socket.if_indextoname(device)
     with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as link:
@@ -92,7 +101,7 @@ def tell_neighbours(device: int, addresses: list[Address]) -> None:
 
 
 def _arp_packets(address: IPv4Address, hardware: bytes) -> list[bytes]:
-    """The request of RFC 5227, section 2.3, and a reply, because some devices accept only that."""
+    """Returns the request from RFC 5227, section 2.3, and a reply for devices that accept only replies."""
     return [
         ARP_PACKET.pack(ETHERNET, IP, 6, 4, operation, hardware, address.packed, target, address.packed)
         for operation, target in ((REQUEST, bytes(6)), (REPLY, hardware))

@@ -1,7 +1,8 @@
 """
-Decides for which addresses this host passes open connections on to the previous node. Without I/O.
+Decides for which Service addresses this host forwards open connections to the previous node.
 
-Only that node has their state: kube-proxy there has chosen the pod. This one would reset them.
+Only the previous node has the state of those connections, because its kube-proxy chose their pods. This node
+would reset them. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -12,19 +13,25 @@ from weaveipam.routing.model import Address
 from weaveipam.routing.services.choice import Choice
 
 PASSING_S = 120.0
-"""Seconds for which they are passed on. A pod has 30 to end, unless it asks for more."""
+"""Seconds for which connections are forwarded. A pod's default termination grace period is 30 seconds."""
 
 
 class Handovers:
-    """The addresses that have come from a running node."""
+    """The Service addresses that have recently moved here from a running node."""
 
     def __init__(self) -> None:
         self._until: dict[Address, float] = {}
+        """When the forwarding ends, for each address."""
 
     def previous(
         self, choices: Iterable[Choice], held: Collection[Address], now: float
     ) -> dict[Address, Address]:
-        """The previous node's own address for each of them. `held` are those that the host has already."""
+        """
+        Returns the previous node's IP for each Service address whose connections must be forwarded now.
+
+        `held` are the addresses that this host already has. The forwarding period starts when an address is
+        among them.
+        """
         moved = {choice.address: choice.previous for choice in choices if choice.here and choice.previous}
         self._until = {
             address: self._until.get(address, now) if address in held else now + PASSING_S

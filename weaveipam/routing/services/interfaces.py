@@ -1,4 +1,4 @@
-"""Reads which interfaces of this host can get the addresses of Services, and whether their links are up."""
+"""Tracks which of this host's interfaces can hold Service addresses, and whether their links are up."""
 
 from __future__ import annotations
 
@@ -18,69 +18,74 @@ from weaveipam.routing.services.gratuitous_arp import ETHERNET
 from weaveipam.routing.underlay import DeviceAddress, Interface, default_routes, gateway_of
 
 CARRIER_S = 3.0
-"""Seconds without a carrier after which a link is down. TCP connections survive a shorter gap."""
+"""Seconds without a carrier before a link counts as down. TCP connections survive a shorter outage."""
 RECOVERY_S = 10.0
-"""Seconds for which a link that was down comes last, so that a loose cable does not move addresses about."""
+"""Seconds for which a recovered link has the lowest priority, so that a flapping link moves no addresses."""
 ROUTES_S = 30.0
-"""Most seconds between two reads of the default routes. The table has a route for each node."""
+"""The maximum seconds between reads of the default routes. A read is costly, with a route for each node."""
 IPVS_DEVICE = "kube-ipvs0"
-"""In IPVS mode, kube-proxy puts the addresses of all Services on this device."""
+"""The device on which kube-proxy puts all Service addresses in IPVS mode."""
 SKIPPED_DEVICE = "dummy-lb0"
-"""Replaces `service_device` for addresses that Calico could choose there. Calico skips this name."""
+"""The device that replaces `service_device` for addresses that Calico could choose. Calico skips its name."""
 
 _OF_PODS = (POD_DEVICES, "cali", "lxc")
-"""How the interfaces to pods begin: ours, Calico's and Cilium's."""
+"""The name prefixes of pod interfaces: ours, Calico's and Cilium's."""
 _IFINFO = struct.Struct("=2xHiI4x")
-"""`ifinfomsg`: kind of hardware, index, flags."""
+"""The hardware type, index and flags in an `ifinfomsg`."""
 _RUNNING, _CARRIER, _NO_ARP, _UP = 0x40, 0x10000, 0x80, 0x1
-"""`IFF_...`. The kernel clears the first up to a second after the second."""
+"""`IFF_*` flags. The kernel clears `_RUNNING` up to a second later than `_CARRIER`."""
 _HARDWARE, _NAME, _MASTER = 1, 3, 10
-"""`IFLA_...`."""
+"""`IFLA_*` attribute numbers."""
 _DEVICE, _MULTIPATH = 4, 9
-"""`RTA_...`."""
+"""`RTA_*` attribute numbers."""
 _NEXT_HOP = struct.Struct("=H2xi")
-"""`rtnexthop`: length, index of the device."""
+"""The length and device index in an `rtnexthop`."""
 
 
 class Interfaces:
-    """The interfaces at the last `read`."""
+    """The host's interfaces, as of the last `read`."""
 
     def __init__(self, config: RoutesConfig, netlink: Netlink) -> None:
         self._config = config
         self._netlink = netlink
         self.indices: dict[str, int] = {}
-        """The indices of all devices, by name."""
+        """The index of every device, by name."""
         self.links: dict[int, Link] = {}
-        """The links by index, without our own devices, those of pods, and ports of bridges and bonds."""
+        """
+        The candidate links by index, excluding our own devices, pod interfaces, and bridge and bond ports.
+        """
         self.gateways: tuple[Address, ...] = ()
         """The gateways of the default routes."""
         self._default = 0
-        """The device of the best default route. It stays while there is none, as when its link is down."""
+        """
+        The device index of the best default route. It is kept while there is none, as during a link outage.
+        """
         self._routes_at = -math.inf
         self._recovered_at: dict[int, float] = {}
+        """When each link that has come back up stops being `recovering`."""
         self._down_at: dict[int, float] = {}
-        """When each link that has lost its carrier counts as down."""
+        """When each link that has lost its carrier will count as down."""
 
     @property
     def unplugged(self) -> tuple[str, ...]:
-        """The links without a carrier that do not count as down yet."""
+        """The names of the links that have no carrier but do not count as down yet."""
         return tuple(self.links[index].name for index in self._down_at)
 
     @property
     def due_at(self) -> float:
-        """When the state of a link changes by itself."""
+        """The next time at which a timer changes the state of a link."""
         return min([math.inf, *self._recovered_at.values(), *self._down_at.values()])
 
     def forget_routes(self) -> None:
-        """Makes the next `read` look at the default routes."""
+        """Makes the next `read` reload the default routes."""
         self._routes_at = -math.inf
 
     def read(self, own: Iterable[DeviceAddress], now: float) -> None:
         """
-        Reads the devices. `own` are the host's addresses.
+        Reads the devices from the kernel. `own` are the host's own addresses.
 
         Raises:
-            OSError: the kernel refuses.
+            OSError: the kernel rejects a request.
         """
         if now >= self._routes_at + ROUTES_S:
             hops, self._routes_at = list(_default_hops(self._netlink)), now
@@ -108,12 +113,14 @@ class Interfaces:
         self._down_at = {index: at for index, at in self._down_at.items() if index in links}
 
     def _with_state(self, link: Link, index: int, flags: int, now: float) -> Link:
+        """Returns the link with its state, which is debounced with `CARRIER_S` and `RECOVERY_S`."""
         patterns = self._config.interfaces
         if patterns and not any(re.fullmatch(pattern, link.name) for pattern in patterns):
             return link._replace(state="unused")
         before, down_at = self.links.get(index, link), self._down_at.pop(index, now + CARRIER_S)
         if not (flags & _RUNNING and flags & _CARRIER):
-            # Linux and network managers remove addresses then, but the segment is still that of this link.
+            # Linux and network managers remove the addresses of such a link. Remember them, because the link
+            # still belongs to the same segment.
             addresses = tuple(dict.fromkeys((*before.addresses, *link.addresses)))
             if flags & _UP and index in self.links and before.state != "down" and now < down_at:
                 self._down_at[index] = down_at
@@ -126,7 +133,7 @@ class Interfaces:
 
 
 def _default_hops(netlink: Netlink) -> Iterator[tuple[int, Address | None]]:
-    """The device and gateway of each hop of `default_routes`."""
+    """Yields the device index and the gateway of each next hop of the default routes, best route first."""
     for values in default_routes(netlink):
         if _DEVICE in values:
             yield struct.unpack("=i", values[_DEVICE])[0], gateway_of(values)

@@ -1,8 +1,8 @@
 """
-The loop that announces the addresses of Services, as the daemon says in answer to this host's report.
+The announcer's loop, which reports this node's profile to the daemon and applies the election results.
 
-It renews addresses only after an answer of the daemon. Without its daemon, a node does not learn of changes,
-so its addresses must end. Then other nodes take them.
+Addresses are renewed only after the daemon has responded. A node without its daemon does not learn of
+changes, so its addresses must expire, and other nodes then take them over.
 """
 
 from __future__ import annotations
@@ -34,19 +34,28 @@ from weaveipam.routing.services.probe_sockets import open_prober
 from weaveipam.system.log import PlainLog
 
 WAIT_S = 10.0
-"""Most seconds between two reports. The answer to each renews the addresses."""
+"""The maximum seconds between reports to the daemon. Each response renews the addresses."""
 IDLE_S = 30.0
-"""The same while there are no Services."""
+"""The maximum seconds between reports while there are no Service addresses."""
 _PAUSE_S = 0.5
-"""Seconds to wait while the daemon is away."""
+"""Seconds to wait before retrying while the daemon is unreachable."""
 _REFUSED_S = 2.0
-"""The same after a refusal."""
+"""Seconds to wait before retrying after the daemon or the kernel has rejected a request."""
 _RULES_S = 0.02
-"""Seconds between two reads while an address waits for its rules."""
+"""Seconds between iterations while an address is waiting for its firewall rules."""
 
 
 class Announcer:
-    """Keeps the addresses in a thread of its own, because routes must not wait for the daemon."""
+    """
+    Announces this node's Service addresses in separate threads, so that routing never waits for the daemon.
+
+    Args:
+        config: The `[routes]` settings.
+        client: The client for the local daemon.
+        log: Receives changes and failures.
+        wake: Called when `exported` has changed, so that the routes are reconciled.
+        rule: Called when `ports` or `moved` has changed, so that the firewall rules are updated.
+    """
 
     def __init__(
         self,
@@ -56,7 +65,6 @@ class Announcer:
         wake: Callable[[], None],
         rule: Callable[[], None],
     ) -> None:
-        """Its thread calls `wake` when `exported` changes, and `rule` for `ports` and `moved`."""
         self._config = config
         self._client = client
         self._log = log
@@ -66,39 +74,48 @@ class Announcer:
         self._choices: list[Choice] = []
         self._due_at = 0.0
         self._bell, self._wires = socket.socketpair()
-        """The second is written to when the daemon's answer or the findings of the probes have changed."""
+        """A socket pair that wakes the loop when the daemon's response or the probe results have changed."""
         self._wires.setblocking(False)
         self._nodes = NodeProbes(open_prober, log)
         self._watched: list[Target] = []
         self._watched_anew = threading.Event()
         self.exported: frozenset[Prefix] = frozenset()
-        """The networks of this node's remote addresses, if there is an `export_table`."""
+        """The prefixes of this node's `remote` (BGP) addresses. Empty unless `export_table` is set."""
         self.ports: ServicePorts | None = None
-        """The ports of all nodes' addresses, so that a failover needs no new rule. None: not known yet."""
+        """
+        The open ports of every Service address, or None if they are not known yet.
+
+        This includes the addresses on other nodes, so that a failover needs no new firewall rule.
+        """
         self.ruled: ServicePorts = {}
-        """Set this to `ports` when their rules were set, or attempted. A new address waits for it."""
+        """
+        The last `ports` that the firewall thread applied or tried to apply. A new address waits for this.
+        """
         self._moves = Handovers()
         self.moved: Mapping[Address, Address] = {}
-        """As `Handovers.previous`."""
+        """The previous node's IP for each address whose open connections must be forwarded to that node."""
         self.passed: Mapping[Address, Address] = {}
-        """The same for `moved` as `ruled` for `ports`."""
+        """
+        The last `moved` that the firewall thread applied or tried to apply. A new address waits for this.
+        """
 
     def start(self) -> None:
         """
-        Starts the threads, which run until the process ends.
+        Starts the threads, which run until the process exits.
 
         Raises:
-            OSError: the kernel does not let this process read addresses.
+            OSError: the process is not allowed to read addresses.
         """
         holder = AddressHolder(self._config, Netlink(), self._log)
-        self._look(holder)  # before the first comparison of routes, so that exported ones stay
+        # Set `exported` before the first route reconciliation, which would otherwise delete exported routes.
+        self._look(holder)
         arguments = (holder, LinkEvents())
         threading.Thread(target=self._keep_on, args=arguments, name="announcer", daemon=True).start()
         threading.Thread(target=self._listen, name="announcements", daemon=True).start()
         threading.Thread(target=self._watch, name="node probes", daemon=True).start()
 
     def _listen(self) -> None:
-        """Waits for other answers of the daemon, so that the loop can wait for the kernel too."""
+        """Long-polls the daemon on behalf of the loop, so that the loop can also wait for kernel events."""
         version = None
         while True:
             try:
@@ -110,11 +127,16 @@ class Announcer:
                 self._ring()
 
     def _ring(self) -> None:
-        with suppress(BlockingIOError):  # the loop has enough to read
+        with suppress(BlockingIOError):  # the buffer is full, so a wakeup is already pending
             self._wires.send(b"!")
 
     def _watch(self) -> None:
-        """Probes other nodes. A turn of the loop reads all addresses, which is too much for each probe."""
+        """
+        Probes other nodes.
+
+        This runs in its own thread, because each iteration of the loop reads all addresses, which is too
+        expensive to do for every probe.
+        """
         while True:
             self._watched_anew.clear()
             probe_results = self._nodes.probe_results
@@ -124,7 +146,7 @@ class Announcer:
             self._watched_anew.wait(None if due_at == math.inf else due_at - time.monotonic())
 
     def _note_watched(self, holder: AddressHolder) -> None:
-        """Tells `_watch` of the nodes in the last answer, and of this host's links."""
+        """Passes the latest probe targets to the probing thread, except those on links that are down."""
         up = {link.name for link in holder.interfaces.links.values() if link.state != "down"}
         watched = [target for target in targets_in(self._answer) if target.device in up]
         if watched != self._watched:
@@ -136,7 +158,7 @@ class Announcer:
             try:
                 self._wait(holder, changes)
                 self._turn(holder)
-            except UnreachableError:  # the thread for routes reports it
+            except UnreachableError:  # the `OwnersWatch` reports this
                 time.sleep(_PAUSE_S)
             except RefusedError:  # the daemon is overloaded, or not ready
                 time.sleep(_REFUSED_S)
@@ -150,7 +172,7 @@ class Announcer:
             self._due_at = 0.0
 
     def _wait(self, holder: AddressHolder, changes: LinkEvents) -> None:
-        """Waits until the answer or an interface has changed, or for the next deadline."""
+        """Waits for a change in the daemon's response, the probe results or a link, or for a timer."""
         until = min(self._due_at, time.monotonic() + (WAIT_S if self._choices else IDLE_S))
         while ready := select.select([self._bell, changes], [], [], max(0.0, until - time.monotonic()))[0]:
             is_relevant = changes.take(holder.interfaces.links)
@@ -163,10 +185,10 @@ class Announcer:
                 return
 
     def _turn(self, holder: AddressHolder) -> None:
-        """Reports to the daemon, and acts on its answer."""
+        """Reports the node profile to the daemon, and applies its response."""
         report = self._look(holder)
         response = self._client.report_profile(document_of(report))
-        if self._look(holder) != report:  # the answer is for other interfaces
+        if self._look(holder) != report:  # the profile has changed meanwhile, so the response is stale
             self._due_at = 0.0
             return
         if response["version"] != self._answer["version"]:
@@ -178,12 +200,13 @@ class Announcer:
         self._due_at = self._keep(holder) if response["known"] else math.inf
 
     def _keep(self, holder: AddressHolder) -> float:
-        """Adds and removes addresses. Returns when it must be called again."""
+        """Applies the choices to the kernel. Returns the time at which to call it again."""
         ports = {choice.address: choice.ports for choice in self._choices if choice.ports is not None}
         now, held = time.monotonic(), holder.held()
         if (moved := self._moves.previous(self._choices, held, now)) != self.moved:
             self.moved = moved
             self._rule()
+        # Hold back new addresses until the firewall thread has installed their rules.
         unruled = self._publish(ports, holder).keys() - self.ruled.keys()
         early = (unruled | (moved.keys() - self.passed.keys())) - held
         choices = [
@@ -194,7 +217,7 @@ class Announcer:
         return min(due_at, now + _RULES_S) if early else due_at
 
     def _publish(self, ports: ServicePorts, holder: AddressHolder) -> ServicePorts:
-        """Sets `ports` to these, without the host's own addresses, and returns it."""
+        """Passes `ports` to the firewall thread without the host's own addresses, and returns the rest."""
         ports = {address: some for address, some in ports.items() if address not in holder.own}
         if ports != self.ports:
             self.ports = ports
@@ -202,9 +225,9 @@ class Announcer:
         return ports
 
     def _look(self, holder: AddressHolder) -> NodeProfile:
-        """Reads the kernel's addresses. Returns the report for the daemon."""
+        """Reads the kernel's addresses, and returns the node profile to report to the daemon."""
         report = holder.look(time.monotonic())
-        if self.ports:  # the host can get such an address while the daemon is down
+        if self.ports:  # the host can acquire a Service address as its own while the daemon is down
             self._publish(self.ports, holder)
         if self._config.export_table is not None and self.exported != holder.remote_prefixes():
             self.exported = holder.remote_prefixes()

@@ -1,7 +1,9 @@
 """
-Asks the kernels of other nodes whether they have power, and whether they receive IP packets.
+Probes the kernels of other nodes, to detect nodes that have lost power or no longer receive IP packets.
 
-A kernel answers also while its processes are busy or stopped. `segment_watch` decides whom to ask, and when.
+A kernel responds even while its processes are busy or stopped. ARP or NDP probes show whether a node is up,
+and pings show whether it receives IP packets. `segment_watch` decides which nodes to probe and when, and
+`probe_sockets` sends the packets.
 """
 
 from __future__ import annotations
@@ -18,11 +20,11 @@ from weaveipam.routing.services.segment_watch import FAST, PINGS, STEADY, Segmen
 from weaveipam.system.log import PlainLog
 
 RETRY_S = 10.0
-"""Seconds until the next attempt if probes cannot be sent."""
+"""Seconds to wait before retrying if probes cannot be sent."""
 
 
 class Target(NamedTuple):
-    """A link of another node, or a gateway; as `WatchedLink` in `openapi.json`."""
+    """An interface of another node, or a gateway, to probe. `WatchedLink` in the API documents the fields."""
 
     node: str
     address: Address
@@ -34,7 +36,7 @@ class Target(NamedTuple):
 
 
 class Channel(NamedTuple):
-    """One kind of probes on one interface."""
+    """One kind of probe (ping, or ARP/NDP) in one IP version on one interface."""
 
     device: str
     version: int
@@ -42,20 +44,20 @@ class Channel(NamedTuple):
 
 
 class Prober(Protocol):
-    """Sends the probes of a channel. Its methods may raise an OSError."""
+    """The sender of one channel's probes. Its methods may raise OSError."""
 
     def ask_host(self, address: Address, hardware: str, source: Address, /) -> None:
-        """Sends one probe."""
+        """Sends one probe to the host with this IP address and MAC address."""
 
     def answers(self) -> Iterable[tuple[Address, str]]:
-        """The address and hardware address in each answer since the last call."""
+        """Returns the IP address and the MAC address in each response since the last call."""
 
     def close(self) -> None:
-        """Closes its sockets."""
+        """Closes the prober's sockets."""
 
 
 class NodeProbes:
-    """The probes for the nodes that this host watches. All I/O is in the results of `open_prober`."""
+    """The probes of the nodes that this host monitors. Only the probers from `open_prober` perform I/O."""
 
     def __init__(self, open_prober: Callable[[Channel], Prober], log: PlainLog) -> None:
         self._open_prober = open_prober
@@ -63,10 +65,10 @@ class NodeProbes:
         self._channels: dict[Channel, tuple[SegmentWatch, Prober]] = {}
         self._answering: Collection[Address] = ()
         self.probe_results = ProbeResults()
-        """The findings. Other threads may read it."""
+        """The latest results. Safe to read from other threads."""
 
     def keep(self, targets: Collection[Target], now: float) -> float:
-        """Reads answers, and sends the probes that are due. Returns when it must be called again."""
+        """Reads responses, and sends the probes that are due. Returns the time at which to call it again."""
         wanted: dict[Channel, dict[Address, Target]] = {}
         for target in targets:
             for is_ping in (False, True):
@@ -78,7 +80,7 @@ class NodeProbes:
         for channel, neighbours in wanted.items():
             try:
                 due_at = min(due_at, self._keep_channel(channel, neighbours, now))
-            except OSError as error:  # gossip finds the node later
+            except OSError as error:  # gossip still detects a failed node, only later
                 due_at, report = min(due_at, now + RETRY_S), unsent_report(error)
                 self._close(channel)
         self._log.update("node probes", report)
@@ -99,7 +101,7 @@ class NodeProbes:
         return watch.due_at
 
     def _conclude(self, names: Mapping[Address, str]) -> None:
-        """Sets `probe_results`, and logs its changes."""
+        """Updates `probe_results`, and logs the changes. `names` maps addresses to node names."""
         links = {key.device: watch for key, (watch, _) in self._channels.items() if not key.is_ping}
         pings = [watch for key, (watch, _) in self._channels.items() if key.is_ping]
         answering = [address for watch in links.values() for address in watch.answering]

@@ -1,9 +1,9 @@
 """
-Sends probes for addresses and for nodes, and receives the answers.
+The raw sockets that send ARP, NDP and ping probes for Service addresses and nodes, and receive responses.
 
-Those for addresses are as in RFC 5227, section 2.1.1, and in RFC 4862, section 5.4.2.
-The standards wait for seconds, which clients would notice in each failover. A host on the segment answers
-within milliseconds.
+Address probes follow RFC 5227, section 2.1.1, and RFC 4862, section 5.4.2, but with much shorter timeouts.
+The standards wait for seconds, which clients would notice in every failover, whereas a host on the segment
+responds within milliseconds.
 """
 
 from __future__ import annotations
@@ -34,43 +34,44 @@ from weaveipam.routing.services.node_probe import Channel, Prober
 
 _IPV6, _SOLICITATION, _ICMP6_FILTER = 0x86DD, 135, 1
 _SOLICITED = IPv6Address("ff02::1:ff00:0").packed[:13]
-"""RFC 4291, section 2.7.1. The last three bytes are those of the address."""
+"""The solicited-node multicast prefix (RFC 4291, section 2.7.1). The target's last three bytes follow it."""
 _TARGET, _OPTIONS = slice(8, 24), 24
 _SOURCE_OPTION, _HARDWARE_OPTION = bytes((1, 1)), bytes((2, 1))
 _ATTACH_FILTER = 26
 _ONLY_REPLIES = ((0x28, 0, 0, 6), (0x15, 0, 1, REPLY), (0x06, 0, 0, ARP_PACKET.size), (0x06, 0, 0, 0))
-"""Classic BPF: load the operation of an ARP packet, compare it, and accept or drop the packet."""
+"""A classic BPF program that loads the operation of an ARP packet, and accepts only replies."""
 
 
 def open_prober(channel: Channel) -> Prober:
-    """Opens the sockets of a channel. Raises an OSError if the process lacks the capability NET_RAW."""
+    """Opens the sockets for a channel. Raises OSError if the process lacks the NET_RAW capability."""
     return (PingSocket if channel.is_ping else LinkProber)(channel.device, channel.version)
 
 
 class LinkProber:
     """
-    Asks nodes by ARP or neighbour discovery. A gateway has no hardware address here, and gets pings too.
+    Probes nodes with ARP or NDP, and also pings gateways, which are the targets without a MAC address.
 
-    Once it has answered one, only pings count: a hypervisor or switch can answer ARP in its place.
+    Once a gateway has responded to a ping, only pings count for it, because a hypervisor or switch can
+    respond to ARP on its behalf.
     """
 
     def __init__(self, device: str, version: int) -> None:
         self._answers_pings: dict[Address, bool] = {}
-        """For each gateway."""
+        """Whether each gateway has ever responded to a ping."""
         with ExitStack() as stack:
             self._link = stack.enter_context(closing(ProbeSockets(device, version, only_replies=True)))
             self._pings = stack.enter_context(closing(PingSocket(device, version)))
             self.close = stack.pop_all().close
 
     def ask_host(self, address: Address, hardware: str, source: Address) -> None:
-        """Sends one probe, or one of each kind."""
+        """Sends an ARP or NDP probe to a node. A gateway gets a ping, and both until it responds to pings."""
         if hardware or not self._answers_pings.setdefault(address, False):
             self._link.ask_host(address, hardware, source)
         if not hardware:
             self._pings.ask_host(address, hardware, source)
 
     def answers(self) -> list[tuple[Address, str]]:
-        """As those of `ProbeSockets`."""
+        """Returns the IP address and the MAC address (empty for a ping reply) in each response."""
         replies = [reply for reply in self._pings.answers() if reply[0] in self._answers_pings]
         self._answers_pings.update((address, True) for address, _ in replies)
         return replies + [
@@ -79,23 +80,28 @@ class LinkProber:
 
 
 class AddressProber:
-    """Asks all hosts of a segment for addresses."""
+    """Probes a whole segment to find out whether another host has a Service address."""
 
     def __init__(self) -> None:
         self._sockets: dict[tuple[str, int], ProbeSockets] = {}
-        """By device and family. They are open only during a round, as they get all ARP of the segment."""
+        """
+        The sockets by device and IP version. They receive all ARP traffic, so are open only during a round.
+        """
         self._received: list[tuple[str, Address, str]] = []
 
     def ask(
         self, addresses: Iterable[Address], awaited: Mapping[Address, str], held: Collection[Address]
     ) -> None:
         """
-        Sends a probe for each address. `awaited` has the devices of these, and of all unanswered probes.
+        Sends a probe for each address, and closes the sockets that are no longer needed.
 
-        `held` are the addresses that this host has.
+        Args:
+            addresses: The addresses to probe for.
+            awaited: The device for each of these addresses, and for every probe that still awaits a response.
+            held: The addresses that this host has.
 
         Raises:
-            OSError: the process lacks the capability NET_RAW, or a device is down.
+            OSError: the process lacks the NET_RAW capability, or a device is down.
         """
         for key in self._sockets.keys() - {(device, address.version) for address, device in awaited.items()}:
             self._sockets.pop(key).close()
@@ -104,13 +110,19 @@ class AddressProber:
             if key not in self._sockets:
                 self._sockets[key] = ProbeSockets(*key)
             self._sockets[key].ask(address, is_held=address in held)
-            self._read(key)  # before a thousand answers fill the buffer
+            self._read(key)  # drain as we go, because a thousand responses would overflow the buffer
 
     def answers(self, devices: Mapping[Address, str], own: Collection[str]) -> dict[Address, str]:
         """
-        The hardware address that has answered for each of these addresses since the last call.
+        Returns the MAC address that has responded for each address since the last call.
 
-        `own` are those of this host, which can have two interfaces on one segment. Raises as `ask` does.
+        Args:
+            devices: The addresses of interest, each with the device on which it was probed.
+            own: This host's MAC addresses, which are ignored because it can have two interfaces on one
+                segment.
+
+        Raises:
+            OSError: a device is down.
         """
         for key in self._sockets:
             self._read(key)
@@ -126,7 +138,7 @@ class AddressProber:
 
 
 class PingSocket:
-    """Sends ICMP echo requests of one family on one device."""
+    """Sends ICMP echo requests in one IP version on one device, and receives the replies."""
 
     def __init__(self, device: str, version: int) -> None:
         self._format = ECHO_FORMATS[version]
@@ -137,12 +149,12 @@ class PingSocket:
             self.close = stack.pop_all().close
 
     def ask_host(self, address: Address, _hardware: str, _source: Address, /) -> None:
-        """Sends one request."""
-        with suppress(OSError):  # no route, or a firewall here: it is lost
+        """Sends one echo request."""
+        with suppress(OSError):  # no route, or a local firewall: the probe counts as lost
             self._socket.sendto(self._format.request(), (str(address), 0))
 
     def answers(self) -> Iterator[tuple[Address, str]]:
-        """The sender of each reply, without a hardware address."""
+        """Yields the sender of each pending reply, with an empty MAC address."""
         with suppress(BlockingIOError):
             while True:
                 packet, sender = self._socket.recvfrom(128)
@@ -151,10 +163,10 @@ class PingSocket:
 
 
 class ProbeSockets:
-    """Sends the probes of one family on one device, and receives the answers."""
+    """Sends ARP probes (IPv4) or neighbour solicitations (IPv6) on one device, and receives the responses."""
 
     def __init__(self, device: str, version: int, *, only_replies: bool = False) -> None:
-        """`only_replies`: the kernel drops the ARP requests of the segment, which could fill the buffer."""
+        """With `only_replies`, the kernel filters out ARP requests, which could otherwise fill the buffer."""
         self._name = device
         self._is_arp = version == IPv4Address(0).version
         with ExitStack() as stack:
@@ -179,22 +191,23 @@ class ProbeSockets:
             self.close = stack.pop_all().close
 
     def ask(self, address: Address, *, is_held: bool = False) -> None:
-        """Sends one probe to all hosts. `is_held`: this host has the address too."""
+        """Probes the whole segment for an address. `is_held` means that this host has the address too."""
         if self._is_arp or not is_held:
             self.ask_host(address, "", type(address)(0))
             return
-        # The answer to a probe without a sender would go to all, and turn our clients to the other host.
+        # The response to a solicitation without a source address is multicast, and would redirect our clients
+        # to the other host. So send an ordinary solicitation.
         self._listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, HOPS)
         self._listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_LOOP, 0)
         packet = struct.pack("!B7x", _SOLICITATION) + address.packed + _SOURCE_OPTION + self._hardware
-        with suppress(OSError):  # a full queue, or no address to send from yet: it is lost
+        with suppress(OSError):  # a full queue, or no source address yet: the probe counts as lost
             self._listener.sendto(packet, (str(IPv6Address(_SOLICITED + address.packed[13:])), 0))
 
     def ask_host(self, address: Address, hardware: str, source: Address) -> None:
         """
-        Sends one probe to a hardware address, so that no other host gets it, and no proxy answers.
+        Sends a unicast probe to the MAC address `hardware`, so that no other host or proxy can respond.
 
-        Without one, it is a usual request from `source` to all hosts.
+        If `hardware` is empty, this sends an ordinary broadcast or multicast request from `source`.
         """
         if self._is_arp:
             sender, everybody = bytes(4) if hardware else source.packed, BROADCAST
@@ -206,18 +219,19 @@ class ProbeSockets:
             body = address.packed + (b"" if source.is_unspecified else _SOURCE_OPTION + self._hardware)
             packet = _solicitation(source.packed, address.packed if hardware else group, body)
             everybody = b"\x33\x33" + group[12:]
-        with suppress(ValueError):  # from a damaged profile; that node never answers
+        with suppress(ValueError):  # a malformed MAC address from a damaged profile: that node never responds
             self._send(packet, bytes.fromhex(hardware.replace(":", "")) or everybody)
 
     def _send(self, packet: bytes, receiver: bytes) -> None:
         try:
             self._link.sendto(packet, (self._name, ARP if self._is_arp else _IPV6, 0, 0, receiver))
         except OSError as error:
-            if error.errno not in {errno.EAGAIN, errno.ENOBUFS}:  # with a full queue, it counts as lost
+            # If the queue is full, the probe counts as lost.
+            if error.errno not in {errno.EAGAIN, errno.ENOBUFS}:
                 raise
 
     def answers(self) -> Iterator[tuple[Address, str]]:
-        """The address that each received packet claims, and the sender's hardware address."""
+        """Yields the IP address that each pending packet claims, and the sender's MAC address."""
         with suppress(BlockingIOError):
             while True:
                 packet = self._listener.recv(2048)
@@ -229,7 +243,7 @@ class ProbeSockets:
 
 
 def _solicitation(source: bytes, receiver: bytes, body: bytes) -> bytes:
-    """A whole IPv6 packet, because the kernel sends none from the unspecified address."""
+    """Builds a neighbour solicitation with its IPv6 header, because the kernel never sends from `::`."""
     rest = bytes(4) + body
     length, ends = 4 + len(rest), source + receiver
     summed = ends + struct.pack("!IIBx", length, socket.IPPROTO_ICMPV6, _SOLICITATION) + rest
@@ -238,7 +252,7 @@ def _solicitation(source: bytes, receiver: bytes, body: bytes) -> bytes:
 
 
 def _hardware_in(options: bytes) -> str:
-    """The hardware address in the options of an advertisement; empty if they have none."""
+    """Returns the MAC address in a neighbour advertisement's options, or an empty string if it has none."""
     while options[1:2].strip(b"\0"):
         if options.startswith(_HARDWARE_OPTION):
             return options[2:8].hex(":")

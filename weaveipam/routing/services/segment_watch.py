@@ -1,7 +1,12 @@
 """
-Decides when this host asks its neighbours on one segment, and what their answers mean. Without I/O.
+Decides when to probe the neighbours on one layer 2 segment, and what their responses mean.
 
-It adds up the pauses between its rounds, and not the time on the clock, because this process may be late.
+The *watched* nodes are those whose failure this host has to detect, and a watched node that stops responding
+becomes *silent*. The other neighbours, normally a third node and the gateway, are *witnesses*: their
+responses only show that this host is not isolated.
+
+Waiting times are the sum of the scheduled pauses between probe rounds, not clock time, so that a delay in
+this process cannot make a neighbour look silent. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -15,43 +20,62 @@ from weaveipam.routing.model import Address
 
 
 class Pace(NamedTuple):
-    """The times of one kind of probes."""
+    """The schedule for one kind of probe."""
 
     marks_ms: tuple[int, ...]
-    """The rounds after a missing answer. The first is also the usual pause. The last ends the wait."""
+    """
+    The times of the rounds while a neighbour does not respond, in milliseconds of waiting.
+
+    The first value is also the normal interval between rounds. At the last, the neighbour becomes silent.
+    """
     may_be_filtered: bool = False
-    """Whether a firewall can begin to drop the probes, so that missing answers alone prove little."""
+    """Whether a firewall can start to drop these probes, so that missing responses alone prove little."""
 
 
 STEADY = Pace((1000, 1500, 2000, 2500, 2600))
-"""A gap of 2.5 seconds is no silence. Two probes and two answers a second leave each node."""
+"""
+The default pace, which tolerates a gap of 2.5 seconds. A node sends two probes and two replies a second.
+"""
 FAST = Pace((300, 400, 500, 800, 1100, 1400, 1700, 2000, 2300, 2500, 2600))
-"""For nodes with an address of a pool with `fast_failover`. It stays below 15 packets a second."""
+"""The pace for nodes with an address from a `fast_failover` pool. It stays below 15 packets a second."""
 PINGS = Pace((5000, 6000, 7000, 8000, 9000, 10_000), may_be_filtered=True)
+"""The pace of pings, which detect a node that is up but drops IP packets."""
 QUIET_MS = 500
-"""The wait for such an address."""
+"""Milliseconds without a response after which a node is *quiet*, and loses its `fast_failover` addresses."""
 WITNESS_S = 60.0
-"""Seconds between two probes of a witness while all is well."""
+"""Seconds between probes of a witness while all is well."""
 RETURN_MS = 10_000
-"""This host counts as isolated again for as long as it was, but at most this long. Gossip needs the time."""
+"""
+The maximum milliseconds for which this host still counts as isolated after responses have resumed.
+
+Up to this limit, the delay is as long as the isolation was. It gives gossip time to catch up.
+"""
 ALONE_MS = 120_000
-"""Without a gateway to ask, a host that hears nobody for this long counts as the one that is left."""
+"""
+Milliseconds without any response after which a host with no gateway to probe counts as the sole survivor.
+"""
 FILTERED_MS = 90_000
-"""After this wait, probes that `may_be_filtered` count as filtered."""
+"""Milliseconds without a response after which probes that `may_be_filtered` are assumed to be filtered."""
 
 
 @dataclass(slots=True)
 class _Neighbour:
+    """The probe state of one neighbour."""
+
     waited_ms: int = 0
+    """For how many milliseconds the neighbour has failed to respond."""
     was_heard: bool = False
+    """Whether the neighbour has ever responded. It is reset if its probes seem to be filtered."""
     asked_at: float = -math.inf
 
 
 class SegmentWatch:
     """
-    Asks the watched nodes in each round. If none of them answers, it also asks the witnesses.
+    The failure detector for one segment and one kind of probe.
 
-    If these do not answer either, this host is the one that is cut off, and it calls no neighbour silent.
+    Every round probes the watched nodes and, if none of them has responded, the witnesses too. If the
+    witnesses do not respond either, this host is the one that is isolated, so it declares no neighbour
+    silent.
     """
 
     def __init__(self) -> None:
@@ -61,37 +85,42 @@ class SegmentWatch:
         self._pace = STEADY
         self._pause_ms = self._isolated_ms = self._alone_ms = 0
         self.gateway: Address | None = None
-        """The witness that stays when all other nodes lose power. Set it before `round`."""
+        """The witness that remains even if all other nodes lose power. Set it before calling `round`."""
         self.due_at = -math.inf
-        """When to call `round`."""
+        """When to call `round` next."""
 
     @property
     def is_isolated(self) -> bool:
-        """Whether several neighbours have stopped answering together, and none is left."""
+        """Whether several neighbours stopped responding together and none was left. See also `RETURN_MS`."""
         return self._isolated_ms > 0
 
     @property
     def has_lost_gateway(self) -> bool:
-        """Whether the gateway has answered before, but not to the last probe."""
+        """Whether the gateway has responded in the past, but not to the last probe."""
         state = self._neighbours.get(self.gateway) if self.gateway else None
         return state is not None and state.was_heard and state.waited_ms > 0
 
     @property
     def answering(self) -> list[Address]:
-        """The watched nodes that have answered, and are not silent."""
+        """The watched nodes that have responded at least once, and are not silent."""
         return self._waited_for(0, self._pace.marks_ms[-1])
 
     @property
     def quiet(self) -> list[Address]:
-        """The watched nodes that lose their fast addresses, but are not silent yet."""
+        """The watched nodes that have been unresponsive for `QUIET_MS`, but are not silent yet."""
         return self._waited_for(QUIET_MS, FAST.marks_ms[-1]) if self._pace == FAST else []
 
     @property
     def silent(self) -> list[Address]:
-        """The watched nodes that have stopped answering. The network may drop all probes of other ones."""
+        """
+        The watched nodes that have stopped responding.
+
+        A node that has never responded is not included, because the network may drop all probes to it.
+        """
         return self._waited_for(self._pace.marks_ms[-1], math.inf)
 
     def _waited_for(self, least_ms: int, below_ms: float) -> list[Address]:
+        """Returns the watched nodes that once responded, and whose waiting time is within the given range."""
         heard = (address for address in self._watched if self._neighbours[address].was_heard)
         return [address for address in heard if least_ms <= self._neighbours[address].waited_ms < below_ms]
 
@@ -99,13 +128,13 @@ class SegmentWatch:
         self, targets: Mapping[Address, bool], pace: Pace, answered: Collection[Address], now: float
     ) -> list[Address]:
         """
-        Ends a round, and returns the neighbours to ask in the next one.
+        Finishes the current round, and returns the neighbours to probe in the next one.
 
         Args:
-            targets: Each with whether it is watched. The others are witnesses.
-            pace: For the next round.
-            answered: The addresses that have answered since the last call.
-            now: The time.
+            targets: The address of each neighbour, with True for a watched node and False for a witness.
+            pace: The schedule for the next round.
+            answered: The addresses that have responded since the last call.
+            now: The current time in seconds.
         """
         self._pace, last_ms = pace, pace.marks_ms[-1]
         self._neighbours = {address: self._neighbours.get(address) or _Neighbour() for address in targets}
@@ -131,7 +160,12 @@ class SegmentWatch:
         return self._asked
 
     def _note(self, answered: Collection[Address]) -> bool:
-        """Adds the last pause to the waits. Returns False if the round proves nothing about others."""
+        """
+        Adds the last pause to the waiting times of the neighbours that did not respond.
+
+        Returns False, and leaves those times unchanged, if the round proves nothing about the neighbours
+        because this host may be isolated or its probes filtered.
+        """
         neighbours, pace = self._neighbours, self._pace
         expected = {
             address

@@ -1,7 +1,8 @@
 """
-The rules of our chains of iptables. Without I/O.
+Builds the rules of weaveipam's iptables chains, which `firewall` installs. This module performs no I/O.
 
-Rules that drop are in the table `mangle`. So another program's rules in `filter` cannot accept first.
+Rules that drop packets are in the `mangle` table, so that another program's rules in `filter` cannot accept
+those packets first.
 """
 
 from __future__ import annotations
@@ -16,7 +17,11 @@ FROM_NODE = "WEAVEIPAM-FROM-NODE"
 THIS_NODE, OTHER_NODES, SERVICES = "WEAVEIPAM-THIS-NODE", "WEAVEIPAM-OTHER-NODES", "WEAVEIPAM-SERVICES"
 MOVED = "WEAVEIPAM-MOVED"
 HOST_PORTS = "WEAVEIPAM-HOST-PORTS"
-"""Its rules return from the parent, so they are inlined at its top, with this name as their comment."""
+"""
+Not a real chain: its rules must return from the parent chain, so they are inlined at the top of the parent.
+
+This name is their comment, by which they are found again.
+"""
 PARENTS: Mapping[str, tuple[str, str]] = {
     MASQUERADE: ("nat", "POSTROUTING"),
     FROM_NODE: ("nat", "POSTROUTING"),
@@ -27,16 +32,16 @@ PARENTS: Mapping[str, tuple[str, str]] = {
     MOVED: ("mangle", "PREROUTING"),
     HOST_PORTS: ("nat", "CNI-HOSTPORT-DNAT"),
 }
-"""The table of each of our chains, and the chain that calls it."""
+"""The table and the parent chain of each of our chains. The parent jumps to our chain."""
 POD_DEVICES = "veth"
-"""`weaveipam-veth` and `ptp` begin the names of a node's interfaces to its pods with this."""
+"""The name prefix that `weaveipam-veth` and `ptp` give to the host's end of each pod's veth pair."""
 
 _ICMP: Mapping[int, str] = {4: "icmp", 6: "ipv6-icmp"}
 _LAST_HOP: Mapping[int, str] = {4: "-m ttl --ttl-lt 2", 6: "-m hl --hl-lt 2"}
 _REPLIES = "-m conntrack --ctdir REPLY -j RETURN"
-"""Matches replies. They must pass, because a client can have any port, also one of ours."""
+"""A rule that lets replies pass, because a client can have any source port, including one that we block."""
 _PORTS_MAX = 15
-"""Most ports in one match `multiport`."""
+"""The most ports that one `multiport` match accepts."""
 
 
 class Port(NamedTuple):
@@ -48,39 +53,44 @@ class Port(NamedTuple):
 
 
 ServicePorts: TypeAlias = Mapping[Address, Collection[Port]]
-"""The ports that answer at each address of a Service."""
+"""The open ports of each Service address."""
 
 
 class Chain(NamedTuple):
-    """One of our chains, for one family."""
+    """One of our iptables chains, for one IP version."""
 
     version: int
     name: str
     rules: tuple[str, ...]
-    """For `iptables-restore`, without the name of the chain."""
+    """The rules in the syntax of `iptables-restore`, without the leading `-A CHAIN`."""
 
 
 class Pods(NamedTuple):
-    """How the packets of pods are recognised."""
+    """The criteria by which rules recognize packets from pods."""
 
     prefixes: tuple[Prefix, ...] = ()
-    """The routed ranges in which no node has its own address."""
+    """The routed prefixes that contain no node address."""
     by_device: bool = False
-    """Whether the names of devices count too. A pod can forge its source address, or use a link-local one."""
+    """
+    Whether rules also match the name of the incoming interface.
+
+    The prefixes alone miss a pod that spoofs its source address or uses a link-local address.
+    """
 
 
 def forward_chain(prefixes: Sequence[Prefix]) -> Chain:
-    """Accepts packets from and to these ranges."""
+    """Returns the chain that accepts forwarded packets from and to `prefixes`."""
     rules = [f"{side} {prefix} -j ACCEPT" for prefix in prefixes for side in ("-s", "-d")]
     return Chain(prefixes[0].version, FORWARD, tuple(rules))
 
 
 def node_chains(version: int, pods: Pods, ports: Collection[Port]) -> tuple[Chain, Chain]:
     """
-    Drops packets from pods to these ports, of this node and of all other hosts but pods.
+    Returns the two chains that stop pods from reaching `ports`: on this node, and on other hosts.
 
-    A node does not know all addresses of the others, and they cannot recognise a masqueraded packet. The
-    chains see a packet after kube-proxy has replaced its destination, and before its source is replaced.
+    The second chain covers every destination that is not a pod, because a node does not know all addresses of
+    the other nodes, and they cannot recognize a pod's packet once it is masqueraded. Both chains see a packet
+    after kube-proxy has rewritten its destination, and before its source is rewritten.
     """
     prefixes = [prefix for prefix in pods.prefixes if prefix.version == version]
     origins = [f"-s {prefix}" for prefix in prefixes] + [f"-i {POD_DEVICES}+"] * pods.by_device
@@ -89,7 +99,8 @@ def node_chains(version: int, pods: Pods, ports: Collection[Port]) -> tuple[Chai
     def drops(matches: Iterable[str]) -> list[str]:
         return [f"{match} {some} -j DROP" for match in matches for some in _matches(ports)]
 
-    # The node has addresses of the pools too, in the tunnel. Other nodes take them for those of pods.
+    # A node's tunnel addresses come from the pools too, so other nodes would treat them as pod addresses and
+    # forward packets to them. The input chain therefore also matches on the destination.
     incoming = ("-i lo -j RETURN", _REPLIES, *drops([*origins, *targets]))
     forwarded = (*(f"{target} -j RETURN" for target in targets), _REPLIES, *drops(origins))
     return Chain(version, THIS_NODE, incoming), Chain(version, OTHER_NODES, forwarded)
@@ -97,10 +108,13 @@ def node_chains(version: int, pods: Pods, ports: Collection[Port]) -> tuple[Chai
 
 def services_chain(version: int, services: ServicePorts) -> Chain | None:
     """
-    Drops packets to other ports at the addresses of Services. None if no address has this family.
+    Returns the chain that drops packets to a Service address, unless they are for one of its ports.
 
-    The chain sees a packet before kube-proxy does, in all its modes. So it also closes node ports and host
-    ports, which kube-proxy and `portmap` open at every address of a node. ARP does not pass iptables.
+    The result is None if no Service address has this IP version.
+
+    The chain sees a packet before kube-proxy does, in every proxy mode. So it also closes node ports and host
+    ports, which kube-proxy and `portmap` open on every address of a node. ARP is unaffected, because it does
+    not pass through iptables.
     """
     addresses = sorted((address for address in services if address.version == version), key=int)
     if not addresses:
@@ -119,10 +133,12 @@ def services_chain(version: int, services: ServicePorts) -> Chain | None:
 
 def host_ports_chain(version: int, services: Iterable[Address]) -> Chain | None:
     """
-    Exempts Service addresses from the host ports of `portmap`. None if no address has this family.
+    Returns the rules that exempt Service addresses from the host ports of `portmap`.
+
+    The result is None if no Service address has this IP version.
 
     `portmap` matches every local address, and its rules can run before those of kube-proxy, which has its own
-    table in nftables mode. Returning from the chain of `portmap` is correct in either order.
+    table in nftables mode. Returning from `portmap`'s chain is correct in either order.
     """
     addresses = sorted((address for address in services if address.version == version), key=int)
     if not addresses:
@@ -133,12 +149,17 @@ def host_ports_chain(version: int, services: Iterable[Address]) -> Chain | None:
 
 def moved_chain(version: int, moved: Mapping[Address, Address]) -> Chain | None:
     """
-    Passes TCP packets of connections that this node does not know to the previous node of their address.
+    Returns the chain that forwards open TCP connections to the node that previously had their address.
 
-    None if no address has this family. The kernel forgets a new connection whose packet is dropped, so each
-    of its packets counts as new. One that ends a connection counts as invalid.
+    `moved` maps each Service address to the address of that node. The result is None if no Service address
+    has this IP version.
 
-    Two nodes that disagree can pass a packet to each other. `TEE` counts its hops, but never drops it.
+    The rules match packets of connections that conntrack on this node does not know. Because the kernel
+    discards a new conntrack entry when its packet is dropped, every packet of such a connection has the state
+    NEW, except for FIN and RST packets, which are INVALID.
+
+    Two nodes that disagree can bounce a packet between each other. `TEE` decrements the TTL but never drops
+    the packet, so a rule stops forwarding it when the TTL runs out.
     """
     addresses = sorted((address for address in moved if address.version == version), key=int)
     if not addresses:
@@ -150,13 +171,14 @@ def moved_chain(version: int, moved: Mapping[Address, Address]) -> Chain | None:
         "-p tcp --tcp-flags FIN,RST NONE -m conntrack --ctstate INVALID -j RETURN",
         f"{_LAST_HOP[version]} -j RETURN",
     ]
-    for address in addresses:  # no route can lead a packet away from an address of this host, so it is copied
+    # A route cannot divert a packet that is addressed to this host, so send a copy and drop the original.
+    for address in addresses:
         rules += [f"-d {address} -j TEE --gateway {moved[address]}", f"-d {address} -j DROP"]
     return Chain(version, MOVED, tuple(rules))
 
 
 def _matches(ports: Collection[Port]) -> Iterator[str]:
-    """The matches for packets to these ports."""
+    """Yields the `multiport` matches that together cover `ports`."""
     for protocol in sorted({port.protocol for port in ports}):
         numbers = [str(port.number) for port in sorted(set(ports)) if port.protocol == protocol]
         for start in range(0, len(numbers), _PORTS_MAX):

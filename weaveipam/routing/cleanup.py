@@ -1,4 +1,4 @@
-"""Removes everything that the routes process has set on this host, also with an earlier configuration."""
+"""Removes everything that the routes process has installed on this host, under any configuration."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ from weaveipam.routing.tunnel_addresses import key_of
 
 def undo(config: RoutesConfig) -> Iterator[str]:
     """
-    Removes routes, devices, rules, and addresses of this node and of Services. Yields a sentence about each.
+    Removes routes, devices, firewall rules, and tunnel and Service addresses. Yields a message for each step.
 
     Raises:
-        OSError: the kernel refuses. Parts that were yielded before are removed.
+        OSError: the kernel rejects a change. The steps that were already yielded remain done.
     """
     yield from undo_kernel(config)
     Path(config.socket).with_name(pod_routes.NAME).unlink(missing_ok=True)
@@ -33,7 +33,7 @@ def undo(config: RoutesConfig) -> Iterator[str]:
 
 
 def undo_kernel(config: RoutesConfig) -> Iterator[str]:
-    """As `undo`, but does not release the node's addresses, for a host without a daemon."""
+    """Cleans up the kernel like `undo`, but releases no allocations, so it works without a daemon."""
     with Netlink() as netlink:
         for table in marked_tables(netlink, config.protocol):
             mark = RouteMark(config.protocol, config.metric, table)
@@ -57,7 +57,7 @@ def undo_kernel(config: RoutesConfig) -> Iterator[str]:
 
 
 def _release(client: RoutesClient) -> Iterator[str]:
-    """Releases the node's addresses in the tunnel, if the daemon answers."""
+    """Releases the allocations of this node's tunnel addresses, if the daemon is reachable."""
     try:
         name = client.status()["name"]
         for version in (4, 6):

@@ -1,7 +1,8 @@
 """
-Keeps our chains in iptables. `chains` and `masquerade` have their rules.
+Installs and repairs weaveipam's iptables chains. `chains` and `masquerade` build their rules.
 
-A rule that accepts must be called from iptables' own chain: otherwise the policy of that chain may drop.
+Our chains hang off the built-in iptables chains, because an ACCEPT anywhere else would not stop the policy of
+a built-in chain from dropping the packet.
 """
 
 from __future__ import annotations
@@ -35,25 +36,27 @@ from weaveipam.system.log import PlainLog
 
 
 class Needs(NamedTuple):
-    """The values that the rules depend on."""
+    """The inputs from which the firewall rules are built."""
 
     prefixes: Collection[Prefix] = ()
-    """The ranges of pods. Empty: not known yet."""
+    """The routed pod prefixes. Empty if they are not known yet."""
     pods: Pods = Pods()
     closed: Collection[Port] = ()
-    """The ports of nodes that pods must not reach."""
+    """The ports on the nodes that pods must not reach."""
     services: ServicePorts | None = None
-    """None: not known yet."""
+    """The open ports of each Service address, or None if they are not known yet."""
     masquerade: Mapping[Prefix, bool] = MappingProxyType({})
-    """The ranges of pools that have this setting."""
+    """Whether to masquerade each prefix, for the pools that override the node's `masquerade` setting."""
     node: Address | None = None
-    """This node's address; None if it is not known."""
+    """This node's address, or None if it is not known."""
     moved: Mapping[Address, Address] = MappingProxyType({})
-    """Addresses of Services whose open connections go on to another node, with the address of that node."""
+    """
+    The previous node's address for each Service address whose open connections are forwarded to that node.
+    """
 
 
 class Firewall:
-    """Keeps the rules up to date."""
+    """The reconciler for our iptables chains."""
 
     def __init__(
         self,
@@ -63,27 +66,33 @@ class Firewall:
         log: PlainLog,
         masquerade_except: Collection[Prefix] = (),
     ) -> None:
-        """All arguments except `log` are as in `RoutesConfig`."""
+        """Takes a log for changes and failures. The other arguments are `RoutesConfig` settings."""
         self._masquerade = masquerade
         self._masquerade_except = masquerade_except
         self._forward_accept = forward_accept
         self._log = log
         self._listed: dict[Chain, str | None] = {}
-        """The output of iptables for each chain when it was last correct."""
+        """The iptables listing of each chain, taken just after the chain was last installed."""
         self._iptables: Iptables | None = None
         self._dropped: set[tuple[int, str]] = set()
-        """Family and name of unwanted chains that are known to be absent."""
+        """The IP version and name of each unwanted chain that is known to be absent."""
         self._checked: tuple[Needs, int | None] | None = None
-        """The needs that were last met in the variant `nft`, and its generation before that."""
+        """
+        The last needs that were fully applied, and the nftables generation before they were applied.
+
+        None if the next call must check every chain: after a failure, or if the host does not use the `nft`
+        variant.
+        """
 
     def keep(self, needs: Needs) -> None:
         """
-        Sets the rules. If it is repeated, it only changes what is missing.
+        Reconciles the chains with `needs`, and rewrites only those that are missing or have changed.
 
-        Rules of an earlier process stay until it is known whether they are needed.
+        Rules that an earlier process left behind stay until it is known whether they are needed.
         """
         checked = needs, generation()
-        if checked == self._checked:  # a program for each chain would be a third of an idle node's work
+        # Running iptables for every chain would account for a third of an idle node's CPU time.
+        if checked == self._checked:
             return
         known = {
             name
@@ -97,7 +106,7 @@ class Firewall:
                 try:
                     self._keep(chain)
                 except (OSError, IptablesError) as error:
-                    if chain.name == MOVED:  # no outage, and some kernels lack the module
+                    if chain.name == MOVED:  # this causes no outage, and some kernels lack the module
                         why = f"{error}. The kernel needs the modules xt_TEE and xt_hl"
                         unpassed = Report.warning("connections-not-passed", why=why)
                     else:
@@ -113,12 +122,12 @@ class Firewall:
         own = [prefix for prefix in needs.prefixes if prefix.version == version]
         masqueraded = {prefix: needs.masquerade.get(prefix, self._masquerade) for prefix in own}
         chains = [masquerade_chain(masqueraded, self._masquerade_except)]
-        # A host that wants none of the other rules may have no iptables.
+        # A host that needs none of the other rules might not have iptables installed.
         if own and (any(chains) or self._forward_accept or needs.closed):
             chains.append(from_node_chain(own, needs.node))
         if own and self._forward_accept:
             chains.append(forward_chain(own))
-        # Pods without IPv6 addresses from a pool still have link-local ones.
+        # Pods have link-local IPv6 addresses even if no pool has an IPv6 range.
         if needs.closed and (own or (needs.prefixes and has_ipv6())):
             chains += node_chains(version, needs.pods, needs.closed)
         chains.append(services_chain(version, needs.services or {}))
@@ -127,11 +136,12 @@ class Firewall:
         return [chain for chain in chains if chain is not None]
 
     def _keep(self, chain: Chain) -> None:
+        """Installs a chain, unless its listing is unchanged since it was last installed."""
         if self._iptables is not None:
             listed = _list(self._iptables, chain)
             if listed is not None and listed == self._listed.get(chain):
                 return
-        # The host may have changed to the other variant after this process started.
+        # The host may have switched to the other iptables variant since this process started.
         self._iptables = of_host()
         _set(self._iptables, chain)
         self._listed = {known: text for known, text in self._listed.items() if known[:2] != chain[:2]}
@@ -143,9 +153,9 @@ class Firewall:
         )
 
     def _drop(self, version: int, names: Collection[str]) -> None:
-        """Removes unwanted chains. It looks for them only once, because no other program creates them."""
+        """Removes unwanted chains. Each is looked for only once, because no other program creates them."""
         for name in sorted(names):
-            with suppress(OSError, IptablesError):  # without the programs there are no rules
+            with suppress(OSError, IptablesError):  # a host without iptables has no rules to remove
                 if (version, name) not in self._dropped and _remove(version, name):
                     self._log(
                         Report.info(
@@ -160,12 +170,12 @@ class Firewall:
 
 
 def remove_rules() -> list[str]:
-    """Removes our chains from both variants of iptables, and returns their names."""
+    """Removes all our chains from both iptables variants, and returns the names of those that existed."""
     return [name for version in PROGRAMS for name in PARENTS if _remove(version, name)]
 
 
 def _remove(version: int, name: str) -> bool:
-    """Removes one of our chains from both variants. False if none had it."""
+    """Removes one of our chains from both iptables variants. Returns whether either variant had it."""
     table, parent = PARENTS[name]
     if name == HOST_PORTS:
         found = [variant for variant in in_use() if _inlined(variant, version, name)]
@@ -184,21 +194,25 @@ def _remove(version: int, name: str) -> bool:
 
 
 def _list(iptables: Iptables, chain: Chain) -> str | None:
-    """The chain as iptables prints it, with the number of rules that call it; None if it does not exist."""
+    """Returns the iptables listing of a chain with its reference count, or None if it does not exist."""
     if chain.name == HOST_PORTS:
         return str(_inlined(iptables, chain.version, chain.name))
     return iptables.run(chain.version, ["-t", PARENTS[chain.name][0], "-n", "-L", chain.name])
 
 
 def _inlined(iptables: Iptables, version: int, name: str) -> dict[int, str]:
-    """The rules of an inlined chain as iptables prints them, by their positions in the parent."""
+    """Returns the rules of an inlined chain as iptables prints them, by their position in the parent."""
     table, parent = PARENTS[name]
     lines = (iptables.run(version, ["-t", table, "-S", parent]) or "").splitlines()
     return {position: line.removeprefix("-A ") for position, line in enumerate(lines) if name in line}
 
 
 def _set_inlined(iptables: Iptables, chain: Chain) -> None:
-    """Replaces our rules in the parent atomically. Creates the parent, so that they precede its first use."""
+    """
+    Atomically replaces the rules of an inlined chain in its parent.
+
+    The parent is created if necessary, so that our rules are in place before `portmap` first uses it.
+    """
     table, parent = PARENTS[chain.name]
     iptables.run(chain.version, ["-t", table, "-N", parent])
     old = (f"-D {rule}" for rule in _inlined(iptables, chain.version, chain.name).values())
@@ -207,6 +221,7 @@ def _set_inlined(iptables: Iptables, chain: Chain) -> None:
 
 
 def _set(iptables: Iptables, chain: Chain) -> None:
+    """Atomically replaces the rules of a chain, and adds the jump from its parent if that is missing."""
     if chain.name == HOST_PORTS:
         _set_inlined(iptables, chain)
         return
@@ -220,5 +235,5 @@ def _set(iptables: Iptables, chain: Chain) -> None:
     except IptablesError:
         if "--random-fully" not in text:
             raise
-        # Older hosts do not support random ports.
+        # Older hosts do not support source port randomization.
         iptables.restore(chain.version, text.replace(" --random-fully", ""))

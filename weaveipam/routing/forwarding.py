@@ -1,9 +1,9 @@
 """
-Turns on the forwarding of packets. A node needs it also before its first pod, to refuse or pass on packets.
+Enables IP forwarding, which a node needs even before its first pod, to relay or reject packets for pods.
 
-A host that forwards IPv6 ignores router advertisements, and deletes the routes that came from them. Devices
-with `accept_ra = 2` are exempt, so the devices that need advertisements get this value first. Others do not,
-because pods could send advertisements to them.
+A host that forwards IPv6 ignores router advertisements, and deletes the routes that it learned from them,
+except on devices with `accept_ra = 2`. So the devices that depend on advertisements get that setting first.
+Other devices do not, because pods could send advertisements to them.
 """
 
 from __future__ import annotations
@@ -20,20 +20,21 @@ from weaveipam.system.log import PlainLog
 
 _SETTINGS = Path("/proc/sys/net")
 _MOUNTED = Path("/host/proc/sys/net")
-"""Where the DaemonSet mounts the same settings. In a container, `/proc/sys` is read-only."""
+"""Where the DaemonSet mounts the host's network sysctls, because `/proc/sys` is read-only in a container."""
 _SWITCHES = {4: "ipv4/ip_forward", 6: "ipv6/conf/all/forwarding"}
 _RTF_ADDRCONF = 0x40000
-"""The flag of a route that came from an advertisement."""
+"""The flag of a route that was learned from a router advertisement."""
 
 
 def keep_forwarding(versions: Collection[int], uplinks: Collection[int], log: PlainLog) -> None:
     """
-    Turns forwarding on where it is off, and never off. If the kernel refuses, the log says what to do.
+    Enables forwarding where it is disabled, and never disables it. Logs the remedy if that fails.
 
     Args:
-        versions: Of IP, 4 and 6.
-        uplinks: The indexes of the devices that lead to nodes. Their first advertisement may still come.
-        log: Gets each change.
+        versions: The IP versions to forward, 4 or 6.
+        uplinks: The indexes of the devices that lead to other nodes. They continue to accept router
+            advertisements, because their first one may not have arrived yet.
+        log: Receives each change and each failure.
     """
     settings = _MOUNTED if _MOUNTED.is_dir() else _SETTINGS
     for version, switch in _SWITCHES.items():
@@ -47,7 +48,8 @@ def keep_forwarding(versions: Collection[int], uplinks: Collection[int], log: Pl
             why = f"cannot change {error.filename or name}: {error.strerror}. Set {name}=1 on the host"
             report = Report.warning("forwarding-off", why=why)
         log.update(name, report)
-    # A new device has the value of `default`. If this fails, `check --network` names the tunnel.
+    # A new device inherits the setting of `default`. If this write fails, `check --network` reports the
+    # tunnel.
     tunnel = settings / "ipv4" / "conf" / TUNNEL_DEVICE / "forwarding"
     with suppress(OSError):
         if Family.V4 in versions and _read(tunnel) == "0":
@@ -55,7 +57,11 @@ def keep_forwarding(versions: Collection[int], uplinks: Collection[int], log: Pl
 
 
 def _keep_advertisements(settings: Path, uplinks: Collection[int]) -> list[str]:
-    """Lets the devices that use advertisements go on with that. Returns the names of those that changed."""
+    """
+    Sets `accept_ra = 2` on the devices that rely on router advertisements.
+
+    Returns the names of those changed.
+    """
     routes = [line.split() for line in _read(Path("/proc/thread-self/net/ipv6_route")).splitlines()]
     devices = {route[-1] for route in routes if int(route[8], 16) & _RTF_ADDRCONF}
     devices.update(name for index, name in socket.if_nameindex() if index in uplinks)

@@ -1,4 +1,10 @@
-"""Makes this host's kernel match the daemon's answer: the tunnel, the nodes behind it, and the routes."""
+"""
+Reconciles this host's kernel with the daemon's routing view: the tunnel, its peers, and the routes.
+
+The *underlay* is the network between the nodes. A node is *far* if this host can reach its pods only through
+the VXLAN tunnel. *Sources* are this node's own addresses on the tunnel, which the host uses as source
+addresses when it sends to pods on far nodes.
+"""
 
 from __future__ import annotations
 
@@ -38,29 +44,30 @@ from weaveipam.routing.uplinks import read_uplinks
 from weaveipam.system.log import PlainLog
 
 _MTU = 1500
-"""MTU of the network between nodes while its device is not known."""
+"""The MTU that is assumed for the underlay until its device is known."""
 
 
 class Comparison(NamedTuple):
-    """The result of one comparison."""
+    """The result of one reconciliation of the kernel with the routing view."""
 
     prefixes: tuple[Prefix, ...]
-    """All addresses of the routed pools."""
+    """The prefixes of all routed pools."""
     unrouted: Mapping[str, str]
-    """Why other pools are not routed, by their names."""
+    """The reason why each of the other pools is not routed, by pool name."""
     sources: Mapping[int, str]
-    """The pool from which this node needs an address in the tunnel, for each family, 4 and 6."""
+    """The pool from which this node needs a tunnel address, by IP version."""
     mtu: int
-    """The largest MTU with which pods reach all nodes, in bytes."""
+    """The largest MTU with which pods can reach all nodes, in bytes."""
     refused: int
-    """Number of changes that the kernel refused."""
+    """The number of route changes that the kernel rejected."""
     pods: Pods
+    """The criteria by which firewall rules recognize packets from pods."""
     node: Address | None
-    """This node's address; None if it is not known."""
+    """This node's address, or None if it is not known."""
 
 
 class Host:
-    """Our part of the kernel's tables."""
+    """The routes and the tunnel that this process manages in the host's kernel."""
 
     def __init__(self, config: RoutesConfig, netlink: Netlink, log: PlainLog) -> None:
         self._config = config
@@ -73,32 +80,32 @@ class Host:
                 netlink, RouteMark(config.protocol, config.metric, config.export_table), log
             )
         self._whole_mtu = _MTU
-        """MTU of the network between nodes. Unchanged while the node has no address."""
+        """The MTU of the underlay. It keeps its last value while the node has no address."""
         self._swept = False
-        """Whether our routes in other tables were removed."""
+        """Whether our leftover routes in other routing tables have been removed."""
         self._latest: tuple[View, Sequence[KernelRoute], Collection[NodeRoute]] | None = None
-        """The input and result of the last planning."""
+        """The last plan, after the view and the kernel routes from which it was computed."""
         self.services: Collection[Prefix] = ()
-        """The networks of remote addresses of Services, which the next `follow` exports."""
+        """The prefixes of this node's `remote` (BGP) Service addresses, which the next `follow` exports."""
         self.devices: frozenset[int] = frozenset()
-        """The tunnel, and the devices that lead to neighbours. Changes of these devices may remove routes."""
+        """The indexes of the tunnel and the underlay devices. A change to any of them can remove routes."""
 
     def sources(self) -> dict[int, Address]:
-        """This node's addresses in the present tunnel, by family."""
+        """Returns the addresses that the tunnel currently has, by IP version."""
         present = tunnel_addresses(self._netlink, find_device(self._netlink))
         return {address.version: address for address in present}
 
     def follow(self, view: View, sources: Mapping[int, Address], why: str) -> Comparison:
         """
-        Makes the kernel match the daemon's answer.
+        Reconciles the tunnel, the routes and IP forwarding with a routing view.
 
         Args:
-            view: An answer with known owners.
-            sources: This node's addresses in the tunnel, by family.
-            why: The reason for this comparison, for the log.
+            view: The daemon's routing view, in which the address owners must be known.
+            sources: This node's tunnel addresses, by IP version.
+            why: The reason for this reconciliation, for the log.
 
         Raises:
-            OSError: the kernel does not answer, or refuses the tunnel.
+            OSError: a netlink request fails or times out, or the kernel rejects a change to the tunnel.
         """
         own = self._config.node_address or view.nodes.get(view.name)
         if not self._config.pod_network:
@@ -114,7 +121,7 @@ class Host:
         uplinks = self._uplinks(underlay, own, others, tunnel)
         far = hops.far(others, {prefix.version for pool in view.pools for prefix in pool.prefixes})
         mtu = self._mtu(own)
-        # Routes to members without a known address stay, and may need the tunnel.
+        # Routes to members whose address is unknown are kept, and they may need the tunnel.
         needed = bool(far) or (tunnel > 0 and None in view.nodes.values())
         trouble = ""
         if needed and own is not None and self._config.mode != "direct":
@@ -122,7 +129,7 @@ class Host:
                 hops.tunnel = self._keep_device(view, own, mtu)
             except OSError as error:
                 if tunnel or error.errno == errno.EPERM:
-                    raise  # the present routes stay
+                    raise  # leave the existing routes as they are
                 trouble = f"the kernel cannot create a vxlan device: {error.strerror}"
         if no_ipv6 := why_no_ipv6(mtu, has_tunnel=hops.tunnel > 0):
             view = _without_ipv6(view, no_ipv6)
@@ -145,11 +152,11 @@ class Host:
         return Comparison(prefixes, view.unrouted, source_pools, mtu, refused, pods, own)
 
     def _keep_routes(self, view: View, hops: NextHops, far: frozenset[Address], why: str) -> int:
-        """Sets the routes, and the entries and addresses of the tunnel. Returns how many were refused."""
+        """Updates the routes and the tunnel's peers and addresses. Returns the number of rejected routes."""
         remotes, sources = hops.remotes, hops.sources.values()
         if remotes is not None:
-            # The kernel deletes an address together with all routes that use it as their source. So it is
-            # removed after them.
+            # When an address is deleted, the kernel also deletes all routes that use it as their source. So
+            # only add addresses here, and remove the old ones after the routes have been updated.
             keep_addresses(
                 self._netlink, hops.tunnel, {*sources, *tunnel_addresses(self._netlink, hops.tunnel)}
             )
@@ -166,17 +173,13 @@ class Host:
     def _wanted(
         self, view: View, present: Sequence[KernelRoute], remotes: Remotes | None
     ) -> Collection[NodeRoute]:
-        """
-        The routes that the host needs.
-
-        Only planned again if the answer or the kernel's routes have changed.
-        """
+        """Returns the routes that the host needs, and reuses the last plan if its inputs have not changed."""
         if self._latest is None or self._latest[:2] != (view, present):
             nodes = [_node(installed.hop, remotes) for installed in present]
             before = [
                 NodeRoute(installed.prefix, node) for installed, node in zip(present, nodes, strict=True)
             ]
-            gc.disable()  # otherwise half of the time is spent on looking through the planner's trees
+            gc.disable()  # otherwise the collector spends half of the time traversing the planner's trees
             try:
                 self._latest = view, present, wanted(view, before)
             finally:
@@ -184,7 +187,7 @@ class Host:
         return self._latest[2]
 
     def _export(self, view: View, why: str) -> None:
-        """Writes this node's own ranges, and its addresses of Services, to the table for a BGP daemon."""
+        """Writes this node's own ranges and its Service prefixes to the table that a BGP daemon exports."""
         if not self._swept:
             self._sweep(why)
             self._swept = True
@@ -200,7 +203,7 @@ class Host:
         self._exported.settle(self._exported.read(), routes, lambda _: Hop(None), why)
 
     def _sweep(self, why: str) -> None:
-        """Removes routes in other tables, which a BGP daemon would still use after a restart."""
+        """Removes our routes from tables that are no longer configured, so that no BGP daemon uses them."""
         for table in marked_tables(self._netlink, self._config.protocol):
             if table not in {MAIN_TABLE, self._config.export_table}:
                 mark = RouteMark(self._config.protocol, self._config.metric, table)
@@ -209,10 +212,10 @@ class Host:
 
     def _routable(self, view: View, underlay: Underlay) -> tuple[View, dict[str, str]]:
         """
-        Leaves out pools whose routes would cut off hosts.
+        Returns the view without the pools whose routes would make hosts unreachable.
 
-        A pool that has routes keeps them, because pods need them, and a host may get a new network at any
-        time. The second result has the threat of each such pool.
+        A pool that already has routes keeps them, because its pods need them, and a host can join a new
+        network at any time. The second result describes the overlap of each such pool, by pool name.
         """
         nodes = [node for node in view.nodes.values() if node is not None]
         threats = {pool.name: self._threat(pool, underlay, nodes) for pool in view.pools}
@@ -230,7 +233,7 @@ class Host:
         return replace(view, pools=tuple(pools), unrouted=unrouted), overlaps
 
     def _threat(self, pool: RoutedPool, underlay: Underlay, nodes: Collection[Address]) -> str | None:
-        """As `why_unroutable`, with a cure that fits the configuration."""
+        """Returns the result of `why_unroutable` for a pool, with a remedy that fits the configuration."""
         if self._is_named(pool):
             return why_unroutable(pool.prefixes, underlay, nodes)
         cure = (
@@ -242,11 +245,11 @@ class Host:
         return why_unroutable(pool.prefixes, underlay, nodes, cure)
 
     def _is_named(self, pool: RoutedPool) -> bool:
-        """False if only `*` has chosen the pool. Then the configuration cannot leave it out."""
+        """Returns False if only `*` selects the pool, in which case the configuration cannot exclude it."""
         return ALL not in self._config.pools or pool.name in self._config.pools
 
     def _may_lack_routes(self, pool: RoutedPool) -> bool:
-        """Whether the pool is for a second network, if it contains a network of the hosts."""
+        """Returns whether the pool may be for a secondary network, so that not routing it is no error."""
         service = api_service()
         has_services = service is not None and any(service in prefix for prefix in pool.prefixes)
         return pool.manual and not self._is_named(pool) and not has_services
@@ -265,20 +268,26 @@ class Host:
     def _uplinks(
         self, underlay: Underlay, own: Address | None, others: Collection[Address], tunnel: int
     ) -> set[int]:
-        """The devices that lead to nodes, and the one with this node's address. Stores the MTU to them."""
+        """
+        Returns the indexes of the devices that lead to other nodes or have this node's address.
+
+        Also records the MTU of the underlay.
+        """
         device = None if own is None else underlay.device_of(own)
         if own is None or device is None:
             return set()
         mtus = read_uplinks(self._netlink, own, device, others, tunnel)
-        # The node's own link comes first, so that one node behind a narrow VPN does not cost all pods IPv6.
+        # Prefer the MTU of the node's own link, so that one node behind a VPN with a small MTU does not
+        # disable IPv6 for all pods.
         self._whole_mtu = mtus.get(device) or min(mtus.values(), default=self._whole_mtu)
         return {device, *mtus}
 
     def _mtu(self, own: Address | None) -> int:
         """
-        The MTU of pods and the tunnel.
+        Returns the MTU for pods and the tunnel, in bytes.
 
-        It allows for the tunnel, unless the tunnel is never used, because nodes that join later may need it.
+        Except in `direct` mode, it always leaves room for the VXLAN headers, because a node that joins later
+        may need the tunnel.
         """
         if self._config.mtu is not None:
             return self._config.mtu
@@ -286,7 +295,7 @@ class Host:
         return self._whole_mtu - overhead
 
     def _keep_device(self, view: View, own: Address, mtu: int) -> int:
-        """Sets up the device of the tunnel, and returns its index."""
+        """Creates or updates the tunnel device, and returns its index."""
         known_as = view.nodes.get(view.name)
         plan = TunnelPlan(node=own, known_as=known_as, mtu=mtu, vni=self._config.vni, port=self._config.port)
         device, done = keep_device(self._netlink, plan)
@@ -296,10 +305,11 @@ class Host:
 
     def _needed_sources(self, view: View, far: Collection[Address], hops: NextHops) -> dict[int, str]:
         """
-        For each family, a pool whose addresses are reached through the tunnel.
+        Returns the pool that should supply this node's tunnel address, for each IP version that needs one.
 
-        Pools that the configuration names come first, so that a new pool does not change the node's address.
-        A wholly reserved range comes last, and only lets the node keep the address that it has.
+        Pools that the configuration lists by name come first, so that a new pool does not change the node's
+        address. A fully reserved range comes last, and only lets the node keep an address that it already
+        has.
         """
         named_first = sorted(view.pools, key=lambda pool: pool.name not in self._config.pools)
         kept: dict[int, str] = {}
@@ -315,9 +325,9 @@ class Host:
 
     def _tell_unreached(self, far: Collection[Address], hops: NextHops, trouble: str) -> None:
         """
-        Reports the nodes whose pods cannot be reached, and what to do.
+        Reports the nodes whose pods are unreachable, and the remedy.
 
-        `trouble` is the error of the tunnel.
+        `trouble` explains why the tunnel could not be created, and is empty if nothing failed.
         """
         report = None
         lost = [node for node in far if not hops.reaches(node, node.version)]
@@ -332,7 +342,7 @@ class Host:
 
 
 def _without_ipv6(view: View, why: str) -> View:
-    """Leaves out the IPv6 ranges of all pools, so that IPv4 works on a host without IPv6."""
+    """Returns the view without the pools' IPv6 ranges, so that IPv4 still works on a host without IPv6."""
     pools, unrouted = [], dict(view.unrouted)
     for pool in view.pools:
         prefixes = tuple(prefix for prefix in pool.prefixes if isinstance(prefix, IPv4Network))
@@ -344,7 +354,7 @@ def _without_ipv6(view: View, why: str) -> View:
 
 
 def _pods(prefixes: Sequence[Prefix], nodes: Collection[Address | None], uplinks: Collection[int]) -> Pods:
-    """How to recognise the packets of pods, without matching those of nodes, which arrive at `uplinks`."""
+    """Returns criteria that match packets from pods but not from nodes, which arrive on `uplinks`."""
     alone = [prefix for prefix in prefixes if not any(node is not None and node in prefix for node in nodes)]
     return Pods(
         tuple(alone), not any(socket.if_indextoname(uplink).startswith(POD_DEVICES) for uplink in uplinks)
@@ -352,5 +362,5 @@ def _pods(prefixes: Sequence[Prefix], nodes: Collection[Address | None], uplinks
 
 
 def _node(hop: Hop, remotes: Remotes | None) -> Address | None:
-    """The node that the kernel sends to."""
+    """Returns the address of the node that a next hop leads to, or None for an unreachable route."""
     return hop.gateway if hop.gateway is None or remotes is None else remotes.node_behind(hop.gateway)

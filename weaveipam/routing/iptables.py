@@ -1,8 +1,8 @@
 """
-Runs the programs of iptables, in the variant that the host uses: nft or legacy.
+Runs the iptables binaries, in the variant that the host uses: nft or legacy.
 
-The variants do not see each other's rules. kubelet, kube-proxy and Docker use the one that the host is set up
-for.
+Neither variant sees the rules of the other. kubelet, kube-proxy and Docker use the variant that the host is
+set up for, so our rules must use it too.
 """
 
 from __future__ import annotations
@@ -16,37 +16,37 @@ from dataclasses import dataclass
 from pathlib import Path
 
 PROGRAMS: Mapping[int, str] = {4: "iptables", 6: "ip6tables"}
-"""The program for each family of rules."""
+"""The name of the binary for each IP version."""
 VARIANTS = ("nft", "legacy")
 
 _KUBELET = re.compile(r"^:KUBE-(IPTABLES-HINT|KUBELET-CANARY) ", re.MULTILINE)
-"""Chains in the table `mangle` with which kubelet marks the variant that its host uses."""
+"""Matches the chains in the `mangle` table with which kubelet marks the variant that its host uses."""
 _LEGACY_TABLES: Mapping[int, str] = {
     4: "/proc/thread-self/net/ip_tables_names",
     6: "/proc/thread-self/net/ip6_tables_names",
 }
-"""Lists the tables that the legacy variant uses. Its programs would load their kernel modules."""
+"""The files that list the legacy tables in use. Running the legacy binaries would load kernel modules."""
 _LOCK_WAIT_S = 5
 _TIMEOUT_S = 30.0
 
 
 class IptablesError(Exception):
-    """A program is missing or has failed. The message has its name and its output."""
+    """An iptables binary is missing or has failed. The message contains its name and its error output."""
 
 
 @dataclass(frozen=True, slots=True)
 class Iptables:
-    """The programs of one variant."""
+    """The iptables binaries of one variant."""
 
     variant: str
-    """`variant` is one of `VARIANTS`, or an empty string for the programs with the plain names."""
+    """One of `VARIANTS`, or an empty string for the binaries without a variant in their names."""
 
     def run(self, version: int, arguments: Sequence[str]) -> str | None:
         """
-        Runs `iptables` and returns its output, or None if it failed.
+        Runs `iptables` or `ip6tables`, and returns its output, or None if it exits with an error.
 
         Raises:
-            IptablesError: the program is missing, or does not end.
+            IptablesError: the binary is missing, or times out.
         """
         done = self._done(version, "", ["-w", str(_LOCK_WAIT_S), *arguments], "")
         return done.stdout if done.returncode == 0 else None
@@ -59,10 +59,10 @@ class Iptables:
 
     def restore(self, version: int, text: str) -> None:
         """
-        Passes a text to `iptables-restore`, which applies all of it or nothing. Other chains stay.
+        Applies `text` atomically with `iptables-restore`. Chains that it does not mention are kept.
 
         Raises:
-            IptablesError: the program is missing, does not end, or refuses.
+            IptablesError: the binary is missing, times out, or rejects the rules.
         """
         done = self._done(version, "-restore", ["--noflush", "-w", str(_LOCK_WAIT_S)], text)
         if done.returncode != 0:
@@ -76,7 +76,7 @@ class Iptables:
         if program is None:
             raise IptablesError(f"there is no program {name}: install the package iptables")
         try:
-            return subprocess.run(  # noqa: S603 - a program of the host, by an argument list
+            return subprocess.run(  # noqa: S603 - an iptables binary, run without a shell
                 [program, *arguments],
                 input=text,
                 capture_output=True,
@@ -90,26 +90,22 @@ class Iptables:
 
 
 def installed() -> list[Iptables]:
-    """All variants with their own programs. If there are none, the programs with the plain names."""
+    """Returns the variants that have their own binaries, or else the plain `iptables` as the only variant."""
     found = [Iptables(variant) for variant in VARIANTS if shutil.which(f"{PROGRAMS[4]}-{variant}")]
     return found or [Iptables("")]
 
 
 def in_use() -> list[Iptables]:
     """
-    The variants that may have rules.
+    Returns the variants that may have rules.
 
-    Without legacy rules, the legacy programs would only load kernel modules.
+    The legacy variant is omitted if it has no tables, because running it would only load kernel modules.
     """
     return [iptables for iptables in installed() if iptables.variant != "legacy" or _has_legacy_tables()]
 
 
 def of_host() -> Iptables:
-    """
-    The variant that the host uses.
-
-    This is the one with kubelet's mark, or else the one with more rules.
-    """
+    """Returns the host's variant: the one that kubelet has marked, or else the one with more rules."""
     found = installed()
     if len(found) == 1:
         return found[0]
@@ -121,7 +117,7 @@ def of_host() -> Iptables:
 
 
 def has_ipv6() -> bool:
-    """Whether the kernel has IPv6. If not, `ip6tables` fails."""
+    """Returns whether the kernel supports IPv6. If it does not, `ip6tables` fails."""
     return Path("/proc/thread-self/net/if_inet6").exists()
 
 

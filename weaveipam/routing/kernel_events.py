@@ -1,4 +1,4 @@
-"""Listens to changes that the kernel reports, and selects those that concern our routes or links."""
+"""Subscribes to the kernel's netlink notifications, and selects those that affect our routes or links."""
 
 from __future__ import annotations
 
@@ -26,12 +26,16 @@ from weaveipam.routing.underlay import is_of_service
 
 _LINK_GROUPS = RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR
 _INDEX = struct.Struct("=4xi")
-"""Index of the device, in messages about links and addresses."""
+"""The device index in link and address messages."""
 _ANSWER_BYTES_MAX = 1 << 16
 
 
 class _Subscription(socket.socket):
-    """Changes in the present network namespace. Readable when there are some. Raises OSError if refused."""
+    """
+    A netlink socket that receives notifications for the current network namespace.
+
+    It is readable while notifications are pending. The constructor raises OSError if it cannot subscribe.
+    """
 
     def __init__(self, groups: int) -> None:
         super().__init__(socket.AF_NETLINK, socket.SOCK_RAW)
@@ -39,7 +43,7 @@ class _Subscription(socket.socket):
         self.bind((0, groups))
 
     def _received(self) -> Iterator[Entry | None]:
-        """All changes since the last call. None stands for some that did not fit into the buffer."""
+        """Yields the pending notifications. None means that some were lost because the buffer overflowed."""
         while True:
             try:
                 yield from parsed(self.recv(_ANSWER_BYTES_MAX))
@@ -50,13 +54,17 @@ class _Subscription(socket.socket):
 
 
 class LinkEvents(_Subscription):
-    """Changes of links and addresses."""
+    """A subscription to changes of links and addresses."""
 
     def __init__(self) -> None:
         super().__init__(_LINK_GROUPS)
 
     def take(self, devices: Collection[int]) -> bool:
-        """Reads all changes. Returns whether one concerns these devices, and is no renewal for a Service."""
+        """
+        Consumes the pending notifications, and returns whether any of them may affect `devices`.
+
+        Adding or renewing a Service address does not count.
+        """
         is_changed = False
         for change in self._received():
             if change is None:
@@ -68,9 +76,13 @@ class LinkEvents(_Subscription):
 
 class RouteEvents(_Subscription):
     """
-    Changes that may remove routes of `protocol`, except those made by the `Netlink` at `own_port`.
+    A subscription to changes that may remove our routes.
 
-    `note_pods` is called if a change may concern a pod of this host, with the entries of its changed routes.
+    Args:
+        protocol: The protocol number of our routes.
+        own_port: The port of our own `Netlink` socket, whose changes are ignored.
+        note_pods: Called when a change may affect a local pod, with the raw entries of any pod routes that
+            were added or deleted.
     """
 
     def __init__(
@@ -82,7 +94,11 @@ class RouteEvents(_Subscription):
         super().__init__(_LINK_GROUPS | RTMGRP_IPV4_ROUTE | RTMGRP_IPV6_ROUTE)
 
     def take(self, devices: Collection[int]) -> str:
-        """Reads all changes. Returns why routes over these devices may be missing, or an empty string."""
+        """
+        Consumes the pending notifications.
+
+        Returns why routes over `devices` may be missing, or "" if none are.
+        """
         reason = ""
         for change in self._received():
             match change:
@@ -97,14 +113,15 @@ class RouteEvents(_Subscription):
     def _tell_pods(self, kind: int, entry: bytes) -> None:
         if kind in {RTM_NEWROUTE, RTM_DELROUTE} and may_be_route(entry):
             self._note_pods([entry])
-        # The kernel does not report the IPv4 routes that a device loses when it goes down, or loses its last
-        # address.
+        # The kernel sends no notification for the IPv4 routes that a device loses when it goes down or loses
+        # its last address.
         elif kind in {RTM_NEWLINK, RTM_DELLINK} or (kind == RTM_DELADDR and may_be_gateway(entry)):
             self._note_pods(())
 
     def _reason(self, kind: int, entry: bytes, devices: Collection[int]) -> str:
+        """Returns why a notification requires a reconciliation, or an empty string if it does not."""
         if kind in {RTM_NEWROUTE, RTM_DELROUTE}:
-            # Pods start and end with routes of their own, which need no comparison.
+            # Ignore routes with other protocols, such as those that come and go with each pod.
             return "a route was changed by another program" if entry[5] == self._protocol else ""
         index = _INDEX.unpack_from(entry)[0]
         if kind in {RTM_NEWLINK, RTM_DELLINK}:

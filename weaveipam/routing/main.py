@@ -1,8 +1,8 @@
 """
-The main loop of `weaveipam routes`. It compares all routes after each change, and every few seconds.
+The main loop of `weaveipam routes`, which reconciles all routes after each change and every few seconds.
 
-Only this thread changes routes.  It does not wait for the daemon or for iptables, which have their own
-threads. So it keeps the routes while the daemon is down.
+Only the main thread changes routes. Calls to the daemon and to iptables can block, so they run in separate
+threads, and the loop continues to maintain the routes while the daemon is down.
 """
 
 from __future__ import annotations
@@ -38,19 +38,19 @@ from weaveipam.routing.tunnel_addresses import TunnelAddresses
 from weaveipam.system.log import PlainLog
 
 CHECK_S = 10.0
-"""Seconds between comparisons if nothing seems to have changed."""
+"""Seconds between reconciliations if nothing seems to have changed."""
 
 _ROUND_S = 3.0
-"""Seconds for which an inspection waits for each loop. After that it shows the last findings."""
+"""Seconds for which an inspection waits for each reconcile loop, before it settles for the last findings."""
 _LOCK_PAUSE_S = 0.5
 _SETTLING_S = 0.02
-"""Seconds to wait after a change of the kernel's tables, because more changes usually follow at once."""
+"""Seconds to wait after a kernel notification, because more changes usually follow immediately."""
 _LEAVING = frozenset({"leaving", "left"})
-"""States of a daemon that transfers all its addresses."""
+"""The states in which the daemon is giving up all its addresses, so the tunnel addresses are released."""
 
 
 def end_with_threads() -> None:
-    """Makes the process end if a thread ends with an error, because no other thread would do its work."""
+    """Makes an unhandled exception in any thread exit the process, since nothing else would do its work."""
 
     def end(failed: threading.ExceptHookArgs) -> None:
         sys.excepthook(failed.exc_type, failed.exc_value or failed.exc_type(), failed.exc_traceback)
@@ -61,14 +61,15 @@ def end_with_threads() -> None:
 
 class RoutesLoop:
     """
-    Keeps this host's routes until `end` is called.
+    The loop that maintains this host's routes, and starts the other threads of the routes process.
 
     Args:
-        config: The configuration.
-        log: Gets each change, with its reason.
-        ready: Called with the MTU of pods when all routes are set and the daemon can allocate. With None,
-            no conflist waits for that, so the process is also ready while there is no pool to route.
-        findings: Returns further findings about the host, for each inspection.
+        config: The `[routes]` settings.
+        log: Receives each change, with its reason.
+        ready: Called with the pod MTU whenever all routes are installed and the daemon can allocate. None
+            means that no CNI configuration file waits for this, so the process is also ready while there is
+            no pool to route.
+        findings: Returns additional findings about the host. Called for each inspection.
     """
 
     def __init__(
@@ -91,9 +92,11 @@ class RoutesLoop:
         self._announcer = Announcer(config, self._client, log, self.wake, self._rules_due.set)
         self._state = StateFile(config.socket)
         self._needs = Needs()
-        """The needs of the firewall, without the Services, which the announcer knows."""
+        """The inputs for the firewall rules, except the Service addresses, which the announcer supplies."""
         self._ruled: Needs | None = None
-        """The needs for which the rules of iptables were last set, or attempted."""
+        """
+        The needs that the firewall thread last applied or tried to apply, or None before its first round.
+        """
         self._comparisons = Rounds(self.wake)
         self._rule_rounds = Rounds(self._rules_due.set)
         self._pods = PodRoutes(config.socket, log)
@@ -103,27 +106,27 @@ class RoutesLoop:
         self._ended = False
 
     def wake(self) -> None:
-        """Makes the loop compare everything now. Can be called from any thread, and in a signal handler."""
+        """Makes the loop reconcile immediately. Safe to call from any thread, and from a signal handler."""
         try:
             self._wires.send(b"!")
         except BlockingIOError:
-            return  # the pipe is full, so the loop will wake up
+            return  # the socket buffer is full, so a wakeup is already pending
 
     def end(self) -> None:
-        """Ends the loop soon. The routes stay."""
+        """Asks the loop to exit. The routes stay installed."""
         self._ended = True
         self.wake()
 
     def run(self) -> None:
         """
-        Keeps the routes until `end` is called.
+        Maintains the routes until `end` is called.
 
         Raises:
-            OSError: the kernel does not let this process read routes, or the state file cannot be written.
+            OSError: the process is not allowed to read routes, or the state file cannot be written.
         """
         self._wait_alone()
         if self._ended:
-            return  # the socket belongs to the other process
+            return  # the inspection socket still belongs to the other process
         self._serve()
         with (
             Netlink() as netlink,
@@ -148,11 +151,12 @@ class RoutesLoop:
                         self._state.say(State(ready=False, detail=self._answers.trouble or why))
                 why = self._wait(netlink, events, host.devices)
         if not self._config.pod_network:
-            # No routes become stale, so the daemon must not report this exit, as after Services are disabled.
+            # There are no routes that could become stale, so the daemon must not report this exit as a
+            # problem, for example after Services have been disabled.
             remove_socket(self._config.socket)
 
     def _serve(self) -> None:
-        """Lets the daemon ask for findings. Routes work without that."""
+        """Opens the socket on which the daemon requests findings. Routing works even if this fails."""
         try:
             serve(self._config.socket, self._inspection.answer)
         except OSError as error:
@@ -160,13 +164,13 @@ class RoutesLoop:
             self._log(Report.warning("findings-not-served", why=why))
 
     def _repair(self) -> None:
-        """Returns when routes and rules were compared once more. Is called in another thread."""
+        """Triggers a reconciliation of routes and rules, and waits for it. Called from another thread."""
         self._sources.retry(_ROUND_S)
         self._comparisons.await_next(_ROUND_S)
         self._rule_rounds.await_next(_ROUND_S)
 
     def _wait_alone(self) -> None:
-        """Waits until no other such process runs on this host, as when one replaces another."""
+        """Waits for the state file's lock, which another routes process holds while it is being replaced."""
         while not self._ended and not self._state.lock():
             self._log.update(
                 "lock", Report.warning("routes-waiting", why="another weaveipam routes runs on this host")
@@ -174,13 +178,14 @@ class RoutesLoop:
             time.sleep(_LOCK_PAUSE_S)
 
     def _why_unknown(self, view: View) -> str:
-        """Why the daemon does not know the owners of addresses yet. The events of the pod show it."""
+        """Returns why the daemon does not know the address owners yet. The pod's events show the text."""
         why = None
         with suppress(DaemonError):
             why = self._client.status()["why_not_ready"]
         return why or f"the daemon does not know yet who owns which addresses; it is {view.state}"
 
     def _compare(self, host: Host, view: View, why: str) -> None:
+        """Reconciles the kernel with `view`, and passes the result to other threads and the state file."""
         host.services = self._announcer.exported
         try:
             outcome = host.follow(view, self._sources.addresses, why)
@@ -209,12 +214,14 @@ class RoutesLoop:
         self._say(view, outcome)
 
     def _closed_ports(self) -> frozenset[Port]:
+        """Returns the gossip and tunnel ports to block for pods, or none if `close_ports` is disabled."""
         if not self._config.close_ports:
             return frozenset()
         gossip = (Port(protocol, port) for protocol in ("tcp", "udp") for port in self._answers.gossip_ports)
         return frozenset({*gossip, Port("udp", self._config.port)})
 
     def _say(self, view: View, outcome: Comparison) -> None:
+        """Writes the state file, and calls the `ready` callback if pods can start."""
         if outcome.refused:
             self._state.say(State(ready=False, detail=f"the kernel refused {outcome.refused} routes"))
         elif not outcome.prefixes and (outcome.unrouted or self._ready):
@@ -238,7 +245,7 @@ class RoutesLoop:
                 self._ready(outcome.mtu)
 
     def _keep_rules(self) -> None:
-        """Sets the rules, in its own thread, because iptables waits while other programs change rules."""
+        """Maintains the firewall rules. Runs in its own thread, because iptables waits for other programs."""
         firewall = Firewall(
             masquerade=self._config.masquerade,
             masquerade_except=self._config.masquerade_except,
@@ -257,7 +264,7 @@ class RoutesLoop:
             self._rules_due.wait(CHECK_S)
 
     def _wait(self, netlink: Netlink, events: RouteEvents, devices: Collection[int]) -> str:
-        """Keeps the routes to local pods until there is a reason to compare everything, and returns it."""
+        """Maintains the routes to local pods until a full reconciliation is due, and returns the reason."""
         deadline = time.monotonic() + CHECK_S
         while (now := time.monotonic()) < deadline:
             if now >= self._pods.due_at:

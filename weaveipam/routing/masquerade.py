@@ -1,4 +1,4 @@
-"""The rules of iptables that replace the source address of packets. Without I/O."""
+"""Builds the iptables chains that rewrite source addresses. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -9,23 +9,23 @@ from weaveipam.routing.model import TUNNEL_DEVICE, Address, Prefix
 
 _MULTICAST: Mapping[int, str] = {4: "224.0.0.0/4", 6: "ff00::/8"}
 _KUBE_PROXY_MARK = "0x4000/0x4000"
-"""Mark of packets whose source address kube-proxy replaces."""
+"""The mark on packets that kube-proxy masquerades itself."""
 
 
 def masquerade_chain(pods: Mapping[Prefix, bool], exceptions: Iterable[Prefix]) -> Chain | None:
     """
-    Replaces the source address of packets from pods to other hosts. None if no range needs that.
+    Returns the chain that masquerades traffic from pods to other hosts, or None if no prefix needs it.
 
     Args:
-        pods: The routed ranges of one family, each with whether it is masqueraded.
-        exceptions: Destinations that see the addresses of pods, besides pods and multicast addresses.
+        pods: Whether to masquerade each routed prefix. All prefixes must have the same IP version.
+        exceptions: Destinations that see the pods' own addresses. Pods and multicast groups always do.
     """
     if not any(pods.values()):
         return None
     version = next(iter(pods)).version
     kept = (*pods, *(prefix for prefix in exceptions if prefix.version == version), _MULTICAST[version])
     rules = [f"-m mark --mark {_KUBE_PROXY_MARK} -j RETURN", *(f"-d {prefix} -j RETURN" for prefix in kept)]
-    inner_first = sorted(pods, key=lambda prefix: -prefix.prefixlen)  # a pool can be inside another one
+    inner_first = sorted(pods, key=lambda prefix: -prefix.prefixlen)  # a pool can be nested in another pool
     targets = {True: "MASQUERADE --random-fully", False: "RETURN"}
     rules += [f"-s {prefix} -j {targets[pods[prefix]]}" for prefix in inner_first]
     return Chain(version, MASQUERADE, tuple(rules))
@@ -33,13 +33,13 @@ def masquerade_chain(pods: Mapping[Prefix, bool], exceptions: Iterable[Prefix]) 
 
 def from_node_chain(prefixes: Sequence[Prefix], node: Address | None) -> Chain:
     """
-    Gives this host's own packets to pods on other nodes the address of the device through which they leave.
+    Returns the chain that masquerades this host's own packets to remote pods as the outgoing device.
 
-    The host chooses its source address before kube-proxy replaces the address of a Service with a pod's. The
-    reply to that source would take another way, on which reverse path filters and clouds drop it.
+    The host chooses its source address before kube-proxy rewrites a Service address to a pod address. A reply
+    to that source would take a different path, where reverse path filters and cloud networks drop it.
 
-    Outside the tunnel, packets from the node's own address, `node`, stay as they are. All nodes have a route
-    to it. With BGP to each host, they may have none to the address of the device.
+    Outside the tunnel, packets from the node's own address, `node`, are left unchanged. All nodes have a
+    route to that address, whereas with BGP to each host they may have none to the device's address.
     """
     version = prefixes[0].version
     not_own = f"! -s {node} " if node is not None and node.version == version else ""

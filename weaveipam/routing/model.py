@@ -1,9 +1,9 @@
 """
-Data types of the routes process: routes, their changes, and the daemon's answer.
+The data types of the routes process: routes, route changes, and the daemon's routing view.
 
-`owners.read(document)` converts the daemon's routing view to a `View`. `plan.wanted(view, before)` plans
-the routes for it, where `before` are the kernel's present routes. `plan.changes(before, wanted)` returns the
-order in which they are set and deleted.
+`owners.read(document)` converts the daemon's JSON response to a `View`. `plan.wanted(view, before)` plans the
+routes for that view, where `before` are the kernel's current routes. `plan.changes(before, wanted)` returns
+the order in which routes are installed and deleted.
 """
 
 from __future__ import annotations
@@ -22,23 +22,23 @@ TUNNEL_DEVICE = "weaveipam0"
 
 
 class NodeRoute(NamedTuple):
-    """Where packets for the addresses of a prefix go, unless there is a route with a longer prefix."""
+    """A planned route from a prefix to a node. As usual, a route with a longer prefix takes precedence."""
 
     prefix: Prefix
     node: Address | None
     """
-    The address of the node to send to, in the network between nodes. It may be of the other family.
+    The underlay address of the node to forward to. Its IP version may differ from that of the prefix.
 
-    None: no other node has these addresses.  They are unreachable, unless a pod here has one.
+    None means that no other node has these addresses, so they are unreachable unless a local pod has one.
     """
 
 
 class RouteChange(NamedTuple):
-    """One step from the present routes to the wanted ones."""
+    """One step from the current routes to the desired routes."""
 
     route: NodeRoute
     present: bool
-    """True: set it, and replace any other route to its prefix.  False: delete it."""
+    """True to install the route, replacing any other route for its prefix, or False to delete it."""
 
 
 class RoutedPool(NamedTuple):
@@ -46,55 +46,56 @@ class RoutedPool(NamedTuple):
 
     name: str
     prefixes: tuple[Prefix, ...]
-    """All its addresses, sorted, IPv4 first."""
+    """The prefixes that cover the pool's addresses, sorted, with IPv4 first."""
     masquerade: bool | None = None
-    """None: the configuration of this node decides."""
+    """Whether to masquerade the pool's traffic, or None to follow this node's configuration."""
     manual: bool = False
-    """Whether it serves only requests that name it."""
+    """Whether the pool serves only requests that specify it."""
     reserved: frozenset[Prefix] = frozenset()
-    """Addresses that it gives only on request. Those of a wholly reserved range are as in `prefixes`."""
+    """The pool's reserved addresses. A fully reserved range has the same prefixes here as in `prefixes`."""
 
 
 class Piece(NamedTuple):
-    """Neighbouring addresses that belong to one node."""
+    """A range of addresses that one node owns or uses."""
 
     family: Family
     range: Range
     member: str
-    """The name of the node's daemon, as in `View.nodes`."""
+    """The name of the node's daemon, which is a key of `View.nodes`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class View:
-    """One answer of the daemon."""
+    """The routing view: a snapshot from the local daemon of the pools, the nodes and their addresses."""
 
     version: str
-    """Value for `after` in the next request."""
+    """The value to pass as `after` in the next request, which then waits for a newer view."""
     name: str
-    """Name of this node's daemon."""
+    """The name of this node's daemon."""
     state: str
-    """As in the daemon's status: `forming`, `joining`, `syncing`, `ready`, `leaving` or `left`."""
+    """The daemon's state: `forming`, `joining`, `syncing`, `ready`, `leaving` or `left`."""
     ready: bool
     """Whether the daemon can allocate."""
     known: bool
     """
-    Whether the daemon knows the owners of addresses.
+    Whether the daemon knows the address owners.
 
-    If not, no route is changed because of this answer: the daemon has just started, or belongs to no cluster.
+    If not, the daemon has just started or belongs to no cluster, and this view must not change any route.
     """
     pools: tuple[RoutedPool, ...]
     """The requested pools that exist and can be routed."""
     unrouted: Mapping[str, str]
-    """Why the other requested pools are not routed: a sentence for each name."""
+    """The reason why each of the other requested pools is not routed, by pool name."""
     nodes: Mapping[str, Address | None]
-    """The address of each member, including this node, in the network between nodes; None if unknown."""
+    """The underlay address of each member, including this node, by name. None if the address is unknown."""
     owned: tuple[Piece, ...]
-    """The owners of the pools' addresses. Addresses that are missing here have no owner."""
+    """The ranges of the pools, each with its owner. Addresses that are not listed have no owner."""
     lent: tuple[Piece, ...]
     """
-    Addresses that this node owns, and pods on other nodes use.
+    Addresses that are used on another node than their owner's, each with the member that uses it.
 
-    Also those of other owners that pods here use, or used until a moment ago: the owners send packets here.
+    These are this node's addresses that pods on other nodes use, and other owners' addresses that local pods
+    use or used until a moment ago. The owners forward packets for the latter to this node.
     """
     missing: frozenset[str] = frozenset()
-    """The names in `unrouted` that no pool has."""
+    """The names in `unrouted` for which no pool exists."""

@@ -1,8 +1,8 @@
 """
-Reads and changes the kernel's network tables with netlink.
+A small rtnetlink client that reads and changes the kernel's links, addresses, neighbours and routes.
 
-pyroute2 encodes and decodes the messages.  The socket is a plain one, so that many changes can be sent at
-once. Each has its own answer: after an error, the others are still carried out.
+pyroute2 only encodes and decodes the messages. They travel over a plain socket, so that many changes can be
+sent in one batch. The kernel acknowledges each change separately, and still applies the others if one fails.
 """
 
 from __future__ import annotations
@@ -36,12 +36,13 @@ from pyroute2.netlink.rtnl.ndmsg import ndmsg
 from pyroute2.netlink.rtnl.rtmsg import rtmsg
 
 HEADER = struct.Struct("=IHHII")
-"""Header of every message: length, type, flags, sequence number, port (netlink(7))."""
+"""The header of every message: length, type, flags, sequence number and port. See netlink(7)."""
 FAMILIES: Mapping[int, int] = {4: socket.AF_INET, 6: socket.AF_INET6}
+"""The kernel's address family for each IP version."""
 HOST_LENGTHS: Mapping[int, int] = {socket.AF_INET: 32, socket.AF_INET6: 128}
-"""The prefix length of a single address, by the kernel's number of its family."""
+"""The prefix length of a single address, by address family."""
 ATTEMPTS_MAX = 5
-"""Attempts to read a list that changes meanwhile."""
+"""How many times to request a dump that concurrent changes keep interrupting."""
 
 _MESSAGES: Mapping[int, Any] = {
     **dict.fromkeys((RTM_NEWLINK, RTM_DELLINK, RTM_GETLINK), ifinfmsg),
@@ -52,29 +53,29 @@ _MESSAGES: Mapping[int, Any] = {
 _ERROR = struct.Struct("=i")
 _ATTRIBUTE = struct.Struct("=HH")
 _NUMBER = 0x3FFF
-"""The bits of an attribute's number. The others describe its encoding."""
+"""The mask for an attribute's type number. The remaining bits are flags that describe its encoding."""
 _SOL_NETLINK, _NETLINK_CAP_ACK, _NETLINK_GET_STRICT_CHK = 270, 10, 12
 _NLM_F_DUMP_INTR = 0x10
 _ANSWER_BYTES_MAX = 1 << 18
 _BATCH_MAX = 64
-"""Changes sent at once. Their answers fit into a receive buffer of the default size."""
+"""The most changes in one batch, so that their acknowledgements fit into a default-sized receive buffer."""
 _TIMEOUT_S = 10.0
 
 
 Entry: TypeAlias = tuple[int, int, int, int, bytes]
-"""Type, flags, sequence number, port of the sender, and the bytes after the header."""
+"""A received message: type, flags, sequence number, sender's port, and payload."""
 
 
 class Request(NamedTuple):
-    """One message to the kernel."""
+    """An rtnetlink request."""
 
     kind: int
-    """`RTM_...`."""
+    """The message type, an `RTM_*` constant."""
     fields: Mapping[str, int]
-    """Fields of the fixed part, with pyroute2's names. Missing ones are 0."""
+    """The fields of the fixed-size header, under pyroute2's names. Omitted fields are 0."""
     attributes: Sequence[tuple[str, Any]] = ()
     flags: int = 0
-    """`NLM_F_...`, without those that every request or every list needs."""
+    """Additional `NLM_F_*` flags. `Netlink` adds the request, dump and acknowledgement flags itself."""
 
 
 class Netlink(socket.socket):
@@ -85,25 +86,25 @@ class Netlink(socket.socket):
         Opens the socket.
 
         Raises:
-            OSError: the kernel refuses.
+            OSError: the socket cannot be created or bound.
         """
         self._sequence = 0
         super().__init__(socket.AF_NETLINK, socket.SOCK_RAW)
         self.settimeout(_TIMEOUT_S)
         self.bind((0, 0))
         self.port: int = self.getsockname()[0]
-        """The port by which the kernel identifies this socket when it reports changes to others."""
-        with suppress(OSError):  # answers without a copy of the request
+        """The netlink port of this socket, which appears in the notifications about the changes it makes."""
+        with suppress(OSError):  # omit the copy of the request from acknowledgements
             self.setsockopt(_SOL_NETLINK, _NETLINK_CAP_ACK, 1)
-        with suppress(OSError):  # before Linux 4.20 the whole list comes, and the caller filters it
+        with suppress(OSError):  # before Linux 4.20, dumps are unfiltered and the caller filters them
             self.setsockopt(_SOL_NETLINK, _NETLINK_GET_STRICT_CHK, 1)
 
     def read(self, request: Request, keep: Callable[[bytes], bool] = lambda _: True) -> list[bytes]:
         """
-        Reads a list. Returns the entries, without their headers, for which `keep` is true.
+        Requests a dump, and returns the payloads of the entries for which `keep` returns True.
 
         Raises:
-            OSError: the kernel refuses, or the list changed during every attempt.
+            OSError: the kernel rejects the request, or concurrent changes interrupted every attempt.
         """
         for _ in range(ATTEMPTS_MAX):
             self.send(self._encoded(request, NLM_F_DUMP))
@@ -122,17 +123,17 @@ class Netlink(socket.socket):
         raise OSError(errno.EAGAIN, "the kernel's tables change faster than they can be read")
 
     def decoded(self, kind: int, payload: bytes) -> Any:
-        """Decodes an entry that `read` has returned for the type `kind`."""
+        """Decodes a payload of the message type `kind`, as returned by `read`, into a pyroute2 message."""
         message = _MESSAGES[kind](HEADER.pack(HEADER.size + len(payload), kind, 0, 0, 0) + payload)
         message.decode()
         return message
 
     def get(self, request: Request) -> Any | None:
         """
-        The requested entry as a message of pyroute2; None if it does not exist.
+        Returns the requested entry as a pyroute2 message, or None if it does not exist.
 
         Raises:
-            OSError: the kernel refuses for another reason.
+            OSError: the kernel rejects the request for any other reason.
         """
         self.send(self._encoded(request, 0))
         for kind, _, payload in self._answers():
@@ -146,10 +147,10 @@ class Netlink(socket.socket):
 
     def change(self, requests: Sequence[Request]) -> list[OSError | None]:
         """
-        Makes changes. Returns an error, or None, for each.
+        Applies changes in batches. Returns the error of each request, or None where it succeeded.
 
         Raises:
-            OSError: the kernel does not answer.
+            OSError: the kernel does not respond.
         """
         results: list[OSError | None] = []
         for start in range(0, len(requests), _BATCH_MAX):
@@ -168,10 +169,10 @@ class Netlink(socket.socket):
 
     def demand(self, request: Request, harmless: int = 0) -> None:
         """
-        Makes one change.
+        Applies one change, which must succeed.
 
         Raises:
-            OSError: the kernel refuses with another error than `harmless`.
+            OSError: the kernel rejects the change with an errno other than `harmless`.
         """
         error = self.change([request])[0]
         if error is not None and error.errno != harmless:
@@ -192,11 +193,7 @@ class Netlink(socket.socket):
         return encoded + bytes(-len(encoded) % 4)
 
     def _answers(self) -> Iterator[tuple[int, int, bytes]]:
-        """
-        Type, flags and payload of each answer to the latest request.
-
-        Answers to earlier ones are dropped.
-        """
+        """Yields the type, flags and payload of each response to the latest request, and skips older ones."""
         while True:
             for kind, flags, number, _, payload in self._received():
                 if number == self._sequence:
@@ -207,7 +204,7 @@ class Netlink(socket.socket):
 
 
 def parsed(data: bytes) -> Iterator[Entry]:
-    """Splits received bytes into messages."""
+    """Splits a received datagram into netlink messages."""
     position = 0
     while position + HEADER.size <= len(data):
         length, kind, flags, sequence, port = HEADER.unpack_from(data, position)
@@ -217,9 +214,9 @@ def parsed(data: bytes) -> Iterator[Entry]:
 
 def attributes(entry: bytes, start: int) -> dict[int, bytes]:
     """
-    The attributes of an entry by number. `start` is the size of the fixed part before them.
+    Returns the attributes of an entry by type number. They begin at the offset `start`.
 
-    For long lists, because pyroute2's messages take fifty times as long.
+    Use this for large dumps, because decoding with pyroute2 takes fifty times as long.
     """
     found = {}
     while start + _ATTRIBUTE.size <= len(entry):
@@ -232,6 +229,6 @@ def attributes(entry: bytes, start: int) -> dict[int, bytes]:
 
 
 def _error(payload: bytes) -> OSError | None:
-    """The error in an answer; None if there is none."""
+    """Returns the error in an `NLMSG_ERROR` payload, or None if the message acknowledges success."""
     code = -_ERROR.unpack_from(payload)[0]
     return OSError(code, os.strerror(code)) if code else None

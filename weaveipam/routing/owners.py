@@ -1,7 +1,7 @@
 """
-Reads the owners of addresses from this host's daemon.
+Fetches the routing view, which lists the owner of each address, from this host's daemon.
 
-A separate thread waits for the answers, so that routes are kept while the daemon does not answer.
+A separate thread long-polls the daemon, so that the main loop can maintain routes while the daemon is down.
 """
 
 from __future__ import annotations
@@ -24,27 +24,27 @@ from weaveipam.routing.prefixes import prefix_of
 from weaveipam.system.log import PlainLog
 
 GOSSIP_PORT = 6783
-"""The daemon's default port for peers."""
+"""The daemon's default gossip port."""
 WAIT_S = 30.0
-"""Seconds for which the daemon may delay its answer if nothing has changed."""
+"""Seconds for which the daemon may hold a request open if nothing has changed."""
 _PAUSES_S = (0.1, 0.3, 1.0)
-"""Seconds to wait after a failed request. The last one is used for all further failures."""
+"""Seconds to wait after consecutive failed requests. The last value applies to all further failures."""
 _RESOLVE_S = 1.0
-"""Seconds for looking up names of members. The remaining names wait for the next answer."""
+"""The time budget in seconds for resolving members' hostnames. The rest wait for the next response."""
 _REST = 4.0
-"""The process waits this many times as long as it works, so it uses a fifth of a core at most."""
+"""The ratio of idle time to CPU time, which limits the process to a fifth of a core."""
 _REST_S_MAX = 1.0
 
 
 class OwnersWatch:
     """
-    Keeps the latest routing view of the daemon.
+    A watch that holds the daemon's latest routing view.
 
     Args:
-        client: Connected to the daemon.
-        pools: The names of the pools to route, or `*`. Empty: all pools.
-        log: Gets an event when the daemon stops answering, and when it answers again.
-        wake: Called in another thread when `view` has changed.
+        client: The client for the local daemon.
+        pools: The names of the pools to route, or `*`. An empty list selects all pools.
+        log: Receives an event when the daemon stops responding, and when it is back.
+        wake: Called from the watch's thread when `view` has changed.
     """
 
     def __init__(
@@ -55,18 +55,18 @@ class OwnersWatch:
         self._log = log
         self._wake = wake
         self._resolved: dict[str, Address | None] = {}
-        """Addresses of members that are known by a name."""
+        """The address of each member hostname, or None if it has never been resolved."""
         self.view: View | None = None
-        """The latest answer with known owners, or any answer before the first such one; None before that."""
+        """The latest view with known owners or, until there is one, the latest view. None at first."""
         self._version = ""
-        """Version of the last answer, even if it is not in `view`."""
+        """The version of the last response, even if that response was not stored in `view`."""
         self.trouble = "the daemon has not answered yet"
-        """Why `view` may be outdated; empty if it is not."""
+        """Why `view` may be out of date, or an empty string if it is current."""
         self.gossip_ports = frozenset({GOSSIP_PORT})
-        """The ports that the daemon listens on and advertises. They are read before `view`."""
+        """The gossip ports that the daemon listens on and advertises. They are updated before `view`."""
 
     def start(self) -> None:
-        """Starts the thread, which runs until the process ends."""
+        """Starts the polling thread, which runs until the process exits."""
         threading.Thread(target=self._ask_on, name="answers", daemon=True).start()
 
     def _ask_on(self) -> None:
@@ -89,23 +89,23 @@ class OwnersWatch:
                 self._log(Report.info("daemon-back"))
                 failures = 0
             self._version = view.version
-            # A daemon that has just started does not know the owners yet. Its last answer before that is
-            # still the best.
+            # A daemon that has just restarted does not know the owners yet, so the view from before the
+            # restart is still the best one.
             if view != self.view and (view.known or self.view is None or not self.view.known):
                 self.view = view
                 self._wake()
-                # Includes the time that the loop has used for the last answer.
+                # This includes the CPU time that the main loop spent on the previous view.
                 worked_s = time.process_time() - began_s
                 began_s += worked_s
-                # The next answer then contains all changes since, and the daemon writes only one.
+                # Changes during the pause are coalesced, so the daemon has to build only one response.
                 time.sleep(rest_s(worked_s))
             else:
                 began_s = time.process_time()
 
     def _ask(self) -> View:
-        """Returns the next answer. After an error it comes at once."""
+        """Returns the next view. The first request, and a retry after an error, return immediately."""
         waits = bool(self._version) and not self.trouble
-        if not waits:  # only a restart changes them
+        if not waits:  # the ports change only when the daemon restarts
             self.gossip_ports = gossip_ports(self._client.config())
         document = self._client.routes(self._pools, self._version if waits else None, WAIT_S)
         resolve(names(document), self._resolved, _RESOLVE_S)
@@ -113,25 +113,26 @@ class OwnersWatch:
 
 
 def gossip_ports(document: Any) -> frozenset[int]:
-    """The ports for peers in the daemon's configuration."""
+    """Returns the gossip ports in the daemon's configuration document."""
     endpoints = (document["options"][key]["value"] for key in ("bind", "advertise"))
     return frozenset(int(text.rpartition(":")[2]) for text in endpoints if text) - {0}
 
 
 def rest_s(worked_s: float) -> float:
-    """Seconds until the next request, if the last answer took this processor time."""
+    """Returns the seconds to pause before the next request, given the CPU time spent on the last view."""
     return min(_REST * worked_s, _REST_S_MAX)
 
 
 def resolve(hosts: Collection[str], known: dict[str, Address | None], most_s: float) -> None:
     """
-    Looks up the addresses of names, at least one. Names that have waited longest come first.
+    Resolves hostnames, at least one per call, starting with those that have waited longest.
 
     Args:
-        hosts: The names.
-        known: Earlier results, which are updated. A name that cannot be resolved now keeps its address.
-        most_s: After this time, the remaining names wait for the next call: a name server that does not
-            answer takes seconds for each name, and routes must be kept meanwhile.
+        hosts: The hostnames.
+        known: The address of each hostname from earlier calls, which is updated in place. A hostname that
+            fails to resolve keeps its previous address.
+        most_s: The time budget in seconds, after which the remaining hostnames wait for the next call. An
+            unresponsive name server costs seconds per name, and must not hold up route updates.
     """
     until_s = time.monotonic() + most_s
     fresh = [host for host in hosts if host not in known]
@@ -143,7 +144,7 @@ def resolve(hosts: Collection[str], known: dict[str, Address | None], most_s: fl
 
 
 def _resolve(host: str) -> Address | None:
-    """The present address of a name; None if it cannot be resolved."""
+    """Returns the current address of a hostname, or None if it cannot be resolved."""
     with suppress(OSError, ValueError):
         return ip_address(socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)[0][4][0])
     return None
@@ -154,14 +155,14 @@ NOTHING_RESOLVED: Mapping[str, Address | None] = MappingProxyType({})
 
 def read(document: Any, resolved: Mapping[str, Address | None] = NOTHING_RESOLVED) -> View:
     """
-    Converts the daemon's answer.
+    Converts the daemon's response to a `View`.
 
     Args:
         document: The decoded JSON.
-        resolved: The addresses for `names(document)`.
+        resolved: The addresses of the hostnames that `names(document)` returns.
 
     Raises:
-        ValueError: the answer has another format, for example that of another release.
+        ValueError: the response has an unexpected format, for example because it is from another release.
     """
     try:
         return _read(document, resolved)
@@ -170,7 +171,7 @@ def read(document: Any, resolved: Mapping[str, Address | None] = NOTHING_RESOLVE
 
 
 def names(document: Any) -> frozenset[str]:
-    """The hosts of members that are names, whose addresses must be looked up."""
+    """Returns the members' hosts that are hostnames rather than IP addresses, and so need resolving."""
     hosts = (member["host"] for member in document["members"])
     return frozenset(host for host in hosts if host is not None and _address(host) is None)
 
@@ -217,7 +218,7 @@ def _node(host: str | None, resolved: Mapping[str, Address | None]) -> Address |
 
 
 def _address(host: str) -> Address | None:
-    """The address in a text; None if the text is a name."""
+    """Parses `host` as an IP address. Returns None if it is a hostname."""
     try:
         return ip_address(host)
     except ValueError:
@@ -225,7 +226,7 @@ def _address(host: str) -> Address | None:
 
 
 def _range(text: str) -> tuple[Family, Range]:
-    """Parses an address, a CIDR, or a first and last address. About ten times as fast as `parse_range`."""
+    """Parses an address, a CIDR or `FIRST-LAST`. This is about ten times as fast as `parse_range`."""
     first, slash, length = text.partition("/")
     first, _, last = first.partition("-")
     family = Family.V6 if ":" in first else Family.V4

@@ -1,4 +1,4 @@
-"""Plans the routes that a node needs, and the steps from its present routes to them."""
+"""Plans the routes that a node needs, and the order in which to change them. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from weaveipam.routing.prefixes import Stretch, aggregated, flattened, laid_over
 
 
 class _Unknown(Enum):
-    """Where packets go to a member whose address is not known."""
+    """The placeholder next hop for a member whose address is not known."""
 
     UNKNOWN = "unknown"
 
@@ -20,22 +20,23 @@ class _Unknown(Enum):
 _UNKNOWN: Final = _Unknown.UNKNOWN
 
 _Hop: TypeAlias = Address | Literal[_Unknown.UNKNOWN] | None
+"""A next hop: another node's address, `_UNKNOWN`, or None if the addresses are local or have no owner."""
 
 
 def wanted(view: View, before: Collection[NodeRoute] = ()) -> frozenset[NodeRoute]:
     """
-    The routes that a node needs: at most one to each prefix, and as few as possible.
+    Returns the smallest set of routes that a node needs, with at most one route per prefix.
 
-    They only cover addresses of the pools.  Addresses of another node lead to it, and so do those that this
-    node has lent to it.  Addresses of this node, and those without an owner, are unreachable unless a pod
-    here has them.
+    The routes cover only pool addresses. An address is routed to the node that owns it or, if this node has
+    lent it to a pod on another node, to that node. This node's own addresses, and addresses without an owner,
+    are unreachable unless a local pod has them.
 
-    Without evidence nothing changes: if the daemon does not know the owners, the present routes stay. If the
-    address of a member is not known, packets go where they went before.
+    Missing information never changes a route. If the daemon does not know the owners, the current routes are
+    kept. If a member's address is unknown, its packets go where they went before.
 
     Args:
-        view: The daemon's answer.
-        before: The present routes, at most one to each prefix.
+        view: The daemon's routing view.
+        before: The current routes, at most one per prefix.
     """
     if not view.known:
         return frozenset(before)
@@ -43,7 +44,7 @@ def wanted(view: View, before: Collection[NodeRoute] = ()) -> frozenset[NodeRout
 
 
 def _routes(view: View, before: Iterable[NodeRoute], family: Family) -> Iterator[NodeRoute]:
-    """The routes of one family."""
+    """Yields the routes for one address family."""
     whole = union(
         range_of(prefix) for pool in view.pools for prefix in pool.prefixes if prefix.version == family
     )
@@ -60,7 +61,7 @@ def _routes(view: View, before: Iterable[NodeRoute], family: Family) -> Iterator
 
 
 def _hops(view: View) -> dict[str, _Hop]:
-    """Where packets go to each member. Members with this node's own address count as this node."""
+    """Returns the next hop for each member, by name. Members with this node's address count as this node."""
     here = view.nodes.get(view.name)
     hops: dict[str, _Hop] = {
         name: _UNKNOWN if node is None else None if node == here else node
@@ -70,7 +71,7 @@ def _hops(view: View) -> dict[str, _Hop]:
 
 
 def _stretches(pieces: Iterable[Piece], hops: Mapping[str, _Hop], family: Family) -> list[Stretch[_Hop]]:
-    """Where the addresses of sorted pieces go. If two members have an address, the first piece counts."""
+    """Converts sorted pieces to disjoint stretches with next hops. If pieces overlap, the first wins."""
     found: list[Stretch[_Hop]] = []
     stop = 0
     for piece in pieces:
@@ -83,7 +84,7 @@ def _stretches(pieces: Iterable[Piece], hops: Mapping[str, _Hop], family: Family
 def _as_before(
     unknown: Sequence[Stretch[_Hop]], before: Iterable[NodeRoute], family: Family
 ) -> list[Stretch[_Hop]]:
-    """Where the present routes lead for these addresses; unreachable without a route."""
+    """Returns the `unknown` stretches with the next hops of the current routes, or None without a route."""
     there: list[Stretch[_Hop]] = [
         Stretch(addresses.start, addresses.stop, route.node)
         for route in before
@@ -94,16 +95,17 @@ def _as_before(
 
 
 def _rank(hop: _Hop) -> tuple[int, int]:
-    """Sorts None first, then by family and address, so that equal answers give equal routes."""
+    """Returns a sort key (None first, then by address), so that equal views give equal routes."""
     return (0, 0) if hop is None or hop is _UNKNOWN else (hop.version, int(hop))
 
 
 def changes(old: Iterable[NodeRoute], new: Iterable[NodeRoute]) -> list[RouteChange]:
     """
-    The steps from old routes to new ones, ordered so that every address always leads to its old or new node.
+    Returns the steps from `old` to `new` routes, ordered so that no address is misrouted in between.
 
-    New routes are set first, longest prefix first. Then old routes are deleted, shortest prefix first. Both
-    lists have at most one route to a prefix.
+    At every step, each address leads to either its old or its new node: new routes are installed first,
+    longest prefix first, and then old routes are deleted, shortest prefix first. Each argument must have at
+    most one route per prefix.
     """
     before, after = frozenset(old), frozenset(new)
     kept = {route.prefix for route in after}
@@ -113,6 +115,6 @@ def changes(old: Iterable[NodeRoute], new: Iterable[NodeRoute]) -> list[RouteCha
 
 
 def _length(route: NodeRoute) -> tuple[int, int, int]:
-    """Sorts by prefix length, then by family and address, so that the order is always the same."""
+    """Returns a sort key of prefix length, IP version and address, which makes the order deterministic."""
     prefix = route.prefix
     return prefix.prefixlen, prefix.version, int(prefix.network_address)

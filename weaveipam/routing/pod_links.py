@@ -1,8 +1,8 @@
 """
-Reads and sets what connects this host to its own pods.
+Reads and recreates the kernel entries that connect this host to its local pods.
 
-`weaveipam-veth` and `ptp` both give a pod a pair of devices. The host's end has the pod's gateways as its
-addresses, and a route to each address of the pod.
+`weaveipam-veth` and `ptp` both connect a pod with a veth pair. The host's end has the pod's gateway
+addresses, and a host route to each address of the pod.
 """
 
 from __future__ import annotations
@@ -23,28 +23,28 @@ from weaveipam.routing.route_table import MAIN_TABLE
 from weaveipam.routing.underlay import IFADDR, DeviceAddress, address_request
 
 _ROUTE = struct.Struct("=BBxxBBxB4x")
-"""Of `rtmsg`: family, prefix length, table, protocol, type."""
+"""The family, prefix length, table, protocol and type in an `rtmsg`."""
 _BOOT, _UNICAST = 3, 1
-"""The protocol and the type of the plugins' routes."""
+"""The protocol and the type of the routes that the CNI plugins create."""
 _GLOBAL_SCOPE, _HOST_SCOPE = 0, 254
 _DST, _OIF, _GATEWAY = 1, 4, 5
-"""`RTA_...`."""
+"""`RTA_*` attribute numbers."""
 _ADDRESS = 1
-"""`IFA_...`."""
+"""The attribute number `IFA_ADDRESS`."""
 _NODAD, _NOPREFIXROUTE = 0x2, 0x200
-"""`IFA_F_...`."""
+"""`IFA_F_*` flags."""
 _INDEX = struct.Struct("=I")
 
 
 class Part(NamedTuple):
-    """A route to a pod, or a gateway of it."""
+    """One part of a pod's link on the host: either a route to the pod, or one of its gateway addresses."""
 
     device: int
     address: Address
     is_route: bool
 
     def request(self) -> Request:
-        """The change that adds it as the plugins do. It replaces no other route to the address."""
+        """Returns the request that adds this part as the CNI plugins do. It never replaces another route."""
         if not self.is_route:
             assigned = DeviceAddress(ip_interface(self.address), self.device)
             return address_request(RTM_NEWADDR, assigned, ("IFA_FLAGS", _NODAD | _NOPREFIXROUTE))
@@ -55,19 +55,19 @@ class Part(NamedTuple):
 
 
 def may_be_route(entry: bytes) -> bool:
-    """Whether the kernel's entry for a route has the form of one to a pod."""
+    """Returns whether a raw route entry looks like a route to a pod."""
     family, *rest = _ROUTE.unpack_from(entry)
     return rest == [HOST_LENGTHS.get(family), MAIN_TABLE, _BOOT, _UNICAST]
 
 
 def may_be_gateway(entry: bytes) -> bool:
-    """Whether the kernel's entry for an address has the form of a pod's gateway."""
+    """Returns whether a raw address entry looks like a pod's gateway address."""
     family, length, _, scope, _ = IFADDR.unpack_from(entry)
     return bool(length == HOST_LENGTHS.get(family) and scope == _GLOBAL_SCOPE)
 
 
 def routes_of(entries: Iterable[bytes]) -> list[Part]:
-    """Decodes entries for which `may_be_route` holds. Leaves out routes through a gateway."""
+    """Decodes route entries that satisfy `may_be_route`, and skips routes via a gateway."""
     return [
         Part(_INDEX.unpack(values[_OIF])[0], ip_address(values[_DST]), is_route=True)
         for values in (attributes(entry, _ROUTE.size) for entry in entries)
@@ -77,10 +77,10 @@ def routes_of(entries: Iterable[bytes]) -> list[Part]:
 
 def read_parts(netlink: Netlink) -> list[Part]:
     """
-    Reads the routes, and then the addresses, that have the form of those of pods, on any device.
+    Returns the routes, followed by the addresses, that look like parts of a pod's link, on any device.
 
     Raises:
-        OSError: the kernel refuses.
+        OSError: the kernel rejects the request.
     """
     parts = []
     for family in FAMILIES.values():
@@ -93,7 +93,7 @@ def read_parts(netlink: Netlink) -> list[Part]:
 
 
 def pod_device(device: int) -> str | None:
-    """The name of the device with an index; None if it is gone, or cannot be that of a pod."""
+    """Returns the name of the device with this index, or None if it is gone or is not a pod's veth."""
     try:
         name = socket.if_indextoname(device)
     except OSError:

@@ -1,10 +1,11 @@
 """
-Restores the routes to this host's own pods, and their gateways, if another program deletes them.
+Restores the routes to this host's pods, and their gateway addresses, if another program deletes them.
 
-Only what was seen in the kernel is restored, and only while its device exists. The plugins end a pod by
-deleting the device, so a pod that is being deleted gets nothing back. A pod cannot ask for a route either.
+Only entries that have been observed in the kernel are restored, and only while their device exists. The CNI
+plugins tear down a pod by deleting its device, so nothing is restored for a pod that is being deleted. Nor
+can a pod request a route.
 
-What was seen is also in a file, for the next process. The daemon is not needed.
+The observed entries are saved in a file for the next routes process, so none of this depends on the daemon.
 """
 
 from __future__ import annotations
@@ -25,47 +26,53 @@ from weaveipam.routing.pod_links import Part, pod_device, read_parts, routes_of
 from weaveipam.system.log import PlainLog
 
 NAME = "pod-routes.json"
-"""Name of the file, in the directory of the daemon's socket."""
+"""The name of the file of observed entries, in the directory of the daemon's socket."""
 PAUSE_S = 1.0
-"""Least seconds after a repair until the next one, because the other program may delete again at once."""
+"""The minimum seconds between repairs, because the other program may immediately delete the routes again."""
 RECURS_S = 3600.0
-"""A repair within so many seconds after another one is a finding."""
+"""Two repairs within this many seconds are reported as a finding."""
 SHOWN_S = 600.0
-"""Seconds for which that finding lasts."""
+"""Seconds for which the finding about repeated repairs stays visible."""
 LASTING_S = 2.0
-"""Seconds after which a pod without a route is a finding. Pods that start or end lack one for a moment."""
+"""Seconds before a pod without a route is reported, because pods briefly lack one as they start or stop."""
 
 
 class PodRoutes:
-    """The routes to the pods of this host. Times are monotonic, in seconds."""
+    """The routes and gateway addresses of this host's pods. All times are seconds on the monotonic clock."""
 
     def __init__(self, socket: str, log: PlainLog) -> None:
-        """`socket` is the path of the daemon's socket."""
+        """Takes the path of the daemon's socket, next to which the observed entries are saved."""
         self.due_at = 0.0
-        """When to call `keep`; infinite while nothing has changed."""
+        """When `keep` is next due, or infinity while nothing has changed."""
         self._path = Path(socket).with_name(NAME)
         self._log = log
         self._prefixes: Collection[Prefix] = ()
         self._noticed: list[Part] = []
+        """The routes from kernel notifications since the last `keep`."""
         self._seen: dict[Part, str] | None = None
-        """Each with the name of its device. None until the file is read."""
+        """The observed parts, each with the name of its device. None until the file has been read."""
         self._repaired_at = self._recurred_at = -math.inf
         self._cut_off: Mapping[str, float] = {}
-        """Why pods have no route, and since when."""
+        """When each current problem with a pod's route began, keyed by its message."""
 
     def follow(self, prefixes: Collection[Prefix]) -> None:
-        """Takes the addresses of the routed pools. The routes to other addresses are not ours."""
+        """Sets the prefixes of the routed pools. Routes to other addresses are not ours, and are ignored."""
         if prefixes != self._prefixes:
             self._prefixes = prefixes
             self.note(())
 
     def note(self, routes: Sequence[bytes]) -> None:
-        """Makes `keep` due. `routes` were added or deleted: they may be gone before it reads the kernel."""
+        """
+        Schedules `keep` after a change in the kernel.
+
+        `routes` are the raw entries of the routes that were added or deleted. They are recorded now, because
+        they may be gone by the time `keep` reads the kernel.
+        """
         self._noticed += routes_of(routes)
         self.due_at = max(0.0, self._repaired_at + PAUSE_S)
 
     def keep(self, netlink: Netlink, now: float) -> None:
-        """Notes the routes and gateways of new pods, and restores the missing ones."""
+        """Records the routes and gateway addresses of new pods, and restores any that are missing."""
         before = _load(self._path) if self._seen is None else self._seen
         try:
             present = read_parts(netlink)
@@ -74,13 +81,13 @@ class PodRoutes:
             if self._seen != before:
                 _store(self._path, self._seen)
             whys = [*self._restore(netlink, self._seen, set(present), now), *_never_routed(self._seen)]
-        except OSError:  # the comparison of the other routes reports a kernel that refuses
+        except OSError:  # the main reconciliation already reports kernel errors
             self.due_at = now + PAUSE_S
             return
         self._cut_off = {why: self._cut_off.get(why, now) for why in whys}
 
     def findings(self, now: float) -> list[Report]:
-        """What an operator must know. Can be called from any thread."""
+        """Returns the problems that an operator needs to know about. Safe to call from any thread."""
         lasting = [why for why, since in self._cut_off.items() if now >= since + LASTING_S]
         reports = [Report.error("pod-cut-off", why=why) for why in lasting]
         if now < self._recurred_at + SHOWN_S:
@@ -93,7 +100,11 @@ class PodRoutes:
         return reports
 
     def _learned(self, before: Mapping[Part, str], parts: Sequence[Part]) -> dict[Part, str]:
-        """The parts of the devices that still exist. The last route to an address says which pod has it."""
+        """
+        Merges `parts` into `before`, and returns those whose device still exists, with the device's name.
+
+        If there are several routes to one address, the last one determines which pod has the address.
+        """
         ours = [
             part
             for part in parts
@@ -107,7 +118,7 @@ class PodRoutes:
     def _restore(
         self, netlink: Netlink, seen: Mapping[Part, str], present: Collection[Part], now: float
     ) -> list[str]:
-        """Adds the missing parts, gateways first. Returns why the kernel has refused some."""
+        """Adds the missing parts, gateways first. Returns a message for each route that was rejected."""
         missing = sorted((part for part in seen if part not in present), key=lambda part: part.is_route)
         errors = dict(zip(missing, netlink.change([part.request() for part in missing]), strict=True))
         if done := [part for part, error in errors.items() if error is None]:
@@ -126,7 +137,7 @@ class PodRoutes:
 
 
 def _never_routed(seen: Mapping[Part, str]) -> list[str]:
-    """About each device that has a gateway, and no known route of that family."""
+    """Returns a message for each device that has a gateway address but no known route of that IP version."""
     routed = {(part.device, part.address.version) for part in seen if part.is_route}
     return [
         f"the pod behind {name} has no IPv{part.address.version} route, and its address is not known. "
@@ -137,7 +148,7 @@ def _never_routed(seen: Mapping[Part, str]) -> list[str]:
 
 
 def _load(path: Path) -> dict[Part, str]:
-    """The content of the file; empty if there is none, or it is damaged."""
+    """Returns the saved parts with their device names, or nothing if the file is missing or damaged."""
     try:
         rows = json.loads(path.read_bytes())
         return {
@@ -149,7 +160,7 @@ def _load(path: Path) -> dict[Part, str]:
 
 
 def _store(path: Path, seen: Mapping[Part, str]) -> None:
-    """Writes the file if it can. It is not synced, because the pods end with the host."""
+    """Saves the parts, and ignores errors. There is no fsync, because pods do not survive a host crash."""
     rows = [(part.device, name, str(part.address), part.is_route) for part, name in seen.items()]
     draft = path.with_suffix(".draft")
     with suppress(OSError):

@@ -1,8 +1,8 @@
 """
-Converts address ranges with their next hops to the fewest prefixes, and back.
+Converts address ranges with next hops to a minimal set of prefixes, and back.
 
-A hop can be any hashable value here.  Apart from sorting, the time is linear in the number of ranges and
-prefixes.
+Addresses are integers here, and a hop can be any hashable value. Apart from sorting, all functions run in
+time linear in the number of ranges and prefixes.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Hop = TypeVar("Hop", bound=Hashable)
 
 
 class Stretch(NamedTuple, Generic[Hop]):
-    """The addresses `[start, stop)` of one family, which have the same hop."""
+    """A range `[start, stop)` of addresses in one family, which all have the same next hop."""
 
     start: int
     stop: int
@@ -26,13 +26,13 @@ class Stretch(NamedTuple, Generic[Hop]):
 
 
 def range_of(prefix: Prefix) -> Range:
-    """The addresses of a prefix."""
+    """Returns the address range of a prefix."""
     start = int(prefix.network_address)
     return Range(start, start + (1 << prefix.max_prefixlen - prefix.prefixlen))
 
 
 def prefix_of(family: Family, block: Range) -> Prefix:
-    """The prefix of an aligned block of addresses."""
+    """Returns the prefix of an aligned block of addresses."""
     length = family.bits - block.size.bit_length() + 1
     network = IPv4Network if family is Family.V4 else IPv6Network
     return network((block.start, length))
@@ -40,7 +40,7 @@ def prefix_of(family: Family, block: Range) -> Prefix:
 
 def laid_over(below: Iterable[Stretch[Hop]], above: Sequence[Stretch[Hop]]) -> list[Stretch[Hop]]:
     """
-    Replaces the hops of `below` where `above` has another one. Both are sorted and disjoint.
+    Returns `below` with the hops of `above` wherever the two overlap. Both must be sorted and disjoint.
 
     >>> [tuple(part) for part in laid_over([Stretch(0, 9, "a")], [Stretch(2, 4, "b"), Stretch(8, 12, "c")])]
     [(0, 2, 'a'), (2, 4, 'b'), (4, 8, 'a'), (8, 9, 'c')]
@@ -55,7 +55,7 @@ def laid_over(below: Iterable[Stretch[Hop]], above: Sequence[Stretch[Hop]]) -> l
             upper = above[over]
             if start < upper.start:
                 found.append(Stretch(start, upper.start, hop))
-                start = upper.start  # noqa: PLW2901 - the rest of the stretch
+                start = upper.start  # noqa: PLW2901 - continue with the rest of the stretch
             end = min(stop, upper.stop)
             found.append(Stretch(start, end, upper.hop))
             start = end  # noqa: PLW2901 - as above
@@ -67,7 +67,7 @@ def laid_over(below: Iterable[Stretch[Hop]], above: Sequence[Stretch[Hop]]) -> l
 
 def joined(stretches: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
     """
-    Joins touching stretches with the same hop.
+    Merges adjacent stretches that have the same hop.
 
     >>> [tuple(stretch) for stretch in joined([Stretch(0, 2, "a"), Stretch(2, 4, "a"), Stretch(5, 6, "a")])]
     [(0, 4, 'a'), (5, 6, 'a')]
@@ -83,14 +83,14 @@ def joined(stretches: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
 
 def flattened(prefixes: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
     """
-    The hop of each address by longest prefix match, as sorted and disjoint stretches.
+    Resolves nested prefixes by longest prefix match, and returns sorted, disjoint stretches.
 
     >>> [tuple(stretch) for stretch in flattened([Stretch(4, 6, "b"), Stretch(0, 8, "a")])]
     [(0, 4, 'a'), (4, 6, 'b'), (6, 8, 'a')]
     """
     found: list[Stretch[Hop]] = []
     open_: list[Stretch[Hop]] = []
-    """The prefixes that contain the present address, widest first."""
+    """The stack of prefixes that contain the current address, widest first."""
     at = 0
     for stretch in sorted(prefixes, key=lambda prefix: (prefix.start, -prefix.stop)):
         while open_ and open_[-1].stop <= stretch.start:
@@ -105,6 +105,7 @@ def flattened(prefixes: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
 
 
 def _close(prefix: Stretch[Hop], at: int, found: list[Stretch[Hop]]) -> int:
+    """Appends the part of `prefix` from `at` onwards to `found`, and returns the end of the prefix."""
     if at < prefix.stop:
         found.append(Stretch(at, prefix.stop, prefix.hop))
     return prefix.stop
@@ -112,24 +113,24 @@ def _close(prefix: Stretch[Hop], at: int, found: list[Stretch[Hop]]) -> int:
 
 _Node: TypeAlias = tuple[int, int, int, "tuple[_Node, _Node] | None"]
 """
-An aligned block of addresses as a node of a binary tree: its start, its size, its hops and its halves.
+An aligned block of addresses as a node of a binary tree: its start, size, candidate hops and two halves.
 
-The hops, one bit for each, are those that lead to the fewest prefixes if the whole block has that hop.  A
-block without halves has one hop.  These are plain tuples, because an uneven ring has ten for each of its
-boundaries.
+The candidates are a bit set of the hops that minimize the number of prefixes when they are assigned to the
+whole block. A leaf has no halves and exactly one hop. Nodes are plain tuples for speed, because an uneven
+ring needs ten for each of its boundaries.
 """
 
 
 def aggregated(stretches: Iterable[Stretch[Hop]], order: Sequence[Hop]) -> Iterator[Stretch[Hop]]:
     """
-    The fewest prefixes that give these addresses, and no others, these hops by longest prefix match.
+    Yields the fewest prefixes that route exactly these addresses to their hops by longest prefix match.
 
-    This is ORTC ("Constructing Optimal IP Routing Tables", Draves et al. 1999), for every aligned block of
-    addresses that have a hop.
+    This applies ORTC ("Constructing Optimal IP Routing Tables", Draves et al. 1999) to each aligned block
+    that the stretches fill completely.
 
     Args:
-        stretches: Sorted, disjoint.
-        order: All hops.  If several lead to equally few prefixes, the first one is used.
+        stretches: The address ranges, sorted and disjoint.
+        order: All hops, in order of preference for when several give equally few prefixes.
 
     >>> halves = [Stretch(0, 3, "a"), Stretch(3, 4, "b"), Stretch(4, 8, "a")]
     >>> [tuple(stretch) for stretch in aggregated(halves, "ab")]
@@ -139,7 +140,9 @@ def aggregated(stretches: Iterable[Stretch[Hop]], order: Sequence[Hop]) -> Itera
     todo = [(root, 0) for root in reversed(_trees(joined(stretches), bits))]
     while todo:
         (start, size, hops, halves), above = todo.pop()
+        # A block needs its own prefix only if the hop of the enclosing prefix is not one of its candidates.
         if not hops & above:
+            # Choose the lowest set bit, which is the most preferred candidate.
             above = hops & -hops
             yield Stretch(start, start + size, order[above.bit_length() - 1])
         if halves is not None:
@@ -148,7 +151,7 @@ def aggregated(stretches: Iterable[Stretch[Hop]], order: Sequence[Hop]) -> Itera
 
 
 def _trees(stretches: Iterable[Stretch[Hop]], bits: Mapping[Hop, int]) -> list[_Node]:
-    """The largest aligned blocks that the stretches fill, as trees."""
+    """Returns a tree for each maximal aligned block that the stretches fill. `bits` maps hops to bits."""
     roots: list[_Node] = []
     for first, stop, hop in stretches:
         start, hops = first, bits[hop]
@@ -161,7 +164,9 @@ def _trees(stretches: Iterable[Stretch[Hop]], bits: Mapping[Hop, int]) -> list[_
             while roots:
                 left = roots[-1]
                 if left[1] != node[1] or left[0] & left[1] or left[0] + left[1] != node[0]:
-                    break  # these are not the halves of one block
+                    break  # the two blocks are not siblings
+                # ORTC: the parent's candidates are those that both halves share, or else those of either
+                # half.
                 either = left[2] & node[2] or left[2] | node[2]
                 node = (left[0], 2 * left[1], either, (roots.pop(), node))
             roots.append(node)

@@ -1,8 +1,8 @@
 """
-Reads and changes this program's routes in the kernel.
+Reads and changes weaveipam's routes in the kernel's routing tables.
 
-They have their own protocol number and metric.  After a restart they are found by the number. The metric is
-higher than that of routes which hosts and pods usually have, so our routes never replace those.
+Our routes have their own protocol number, by which they are found after a restart, and their own metric. The
+metric is higher than that of the usual host and pod routes, so our routes never replace those.
 """
 
 from __future__ import annotations
@@ -29,33 +29,35 @@ from weaveipam.system.log import PlainLog
 MAIN_TABLE = 254
 
 _UNICAST, _UNREACHABLE = 1, 7
-"""`rtm_type` (rtnetlink(7))."""
+"""Values of `rtm_type`. See rtnetlink(7)."""
 _NOWHERE = 255
-"""In a deletion, this scope matches all."""
+"""The scope that, in a deletion, matches a route of any scope."""
 _ONLINK = 4
 _DST, _OIF, _GATEWAY, _PRIORITY, _PREFSRC, _TABLE, _VIA = 1, 4, 5, 6, 7, 15, 18
-"""`RTA_...`."""
+"""`RTA_*` attribute numbers."""
 _ROUTE = struct.Struct("=BBBBBBBBI")
-"""`rtmsg`: family, prefix lengths, tos, table, protocol, scope, type, flags."""
+"""`rtmsg`: family, destination and source prefix lengths, TOS, table, protocol, scope, type and flags."""
 _PROTOCOL_AT = 5
 _SHORT_MAX = 255
 _OTHER = IPv4Address(0)
-"""Stands for a missing gateway, and for the node of a route to delete, which does not matter."""
+"""
+A placeholder for a missing gateway, and for the node of a route to delete, where the node is irrelevant.
+"""
 
 
 class Hop(NamedTuple):
-    """Where the kernel sends packets for a prefix."""
+    """The next hop of a kernel route."""
 
     gateway: Address | None
-    """None: the address is unreachable, and the sender gets an error."""
+    """The gateway, or None for an `unreachable` route, which returns an error to the sender."""
     device: int = 0
-    """The index of the tunnel. 0: the kernel finds the device on which the gateway is a neighbour."""
+    """The index of the tunnel, or 0 to let the kernel choose the device on which the gateway is on-link."""
     source: Address | None = None
-    """The source address of this host's own packets. None: the kernel chooses."""
+    """The source address for this host's own packets, or None to let the kernel choose."""
 
 
 class RouteMark(NamedTuple):
-    """Table, protocol and metric, which identify this program's routes."""
+    """The protocol number, metric and table that identify our routes."""
 
     protocol: int
     metric: int
@@ -63,7 +65,7 @@ class RouteMark(NamedTuple):
 
 
 class KernelRoute(NamedTuple):
-    """A route as the kernel has it."""
+    """A route that is installed in the kernel."""
 
     prefix: Prefix
     metric: int
@@ -72,15 +74,15 @@ class KernelRoute(NamedTuple):
 
 def read_routes(netlink: Netlink, mark: RouteMark, tunnel: int) -> list[KernelRoute]:
     """
-    Reads the routes in the mark's table with its protocol, and any metric.
+    Returns the routes that have the table and protocol of `mark`, whatever their metric.
 
     Args:
         netlink: The netlink socket.
-        mark: Of the routes.
-        tunnel: The index of the tunnel. Hops through other devices have 0 as their device.
+        mark: Selects the routes.
+        tunnel: The index of the tunnel. Hops through any other device are returned with the device 0.
 
     Raises:
-        OSError: the kernel refuses.
+        OSError: the kernel rejects the request.
     """
     found = []
     for family in FAMILIES.values():
@@ -88,7 +90,7 @@ def read_routes(netlink: Netlink, mark: RouteMark, tunnel: int) -> list[KernelRo
         request = Request(RTM_GETROUTE, fields, [("RTA_TABLE", mark.table)])
         for entry in netlink.read(request, lambda entry: entry[_PROTOCOL_AT] == mark.protocol):
             table, route = _read(entry, tunnel)
-            # Asked for IPv6, a kernel without it sends the routes of all other families.
+            # A kernel without IPv6 responds to an IPv6 dump request with the routes of all other families.
             if table == mark.table and entry[0] == family:
                 found.append(route)
     return found
@@ -96,10 +98,10 @@ def read_routes(netlink: Netlink, mark: RouteMark, tunnel: int) -> list[KernelRo
 
 def marked_tables(netlink: Netlink, protocol: int) -> list[int]:
     """
-    All tables that have routes with a protocol, sorted. Includes those of an earlier configuration.
+    Returns the sorted numbers of all tables with routes of `protocol`, even those no longer configured.
 
     Raises:
-        OSError: the kernel refuses.
+        OSError: the kernel rejects the request.
     """
     requests = [Request(RTM_GETROUTE, {"family": family, "proto": protocol}) for family in FAMILIES.values()]
     return sorted(
@@ -112,7 +114,7 @@ def marked_tables(netlink: Netlink, protocol: int) -> list[int]:
 
 
 def set_route(prefix: Prefix, hop: Hop, mark: RouteMark) -> Request:
-    """The change that sets the route to a prefix, and replaces an existing one with the mark's metric."""
+    """Returns the request that installs a route, replacing any route with the same prefix and metric."""
     extra: list[tuple[str, Any]] = []
     if hop.gateway is not None:
         via = {"family": FAMILIES[hop.gateway.version], "addr": str(hop.gateway)}
@@ -122,15 +124,14 @@ def set_route(prefix: Prefix, hop: Hop, mark: RouteMark) -> Request:
         extra.append(("RTA_OIF", hop.device))
     if hop.source is not None:
         extra.append(("RTA_PREFSRC", str(hop.source)))
-    # Marks the gateway as reachable, because no address of the tunnel has a network that contains other
-    # nodes.
+    # The gateway must be declared on-link, because the tunnel has no subnet that contains other nodes.
     onlink = hop.device and hop.gateway is not None and not hop.gateway.is_link_local
     fields = {"type": _UNREACHABLE if hop.gateway is None else _UNICAST, "flags": _ONLINK if onlink else 0}
     return _request(RTM_NEWROUTE, prefix, mark, fields, extra)
 
 
 def delete_route(prefix: Prefix, mark: RouteMark) -> Request:
-    """The change that deletes the route with this mark to a prefix."""
+    """Returns the request that deletes the route to `prefix` that has this mark."""
     return _request(RTM_DELROUTE, prefix, mark, {"scope": _NOWHERE}, [])
 
 
@@ -153,16 +154,16 @@ def _request(
     return Request(kind, {**common, **fields}, attached, flags)
 
 
-@lru_cache(maxsize=1 << 13)  # the same routes are read again and again
+@lru_cache(maxsize=1 << 13)  # every reconciliation reads mostly the same routes
 def _read(entry: bytes, tunnel: int) -> tuple[int, KernelRoute]:
-    """A route, and the number of its table."""
+    """Decodes a raw route entry, and returns its table number and the route."""
     values = attributes(entry, _ROUTE.size)
     family, length, _, _, _, _, _, kind, _ = _ROUTE.unpack_from(entry)
     network = values.get(_DST, bytes(4 if family == AF_INET else 16))
     if kind == _UNREACHABLE:
         hop = Hop(None)
     else:
-        gateway = values.get(_GATEWAY) or values.get(_VIA, b"")[2:]  # after the family of `rtvia`
+        gateway = values.get(_GATEWAY) or values.get(_VIA, b"")[2:]  # skip the family field of `rtvia`
         device = _number(values.get(_OIF, bytes(4)))
         source = values.get(_PREFSRC)
         hop = Hop(
@@ -175,7 +176,7 @@ def _read(entry: bytes, tunnel: int) -> tuple[int, KernelRoute]:
 
 
 def _short(table: int) -> int:
-    """A table's number in the fixed part, which has only one byte. The full number is an attribute."""
+    """Returns the table number for the one-byte field of `rtmsg`. `RTA_TABLE` carries the full number."""
     return table if table <= _SHORT_MAX else 0
 
 
@@ -184,12 +185,12 @@ def _number(value: bytes) -> int:
 
 
 _GONE = frozenset({errno.ESRCH, errno.ENOENT})
-"""Errors of the kernel if a route to delete does not exist."""
+"""The errors with which the kernel reports that a route to delete does not exist."""
 
 
 @dataclass(frozen=True, slots=True)
 class RouteTable:
-    """The routes with our mark."""
+    """Our routes in one of the kernel's routing tables."""
 
     netlink: Netlink
     mark: RouteMark
@@ -197,10 +198,10 @@ class RouteTable:
 
     def read(self, tunnel: int = 0) -> list[KernelRoute]:
         """
-        Reads the present routes, also those with an older metric. `tunnel` is as in `read_routes`.
+        Returns the installed routes, including those with an outdated metric. See `read_routes` for `tunnel`.
 
         Raises:
-            OSError: the kernel refuses.
+            OSError: the kernel rejects the request.
         """
         return read_routes(self.netlink, self.mark, tunnel)
 
@@ -212,22 +213,23 @@ class RouteTable:
         why: str,
     ) -> int:
         """
-        Makes the routes those that are wanted. Returns how many changes the kernel refused.
+        Reconciles the table with the desired routes. Returns how many changes the kernel rejected.
 
         Args:
-            present: The result of `read`.
-            wanted: At most one to each prefix.
-            hop: Returns the kernel's next hop for a route.
-            why: The reason for this comparison, for the log.
+            present: The installed routes, as returned by `read`.
+            wanted: The desired routes, at most one per prefix.
+            hop: Returns the kernel's next hop for a desired route.
+            why: The reason for this reconciliation, for the log.
 
         Raises:
-            OSError: the kernel does not answer.
+            OSError: the kernel does not respond.
         """
-        # A route with an older metric is useless beside the wanted one, and is deleted last.
+        # A route with an outdated metric is redundant once the desired route exists, so it is deleted last.
         hops = {
             installed.prefix: installed.hop for installed in present if installed.metric == self.mark.metric
         }
         strays = [installed for installed in present if installed.metric != self.mark.metric]
+        # Popping the desired prefixes leaves only the routes to delete in `hops`.
         fresh = [route for route in wanted if hops.pop(route.prefix, None) != hop(route)]
         steps = changes([NodeRoute(prefix, _OTHER) for prefix in hops], fresh)
         requests = [
@@ -250,6 +252,7 @@ class RouteTable:
         return refused
 
     def _refused(self, steps: Sequence[RouteChange], errors: Sequence[OSError | None]) -> int:
+        """Reports the steps that the kernel rejected, and returns their number."""
         refused = [
             (step.route, error)
             for step, error in zip(steps, errors, strict=True)

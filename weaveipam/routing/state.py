@@ -1,7 +1,8 @@
 """
-A file with the state of the routes process, for other programs on its host.
+The state file, through which other programs on the host learn the state of the routes process.
 
-The process locks the file while it runs. So a probe needs no port, and only one process changes the kernel.
+The process locks the file for as long as it runs. So a readiness probe needs no port, and only one process at
+a time changes the kernel.
 """
 
 from __future__ import annotations
@@ -15,37 +16,37 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 NAME = "routes.json"
-"""Name of the file, in the directory of the daemon's socket."""
+"""The name of the state file, in the directory of the daemon's socket."""
 _REMOVED = json.dumps({"ready": False, "detail": "the routes were removed"}).encode()
 
 
 class State(NamedTuple):
-    """The state of the process."""
+    """The state of the routes process."""
 
     ready: bool
-    """Whether all routes are set."""
+    """Whether all routes are installed."""
     detail: str
-    """A sentence: the number of routes, or what the process waits for."""
+    """A human-readable summary, such as what the process is waiting for."""
     prefixes: tuple[str, ...] = ()
-    """All addresses of the routed pools, if the process is ready."""
+    """The prefixes of all routed pools. Empty unless the process is ready."""
     unrouted: Mapping[str, str] = {}
-    """Why other pools are not routed, by their names."""
+    """The reason why each of the other pools is not routed, by pool name."""
     pools: tuple[str, ...] = ()
-    """The setting `routes.pools`, if the process is ready. It says which new pools will be routed."""
+    """The `routes.pools` setting, which determines whether a new pool will be routed. Empty unless ready."""
 
 
 class StateFile:
-    """The file of a running process."""
+    """The state file, as the routes process locks and writes it."""
 
     def __init__(self, socket: str) -> None:
-        """`socket` is the path of the daemon's socket."""
+        """Takes the path of the daemon's socket, whose directory contains the state file."""
         self._path = Path(socket).with_name(NAME)
         self._file: IO[str] | None = None
         self._written: State | None = None
 
     def lock(self) -> bool:
         """
-        Locks the file until the process ends. False if another process has locked it.
+        Tries to lock the file until this process exits. Returns False if another process holds the lock.
 
         Raises:
             OSError: the file cannot be written.
@@ -56,7 +57,7 @@ class StateFile:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             return False
-        self._file.truncate(0)  # an earlier process may have been ready
+        self._file.truncate(0)  # discard the state of an earlier process, which may have been ready
         return True
 
     def say(self, state: State) -> None:
@@ -70,20 +71,20 @@ class StateFile:
         self._file.flush()
 
     def close(self) -> None:
-        """Releases the lock, as the end of the process does."""
+        """Releases the lock, which also happens when the process exits."""
         if self._file is not None:
             self._file.close()
             self._file = None
 
 
 def say_removed(socket: str) -> None:
-    """Writes that the routes were removed on purpose. It counts until the file is locked again."""
+    """Records that the routes were removed deliberately. The record lasts until the file is locked again."""
     with suppress(FileNotFoundError):
         Path(socket).with_name(NAME).write_bytes(_REMOVED)
 
 
 def was_removed(socket: str) -> bool:
-    """Whether the file has the text of `say_removed`."""
+    """Returns whether the state file contains the record that `say_removed` writes."""
     try:
         return Path(socket).with_name(NAME).read_bytes() == _REMOVED
     except OSError:
@@ -91,20 +92,21 @@ def was_removed(socket: str) -> bool:
 
 
 def parse_state(document: Any) -> State:
-    """Converts decoded JSON. Raises KeyError, TypeError or AttributeError if it has another form."""
+    """Converts decoded JSON to a `State`. Raises KeyError, TypeError or AttributeError if it is malformed."""
     prefixes, pools = (tuple(map(str, document.get(key, ()))) for key in ("prefixes", "pools"))
     unrouted = {str(pool): str(why) for pool, why in document.get("unrouted", {}).items()}
     return State(bool(document["ready"]), str(document["detail"]), prefixes, unrouted, pools)
 
 
 def read_state(socket: str) -> State:
-    """The state of the process on this host. Not ready if none runs."""
+    """Returns the state of this host's routes process, which is not ready if no such process is running."""
     missing = State(ready=False, detail="weaveipam routes does not run on this host")
     try:
         with Path(socket).with_name(NAME).open() as file:
             try:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
             except BlockingIOError:
+                # The routes process holds the lock, so it is running.
                 return parse_state(json.load(file))
     except (OSError, ValueError, KeyError, TypeError, AttributeError):
         return missing

@@ -1,4 +1,4 @@
-"""Keeps the vxlan device, through which packets go to nodes that are not neighbours, and its addresses."""
+"""Manages the VXLAN device, which carries pod traffic to nodes that are not neighbours, and its addresses."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from weaveipam.routing.underlay import IFADDR, DeviceAddress, address_request, r
 
 DEVICE = TUNNEL_DEVICE
 OVERHEAD_BYTES: Mapping[int, int] = {4: 50, 6: 70}
-"""Bytes that the tunnel adds to a packet, by the family of the nodes' addresses."""
+"""The bytes that encapsulation adds to a packet, by the IP version of the node addresses."""
 
 _READ = Request(RTM_GETLINK, {}, [("IFLA_IFNAME", DEVICE)])
 _UP = 1
@@ -27,34 +27,34 @@ _NO_DAD = 0x02
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TunnelPlan:
-    """The wanted settings of the device."""
+    """The desired settings of the tunnel device."""
 
     node: Address
-    """This node's address, which is the source of packets in the tunnel."""
+    """This node's address, which is the outer source address of tunnelled packets."""
     mtu: int
     vni: int
     port: int
     known_as: Address | None = None
-    """The address to which other nodes send packets for this one, if it differs, as behind NAT."""
+    """The address at which other nodes reach this node. It can differ from `node`, for example behind NAT."""
 
     @property
     def mac(self) -> str:
-        """The hardware address that other nodes derive for this one."""
+        """The tunnel's MAC address, which other nodes derive from this node's address in the same way."""
         return mac_of(self.known_as or self.node).hex(":")
 
 
 def find_device(netlink: Netlink) -> int:
-    """The index of the tunnel; 0 if it does not exist."""
+    """Returns the index of the tunnel device, or 0 if it does not exist."""
     link = netlink.get(_READ)
     return 0 if link is None else int(link["index"])
 
 
 def keep_device(netlink: Netlink, plan: TunnelPlan) -> tuple[int, str]:
     """
-    Creates or changes the tunnel. Returns its index, and a sentence about what was changed, or an empty one.
+    Creates or updates the tunnel. Returns its index and a description of the change, empty if there was none.
 
     Raises:
-        OSError: the kernel refuses.
+        OSError: the kernel rejects a change.
     """
     link = netlink.get(_READ)
     done = ""
@@ -62,7 +62,7 @@ def keep_device(netlink: Netlink, plan: TunnelPlan) -> tuple[int, str]:
         netlink.demand(Request(RTM_DELLINK, {"index": link["index"]}), errno.ENODEV)
         link, done = None, f"created again, as it had {difference}"
     if link is None:
-        # If the device cannot be set up, because its port is in use, the kernel does not keep it.
+        # If the device cannot be brought up because its port is in use, the kernel discards it.
         netlink.demand(_creation(plan))
         return find_device(netlink), done or "created"
     index = int(link["index"])
@@ -77,10 +77,10 @@ def keep_device(netlink: Netlink, plan: TunnelPlan) -> tuple[int, str]:
 
 def delete_device(netlink: Netlink) -> bool:
     """
-    Deletes the tunnel. False if it did not exist.
+    Deletes the tunnel, and returns whether it existed.
 
     Raises:
-        OSError: the kernel refuses.
+        OSError: the kernel rejects the change.
     """
     index = find_device(netlink)
     if index:
@@ -89,7 +89,7 @@ def delete_device(netlink: Netlink) -> bool:
 
 
 def _creation(plan: TunnelPlan) -> Request:
-    # systemd-udevd does not replace a hardware address that was set at creation.
+    # Set the MAC address at creation, because systemd-udevd then does not replace it.
     local = "IFLA_VXLAN_LOCAL" if isinstance(plan.node, IPv4Address) else "IFLA_VXLAN_LOCAL6"
     data = [
         ["IFLA_VXLAN_ID", plan.vni],
@@ -112,7 +112,7 @@ def _creation(plan: TunnelPlan) -> Request:
 
 
 def _difference(link: Any, plan: TunnelPlan) -> str:
-    """The settings of a device that are wrong and cannot be changed; empty if there are none."""
+    """Describes the wrong settings that require recreating the device. Empty if there are none."""
     info = link.get_attr("IFLA_LINKINFO")
     kind = None if info is None else info.get_attr("IFLA_INFO_KIND")
     data = None if kind != "vxlan" else info.get_attr("IFLA_INFO_DATA")
@@ -131,10 +131,10 @@ def _difference(link: Any, plan: TunnelPlan) -> str:
 
 def tunnel_addresses(netlink: Netlink, device: int) -> set[Address]:
     """
-    The addresses of the tunnel, without its link-local one.
+    Returns the addresses of the tunnel, except its link-local address.
 
     Raises:
-        OSError: the kernel refuses.
+        OSError: the kernel rejects the request.
     """
     assigned = read_addresses(netlink, lambda entry: IFADDR.unpack_from(entry)[-1] == device)
     return {address.interface.ip for address in assigned if not address.interface.is_link_local}
@@ -142,10 +142,10 @@ def tunnel_addresses(netlink: Netlink, device: int) -> set[Address]:
 
 def keep_addresses(netlink: Netlink, device: int, addresses: Collection[Address]) -> None:
     """
-    Sets the addresses of the tunnel. Only its link-local address also stays.
+    Adds `addresses` to the tunnel, and removes all others except its link-local address.
 
     Raises:
-        OSError: the kernel refuses.
+        OSError: the kernel rejects a change.
     """
     present = tunnel_addresses(netlink, device)
     for address in present - set(addresses):
@@ -155,6 +155,6 @@ def keep_addresses(netlink: Netlink, device: int, addresses: Collection[Address]
 
 
 def _assignment(kind: int, device: int, address: Address) -> Request:
-    # No check for duplicates is needed, because the address was allocated.
+    # Duplicate address detection is unnecessary, because the daemon has allocated the address.
     flags = _NO_DAD if isinstance(address, IPv6Address) else 0
     return address_request(kind, DeviceAddress(ip_interface(address), device), flags=flags)

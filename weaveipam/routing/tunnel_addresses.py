@@ -1,8 +1,8 @@
 """
-Allocates this node's own addresses in the tunnel, from the pools that it routes.
+Allocates this node's own tunnel addresses from the pools that it routes.
 
-Without such an address, the host sends packets to pods on other nodes from its address in the network between
-nodes. The answers then take another way, and hosts with `rp_filter=1` drop them.
+Without a tunnel address, the host would send packets to remote pods from its underlay address. The replies
+would then take a different path, and hosts with `rp_filter=1` would drop them.
 """
 
 from __future__ import annotations
@@ -20,25 +20,25 @@ from weaveipam.routing.model import Address, RoutedPool
 from weaveipam.system.log import PlainLog
 
 TTL_S = 30 * 86400
-"""Seconds after which the address of a node that has disappeared is free again."""
+"""The TTL of the allocation in seconds, after which the address of a vanished node becomes free."""
 RENEWAL_S = 3600.0
 _PAUSE_S = 5.0
-"""Seconds to wait after the daemon could not allocate an address."""
+"""Seconds to wait before retrying a failed allocation."""
 
 
 def key_of(node: str, version: int) -> str:
-    """The key of a node's address in the tunnel, for family 4 or 6."""
+    """Returns the allocation key of a node's tunnel address for an IP version."""
     return node_key(node, f"ipv{version}")
 
 
 class TunnelAddresses:
     """
-    Keeps the addresses allocated as long as they are needed.
+    A background thread that keeps the tunnel addresses allocated for as long as they are needed.
 
     Args:
-        client: Connected to the daemon.
-        log: Gets an event if an address cannot be allocated.
-        wake: Called in another thread when `addresses` has changed.
+        client: The client for the local daemon.
+        log: Receives a warning if an address cannot be allocated.
+        wake: Called from the background thread when `addresses` has changed.
     """
 
     def __init__(self, client: RoutesClient, log: PlainLog, wake: Callable[[], None]) -> None:
@@ -52,28 +52,29 @@ class TunnelAddresses:
         self._rounds = Rounds(self._news.set)
         self._complete = True
         self.addresses: Mapping[int, Address] = {}
-        """This node's addresses by family, 4 and 6."""
+        """This node's tunnel addresses, by IP version."""
 
     def start(self, present: Mapping[int, Address]) -> None:
-        """Starts to keep the addresses. `present` are those that the tunnel has already."""
+        """Starts the thread. `present` are the addresses that the tunnel already has, by IP version."""
         self.addresses = present
         threading.Thread(target=self._keep_on, name="sources", daemon=True).start()
 
     def want(self, node: str, pools: Mapping[int, str], routed: Sequence[RoutedPool] = ()) -> None:
         """
-        Sets the needed addresses. All others are released.
+        Specifies which addresses are needed. All others are released.
 
         Args:
             node: The name of this node's daemon.
-            pools: The pool for the address of each family.
-            routed: If they change, the addresses are allocated again, as their range may be gone.
+            pools: The pool to allocate from, by IP version.
+            routed: The routed pools. If they change, the allocations are repeated, because the range of an
+                address may have been removed.
         """
         if (node, pools, routed) != (self._node, self._wanted, self._routed):
             self._node, self._wanted, self._routed = node, dict(pools), routed
             self._news.set()
 
     def retry(self, most_s: float) -> None:
-        """If an address is missing, tries again at once, and waits this long for the result."""
+        """Retries immediately if the last attempt failed, and waits up to `most_s` seconds for the result."""
         if not self._complete:
             self._rounds.await_next(most_s)
 
@@ -85,7 +86,7 @@ class TunnelAddresses:
             self._news.wait(RENEWAL_S if self._complete else _PAUSE_S)
 
     def _keep(self) -> bool:
-        """Allocates and releases. Returns whether everything is as needed."""
+        """Allocates, renews and releases addresses as needed. Returns whether all requests succeeded."""
         node, wanted = self._node, self._wanted
         if not node:
             return True
@@ -112,6 +113,6 @@ class TunnelAddresses:
         allocate = partial(self._client.allocate, key, family=version, pool=pool, durable=True, ttl=TTL_S)
         try:
             return allocate().addresses[0].address
-        except ConflictError:  # the key has an address of a pool that is not routed any more
+        except ConflictError:  # the key still has an address from a pool that is no longer routed
             self._client.release(key)
             return allocate().addresses[0].address

@@ -17,23 +17,23 @@ class NextHops:
     """The next hops from this host to other nodes."""
 
     mode: str
-    """As in `RoutesConfig`."""
+    """The `routes.mode` setting: `auto`, `direct` or `vxlan`."""
     underlay: Underlay
     own: Address | None
-    """This node's address; None if it is not known."""
+    """This node's address, or None if it is not known."""
     sources: Mapping[int, Address]
-    """This node's addresses in the tunnel, by family."""
+    """This node's tunnel addresses, by IP version."""
     tunnel: int = 0
-    """The index of the tunnel; 0 if there is none."""
+    """The index of the tunnel, or 0 if there is none."""
     remotes: Remotes | None = None
-    """The entries of the tunnel."""
+    """The tunnel's neighbour and forwarding entries, or None if there is no tunnel."""
     _direct: dict[tuple[Address, int], bool] = field(default_factory=dict)
 
     def is_direct(self, node: Address, version: int) -> bool:
-        """Whether packets of a family, 4 or 6, reach a node without the tunnel."""
+        """Returns whether packets of an IP version can reach a node without the tunnel."""
         found = self._direct.get((node, version))
         if found is None:
-            # Linux has IPv6 routes via IPv6 gateways only.
+            # Linux can route IPv4 via an IPv6 gateway, but not IPv6 via an IPv4 gateway.
             can_carry = isinstance(node, IPv6Address) or version == node.version
             is_near = self.underlay.is_neighbour(node, on_segment=self.mode == "auto")
             found = self.mode != "vxlan" and can_carry and is_near
@@ -41,18 +41,18 @@ class NextHops:
         return found
 
     def far(self, nodes: Iterable[Address], versions: Collection[int]) -> frozenset[Address]:
-        """The nodes that packets of any of these families only reach through the tunnel."""
+        """Returns the nodes that need the tunnel for at least one of these IP versions."""
         return frozenset(
             node for node in nodes if any(not self.is_direct(node, version) for version in versions)
         )
 
     def reaches(self, node: Address, version: int) -> bool:
-        """Whether a node can be reached at all. The tunnel connects addresses of one family."""
+        """Returns whether a node is reachable. The tunnel only connects nodes of the same IP version."""
         through = self.tunnel and self.own is not None and self.own.version == node.version
         return bool(through) or self.is_direct(node, version)
 
     def hop(self, route: NodeRoute) -> Hop:
-        """The kernel's next hop for a route. If the node cannot be reached, neither can its addresses."""
+        """Returns the kernel's next hop for a route, which is `unreachable` if its node cannot be reached."""
         version = route.prefix.version
         if route.node is None or not self.reaches(route.node, version):
             return Hop(None)

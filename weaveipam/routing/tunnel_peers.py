@@ -1,8 +1,8 @@
 """
-Keeps the tunnel's neighbour and forwarding entries, one of each for every node behind it (RFC 7348).
+Manages the neighbour and forwarding (FDB) entries of the VXLAN tunnel (RFC 7348), for each remote node.
 
-No addresses are learned and no packets flooded, because every node derives the hardware addresses of all
-others from their IP addresses.
+The tunnel needs neither MAC learning nor flooding, because every node derives the MAC addresses of all other
+nodes from their IP addresses.
 """
 
 from __future__ import annotations
@@ -24,38 +24,38 @@ from weaveipam.routing.netlink import FAMILIES, Netlink, Request, attributes
 from weaveipam.routing.route_table import Hop
 
 Entry: TypeAlias = tuple[int, bytes]
-"""A family and an address of it. For `AF_BRIDGE` this is a hardware address."""
+"""The key of an entry: an address family and a packed address, which is a MAC address for `AF_BRIDGE`."""
 
 _NEIGHBOUR = struct.Struct("=BxxxiHBB")
-"""`ndmsg`: family, index of the device, state, flags, type."""
+"""`ndmsg`: family, device index, state, flags and type."""
 _DST, _LLADDR = 1, 2
-"""`NDA_...`."""
+"""`NDA_*` attribute numbers."""
 _PERMANENT, _NOARP = 0x80, 0x40
 _SELF = 0x02
 _STAND_INS = IPv4Network("240.0.0.0/5")
-"""Reserved addresses that no host has. They are only keys in the neighbour table, and in no packet."""
+"""Reserved addresses that no host has. They serve only as neighbour table keys, and appear in no packet."""
 
 
 @lru_cache(maxsize=1 << 13)
 def mac_of(node: Address) -> bytes:
     """
-    The hardware address of a node in the tunnel.
+    Returns the MAC address of a node's tunnel device.
 
-    It must be the same on every node and in every release.
+    The result must be identical on every node and in every release.
     """
-    # The first byte means: one host, locally administered.
+    # The first byte marks the address as unicast and locally administered.
     return b"\x0a" + hashlib.blake2b(node.packed, digest_size=5).digest()
 
 
 def hop_through(device: int, node: Address, version: int, source: Address | None) -> Hop:
     """
-    The hop to a node through the tunnel.
+    Returns the next hop that reaches a node through the tunnel.
 
     Args:
         device: The tunnel's index.
-        node: The node's address.
-        version: The family of the routed addresses, 4 or 6.
-        source: This node's address in the tunnel, of that family; None if it has none yet.
+        node: The node's underlay address.
+        version: The IP version of the routed prefix.
+        source: This node's tunnel address of that IP version, or None if it has none yet.
     """
     same = isinstance(node, IPv4Address) and version == node.version
     return Hop(node if same else IPv6Address(_link_local(node)), device, source)
@@ -66,23 +66,23 @@ class Remotes:
 
     def __init__(self, netlink: Netlink, device: int, version: int, *, has_ipv6: bool = True) -> None:
         """
-        Reads the present entries.
+        Reads the tunnel's current entries.
 
         Args:
             netlink: The netlink socket.
             device: The tunnel's index.
-            version: The family of the nodes' addresses, 4 or 6.
-            has_ipv6: Whether the device has IPv6. If not, the kernel refuses entries of that family.
+            version: The IP version of the node addresses.
+            has_ipv6: Whether IPv6 is enabled on the device. If not, the kernel rejects IPv6 entries.
 
         Raises:
-            OSError: the kernel refuses.
+            OSError: the kernel rejects the request.
         """
         self._netlink = netlink
         self._device = device
         self._version = version
         self.has_ipv6 = has_ipv6
         self._present: dict[Entry, bytes] = {}
-        """The hardware address of an IP address, or the node of a hardware address."""
+        """The value of each entry: a MAC address for a neighbour entry, a node address for an FDB entry."""
         for family in (AF_INET, AF_INET6, AF_BRIDGE):
             request = Request(RTM_GETNEIGH, {"family": family}, [("NDA_IFINDEX", device)])
             for entry in netlink.read(request, self._is_ours):
@@ -92,10 +92,14 @@ class Remotes:
                     key, value = (mac, address) if family == AF_BRIDGE else (address, mac)
                     self._present[int(family), key] = value
         self._taken = {key: mac for (family, key), mac in self._present.items() if family == AF_INET}
-        """The hardware address of each IPv4 gateway that is present or planned."""
+        """The MAC address of each IPv4 gateway that is installed or planned."""
 
     def ipv4_gateway(self, node: Address) -> IPv4Address:
-        """The gateway of a node in a tunnel without IPv6. A node with an IPv6 address gets a stand-in."""
+        """
+        Returns the gateway for a node in a tunnel without IPv6.
+
+        A node that has an IPv6 address gets a unique stand-in from `_STAND_INS`.
+        """
         if isinstance(node, IPv4Address):
             return node
         mac = mac_of(node)
@@ -105,21 +109,21 @@ class Remotes:
         return gateway
 
     def node_behind(self, gateway: Address) -> Address:
-        """The node that a gateway in the tunnel belongs to. Any other gateway is returned as it is."""
+        """Returns the node that a tunnel gateway stands for. Any other gateway is returned unchanged."""
         mac = self._present.get((FAMILIES[gateway.version], gateway.packed))
         node = None if mac is None else self._present.get((AF_BRIDGE, mac))
         return gateway if node is None else ip_address(node)
 
     def keep(self, nodes: Iterable[Address], *, others: bool) -> int:
         """
-        Makes the tunnel lead to these nodes. Returns the number of changed entries.
+        Installs the entries for `nodes`, and returns the number of entries that changed.
 
         Args:
-            nodes: Those of the other family are ignored.
-            others: Whether the tunnel also keeps its other nodes.
+            nodes: The node addresses. Addresses of the other IP version are ignored.
+            others: Whether to keep the entries of all other nodes, instead of deleting them.
 
         Raises:
-            OSError: the kernel refuses.
+            OSError: the kernel rejects a change.
         """
         wanted = {
             entry: value
@@ -165,6 +169,7 @@ class Remotes:
 
 @lru_cache(maxsize=1 << 13)
 def _usual_entries(node: Address) -> tuple[tuple[Entry, bytes], ...]:
+    """Returns a node's entries and their values, for a tunnel on which IPv6 is enabled."""
     mac = mac_of(node)
     entries: Mapping[Entry, bytes] = {(AF_BRIDGE, mac): node.packed, (AF_INET6, _link_local(node)): mac}
     own = (((int(AF_INET), node.packed), mac),) if isinstance(node, IPv4Address) else ()
@@ -173,6 +178,6 @@ def _usual_entries(node: Address) -> tuple[tuple[Entry, bytes], ...]:
 
 @lru_cache(maxsize=1 << 13)
 def _link_local(node: Address) -> bytes:
-    """The link-local address that the kernel derives from this hardware address (RFC 4291, appendix A)."""
+    """Returns the link-local address that the kernel derives from a node's MAC (RFC 4291, appendix A)."""
     mac = mac_of(node)
     return b"\xfe\x80" + bytes(6) + bytes([mac[0] ^ 2]) + mac[1:3] + b"\xff\xfe" + mac[3:]

@@ -1,4 +1,4 @@
-"""Reads this host's view of the network between the nodes: its addresses, neighbours and default gateways."""
+"""Reads this host's view of the underlay, the network between the nodes: addresses, subnets and gateways."""
 
 from __future__ import annotations
 
@@ -18,44 +18,48 @@ from weaveipam.routing.netlink import FAMILIES, HOST_LENGTHS, Netlink, Request, 
 Interface: TypeAlias = IPv4Interface | IPv6Interface
 
 IFADDR = struct.Struct("=BBBBI")
-"""`ifaddrmsg`: family, prefix length, flags, scope, index of the device."""
+"""`ifaddrmsg`: family, prefix length, flags, scope and device index."""
 SERVICE_METRIC = 2087
-"""The metric that marks the addresses of Services."""
+"""The metric that marks an address in the kernel as a Service address."""
 _PEER, _LOCAL, _METRIC = 1, 2, 9
-"""`IFA_...`. The second is missing if it is the same as the first."""
+"""`IFA_*` attribute numbers. The kernel omits the local address if it equals the peer address."""
 _LINK_SCOPE = 253
-"""Addresses with this scope, or a higher one, can only be reached by neighbours."""
+"""Addresses with this scope or a higher one are reachable only from the same link."""
 _ROUTE_BYTES = 12
 _GATEWAY, _PRIORITY = 5, 6
 _MAIN_TABLE = 254
 _LOOPBACK, _POINT_TO_POINT, _NO_ARP = 0x8, 0x10, 0x80
-"""`IFF_...`."""
+"""`IFF_*` flags."""
 
 
 class DeviceState(NamedTuple):
-    """A network device."""
+    """The MTU and the `IFF_*` flags of a network device."""
 
     mtu: int
     flags: int
 
     @property
     def is_loopback(self) -> bool:
-        """Whether it is `lo`."""
+        """Whether the device is `lo`."""
         return bool(self.flags & _LOOPBACK)
 
     @property
     def is_segment(self) -> bool:
-        """Whether a packet goes to the gateway of its route. A VPN only looks at the destination."""
+        """
+        Whether the device is on a layer 2 segment.
+
+        Only there does a packet go to the gateway of its route. A VPN considers nothing but the destination.
+        """
         return not self.flags & (_LOOPBACK | _POINT_TO_POINT | _NO_ARP)
 
     @property
     def may_lead_out(self) -> bool:
-        """False for `lo` and dummy devices, which only hold addresses."""
+        """Whether the device can lead to other hosts. `lo` and dummy devices only hold addresses."""
         return self.is_segment or bool(self.flags & _POINT_TO_POINT)
 
 
 class DeviceAddress(NamedTuple):
-    """An address of this host, and the network of its neighbours."""
+    """An address of this host, with its prefix length and the index of its device."""
 
     interface: Interface
     device: int
@@ -63,17 +67,19 @@ class DeviceAddress(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Underlay:
-    """How this host reaches others at one moment."""
+    """A snapshot of how this host reaches other hosts."""
 
     assigned: tuple[DeviceAddress, ...]
-    """Addresses that have neighbours, and the node's own; not those of the tunnel or of Services."""
+    """
+    The host's addresses that have a subnet, and the node address. Excludes tunnel and Service addresses.
+    """
     gateways: tuple[Address, ...]
     """The gateways of the default routes."""
     without_segment: frozenset[int] = frozenset()
-    """The devices of `assigned` that are on no layer 2 segment, as those of WireGuard."""
+    """The indexes of the devices in `assigned` that are not on a layer 2 segment, such as WireGuard's."""
 
     def is_neighbour(self, node: Address, *, on_segment: bool = False) -> bool:
-        """Whether packets reach a node without a router; with `on_segment`, also without a VPN."""
+        """Returns whether a node is reachable without a router, and with `on_segment` also without a VPN."""
         return any(
             node in assigned.interface.network and node != assigned.interface.ip
             for assigned in self.assigned
@@ -82,34 +88,38 @@ class Underlay:
         )
 
     def device_of(self, node: Address) -> int | None:
-        """The index of the device that has an address; None if this host does not have it."""
+        """Returns the index of the device that has this address, or None if this host does not have it."""
         return next((assigned.device for assigned in self.assigned if assigned.interface.ip == node), None)
 
 
 def is_of_service(entry: bytes) -> bool:
-    """Whether the kernel's entry for an address is that of a Service, and so not the host's own."""
+    """Returns whether a raw address entry is a Service address, rather than one of the host's own."""
     return attributes(entry, IFADDR.size).get(_METRIC) == struct.pack("=I", SERVICE_METRIC)
 
 
 def read_addresses(netlink: Netlink, keep: Callable[[bytes], bool]) -> list[DeviceAddress]:
     """
-    Reads this host's addresses. `keep` gets the kernel's entry for each, which begins with `IFADDR`.
+    Returns the host's addresses for which `keep` accepts the raw entry, which begins with `IFADDR`.
 
     Raises:
-        OSError: the kernel refuses.
+        OSError: the kernel rejects the request.
     """
     return [assigned_of(entry) for entry in netlink.read(Request(RTM_GETADDR, {}), keep)]
 
 
 def assigned_of(entry: bytes) -> DeviceAddress:
-    """Decodes the kernel's entry for an address."""
+    """Decodes a raw address entry."""
     _, length, _, _, device = IFADDR.unpack_from(entry)
     values = attributes(entry, IFADDR.size)
     return DeviceAddress(ip_interface((values.get(_LOCAL) or values[_PEER], length)), device)
 
 
 def address_request(kind: int, assigned: DeviceAddress, *more: tuple[str, Any], **fields: int) -> Request:
-    """The change `RTM_NEWADDR` or `RTM_DELADDR`, with more attributes and fields. The first also renews."""
+    """
+    Returns an `RTM_NEWADDR` or `RTM_DELADDR` request, with additional attributes and header fields.
+
+    `RTM_NEWADDR` also renews an address that already exists.
+    """
     interface, device = assigned
     fields.update(family=FAMILIES[interface.version], index=device, prefixlen=interface.network.prefixlen)
     values = [("IFA_LOCAL", str(interface.ip)), ("IFA_ADDRESS", str(interface.ip)), *more]
@@ -118,15 +128,15 @@ def address_request(kind: int, assigned: DeviceAddress, *more: tuple[str, Any], 
 
 def read_underlay(netlink: Netlink, own: Address | None, tunnel: int) -> Underlay:
     """
-    Reads the present state from the kernel.
+    Reads the current underlay from the kernel.
 
     Args:
         netlink: The netlink socket.
-        own: The node's address, which is included even if it has no neighbours.
-        tunnel: The index of the tunnel, which is left out.
+        own: The node's address, which is included even if it has no subnet.
+        tunnel: The index of the tunnel, whose addresses are omitted.
 
     Raises:
-        OSError: the kernel refuses.
+        OSError: the kernel rejects a request.
     """
     packed = own.packed if own is not None else None
 
@@ -147,13 +157,13 @@ def read_underlay(netlink: Netlink, own: Address | None, tunnel: int) -> Underla
 
 
 def read_link(netlink: Netlink, device: int) -> DeviceState | None:
-    """The device with an index; None if there is none."""
+    """Returns the state of the device with this index, or None if it does not exist."""
     link = netlink.get(Request(RTM_GETLINK, {"index": device}))
     return None if link is None else DeviceState(int(link.get_attr("IFLA_MTU")), int(link["flags"]))
 
 
 def default_routes(netlink: Netlink) -> Iterator[dict[int, bytes]]:
-    """The attributes of each default route. IPv4 comes first, and then the lowest metric."""
+    """Yields the attributes of each default route, IPv4 before IPv6, and otherwise by ascending metric."""
     for family in FAMILIES.values():
         request = Request(RTM_GETROUTE, {"family": family, "table": _MAIN_TABLE})
         entries = netlink.read(request, lambda entry: entry[1] == 0 and entry[4] == _MAIN_TABLE)
@@ -162,7 +172,7 @@ def default_routes(netlink: Netlink) -> Iterator[dict[int, bytes]]:
 
 
 def gateway_of(values: dict[int, bytes]) -> Address | None:
-    """The gateway in the attributes of a route or a hop."""
+    """Returns the gateway in the attributes of a route or a next hop, or None if it has none."""
     return ip_address(values[_GATEWAY]) if _GATEWAY in values else None
 
 
@@ -173,13 +183,13 @@ def why_unroutable(
     cure: str = "Take the pool out of routes.pools, or give it ranges that are in no network of the hosts",
 ) -> str | None:
     """
-    Why routes to a pool would cut off hosts, and what to do about it; None if they would not.
+    Returns why routing a pool would make hosts unreachable and how to fix that, or None if it is safe.
 
     Args:
-        prefixes: The addresses of the pool.
-        underlay: The networks of this host.
+        prefixes: The prefixes of the pool.
+        underlay: This host's subnets and gateways.
         nodes: The addresses of all nodes.
-        cure: What to do if the pool has a network of the hosts.
+        cure: The remedy to suggest if the pool overlaps the hosts' networks.
     """
     known, service = list(nodes), api_service()
     for prefix in prefixes:
@@ -205,9 +215,9 @@ def why_unroutable(
 
 def api_service() -> Address | None:
     """
-    The address of the API server for pods, if this process is in one.
+    Returns the cluster IP of the `kubernetes` Service, or None if this process does not run in a pod.
 
-    All Services have addresses close to it.
+    The address shows where the Service CIDR is, because all other cluster IPs are close to it.
     """
     try:
         return ip_address(os.environ.get("KUBERNETES_SERVICE_HOST", ""))
@@ -216,8 +226,8 @@ def api_service() -> Address | None:
 
 
 def contains(outer: Prefix, inner: Prefix) -> bool:
-    """Whether a prefix contains another one. They may be of different families."""
+    """Returns whether `outer` contains `inner`, which is never the case if their IP versions differ."""
     return outer.version == inner.version and (
-        outer.network_address <= inner.network_address  # type: ignore[operator] # of one family, see above
+        outer.network_address <= inner.network_address  # type: ignore[operator] # the versions are equal
         and inner.broadcast_address <= outer.broadcast_address  # type: ignore[operator] # as above
     )

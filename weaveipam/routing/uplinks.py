@@ -1,7 +1,8 @@
 """
-Finds the devices through which this host sends to the other nodes, and the MTU of these paths.
+Finds the uplinks, which are the devices that lead to other nodes, and the MTU of those paths.
 
-The device with the node's address does not tell: with BGP to each host, that is `lo` or a dummy device.
+The uplinks come from route lookups. The device that has the node's address is not a reliable guide, because
+with BGP to each host it is `lo` or a dummy device.
 """
 
 from __future__ import annotations
@@ -17,33 +18,34 @@ from weaveipam.routing.netlink import FAMILIES, Netlink, Request
 from weaveipam.routing.underlay import read_link
 
 LOOKUPS_MAX = 16
-"""Nodes whose routes are looked up in one comparison."""
+"""The most nodes whose routes are looked up in one reconciliation."""
 _UNICAST = 1
 _FIB_MATCH = 0x2000
-"""Asks for the route as it was set: with all its hops, and without an MTU that was learned for a while."""
+"""`RTM_F_FIB_MATCH`: returns the route as configured, with all next hops and without a cached path MTU."""
 _HOST_BITS = {4: 8, 6: 64}
-"""Nodes that differ only in these last bits are taken to have the same route."""
+"""Nodes whose addresses differ only in this many low bits are assumed to share a route, by IP version."""
 _ELSEWHERE = {4: ip_address("198.51.100.1"), 6: ip_address("2001:db8::1")}
-"""Addresses for documentation, which only a default route leads to. No packet is sent to them."""
+"""Documentation addresses, which only a default route matches. No packet is sent to them."""
 
 
 def read_uplinks(
     netlink: Netlink, own: Address, device: int, nodes: Iterable[Address], tunnel: int
 ) -> dict[int, int]:
     """
-    The MTU in bytes by the index of each device that leads to nodes. Empty if no route is known.
+    Returns the MTU in bytes of each uplink, by device index. The result is empty if no route is known.
 
-    While no route leads to a node, the result has the device on which later nodes are expected.
+    If there is no route to any other node yet, the result contains the device on which nodes are expected to
+    appear.
 
     Args:
         netlink: The netlink socket.
-        own: The node's address.
+        own: This node's address.
         device: The index of the device that has this address.
         nodes: The addresses of the other nodes.
-        tunnel: The index of the tunnel, which is left out.
+        tunnel: The index of the tunnel, which never counts as an uplink.
 
     Raises:
-        OSError: the kernel refuses.
+        OSError: the kernel rejects a request.
     """
     link_of = cache(partial(read_link, netlink))
 
@@ -65,20 +67,20 @@ def read_uplinks(
 
 
 def _sample(nodes: Collection[Address]) -> list[Address]:
-    """One node of each network. Of many networks, some that are evenly spread."""
+    """Returns one node per subnet, from an evenly spread sample of the subnets if there are many."""
     networks = {int(node) >> _HOST_BITS[node.version]: node for node in sorted(nodes, key=int)}
     return [*networks.values()][:: len(networks) // LOOKUPS_MAX + 1]
 
 
 def hops(netlink: Netlink, own: Address, target: Address) -> Iterator[tuple[int, int]]:
-    """Each device of the route to an address, with the route's own MTU or 0."""
+    """Yields the device index and route MTU (0 if unset) of each next hop from `own` to `target`."""
     length = target.max_prefixlen
     fields = {"family": FAMILIES[target.version], "dst_len": length, "src_len": length, "flags": _FIB_MATCH}
     try:
         route = netlink.get(Request(RTM_GETROUTE, fields, [("RTA_DST", str(target)), ("RTA_SRC", str(own))]))
     except TimeoutError:
         raise
-    except OSError:  # there is no route, or one that rejects
+    except OSError:  # there is no route, or the route rejects packets
         return
     if route is not None and route["type"] == _UNICAST:
         metrics = route.get_attr("RTA_METRICS")

@@ -1,9 +1,9 @@
 """
-Builds the CNI program when the package is built; also `python hatch_build.py`.
+The Hatch build hook that compiles the CNI plugin. It can also be run as `python hatch_build.py`.
 
-By default it is built for this machine, with the machine's own C compiler, in under a second.  With
-`WEAVEIPAM_RELEASE=1`, as `make wheel` sets it, it is built for every architecture with PyPI's `ziglang`: a
-cross-compiler that links musl statically, so the programs run on any distribution.
+By default, the plugin is built for this machine with the local C compiler, which takes less than a second.
+With `WEAVEIPAM_RELEASE=1`, which `make wheel` sets, it is built for every architecture with `ziglang` from
+PyPI. That cross-compiler links musl statically, so the binaries run on any distribution.
 """
 
 from __future__ import annotations
@@ -26,26 +26,26 @@ from packaging.tags import platform_tags
 
 RELEASE_VARIABLE = "WEAVEIPAM_RELEASE"
 ARCHITECTURES = ("x86_64", "aarch64")
-"""Of release wheels, as `uname -m` names them; each wheel has a program for each."""
+"""The architectures of a release, as `uname -m` prints them. A release wheel contains a binary for each."""
 RELEASE_PLATFORMS = ("manylinux_2_17", "musllinux_1_1")
-"""The oldest that installers of Python 3.11 know; static programs run on all of them."""
+"""The oldest platform tags that installers for Python 3.11 know. Static binaries run on all of them."""
 
 _COMPILERS = ("cc", "gcc", "clang")
-# Frames and messages are checked by hand at every step; the stack protector adds a second look.
+# The code checks frames and messages explicitly at every step. The stack protector is a second defence.
 _FLAGS = (
     *("-std=c11", "-Wall", "-Wextra", "-Os", "-s", "-fstack-protector-strong"),
-    # Nothing unwinds the stack of this program, and the tables are a sixth of its size.
+    # Nothing unwinds the plugin's stack, and the unwind tables would be a sixth of its size.
     *("-fno-unwind-tables", "-fno-asynchronous-unwind-tables"),
 )
 
 
 class CniProgramHook(BuildHookInterface[Any]):
-    """Makes the programs before a wheel, editable or not, is put together, and tags the wheel for them."""
+    """Builds the CNI binaries before a standard or editable wheel is assembled, and sets the platform tag."""
 
     PLUGIN_NAME = "custom"
 
     def dependencies(self) -> list[str]:
-        """What to install for the build: a compiler, if this machine's own cannot do it."""
+        """Returns the extra build requirements: `ziglang` for a release, or if no local compiler works."""
         if self.target_name != "wheel":
             return []
         with tempfile.TemporaryDirectory() as directory:
@@ -54,7 +54,7 @@ class CniProgramHook(BuildHookInterface[Any]):
         return ["ziglang"]
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Build what is missing or stale; a source distribution takes none of it."""
+        """Builds the binaries that are missing or stale. A source distribution contains none of them."""
         if self.target_name != "wheel":
             return
         root = Path(self.root)
@@ -67,19 +67,21 @@ class CniProgramHook(BuildHookInterface[Any]):
 
 def build(root: Path, say: Callable[[str], None], *, release: bool) -> list[Path]:
     """
-    Make the programs below `cni/bin/`; one for this machine only if it is missing, stale or does not run.
+    Builds the CNI binaries in `cni/bin/`.
+
+    A binary for this machine is rebuilt only if it is missing, is stale, or does not run.
 
     Args:
-        root: Where `cni/` is.
-        say: Told of each that is made.
-        release: Whether to make those of a release wheel instead, always anew.
+        root: The directory that contains `cni/`.
+        say: Called with a progress message for each binary that is built.
+        release: Whether to build for all release architectures instead. These binaries are always rebuilt.
 
     Returns:
-        The programs, whether made now or before.
+        The paths of the binaries, including those that were already up to date.
 
     Raises:
-        SystemExit: there is no compiler; says how to get one.
-        subprocess.CalledProcessError: it refused; its own words are on stderr.
+        SystemExit: there is no compiler. The message explains how to install one.
+        subprocess.CalledProcessError: the compiler has failed, and has printed its errors to stderr.
     """
     sources = _sources(root)
     directory = root / "cni" / "bin"
@@ -105,7 +107,7 @@ def build(root: Path, say: Callable[[str], None], *, release: bool) -> list[Path
 
     with ThreadPoolExecutor() as pool:
         for _ in pool.map(make, programs):
-            pass  # each raises what went wrong
+            pass  # consuming the results re-raises any exception
     return programs
 
 
@@ -114,12 +116,12 @@ def _is_release() -> bool:
 
 
 def _release_platforms() -> str:
-    """The compressed tag of all that the programs run on."""
+    """Returns the compressed tag set of all platforms on which the release binaries run."""
     return ".".join(sorted(f"{one}_{each}" for one in RELEASE_PLATFORMS for each in ARCHITECTURES))
 
 
 def _this_platform() -> str:
-    """The tag that says no more than this machine's system and architecture, as `linux_x86_64`."""
+    """Returns the platform tag with only this machine's system and architecture, such as `linux_x86_64`."""
     return next(one for one in platform_tags() if not one.startswith(("manylinux", "musllinux")))
 
 
@@ -128,15 +130,15 @@ def _sources(root: Path) -> list[Path]:
 
 
 def _is_fresh(program: Path, sources: Sequence[Path]) -> bool:
-    """Whether a program is made of these sources, and runs here."""
+    """Returns whether a binary was built from the current sources, and runs on this machine."""
     return program.exists() and _build_id(sources) in program.read_bytes() and _runs(program)
 
 
 def _build_id(sources: Sequence[Path]) -> bytes:
     """
-    Names what a program is made of; the linker writes it into the program.
+    Returns a hash of the build inputs, which the linker embeds in the binary as its build ID.
 
-    Times of files say less: a copied checkout has those of the copy.
+    Modification times would be less reliable, because copying a checkout resets them.
     """
     made_of = (*sources, *sorted(sources[0].parent.glob("*.h")), Path(__file__))
     return hashlib.sha1(b"".join(one.read_bytes() for one in made_of), usedforsecurity=False).digest()
@@ -148,9 +150,10 @@ def _flags(sources: Sequence[Path]) -> tuple[str, ...]:
 
 def _compile_here(sources: Sequence[Path], program: Path) -> bool:
     """
-    Whether this machine's own compiler made a program that runs here.
+    Compiles with a local compiler, and returns whether that produced a binary that runs.
 
-    Static if it can be: the program may be copied to a host with another C library, as from a container.
+    Static linking is tried first, because the binary may be copied to a host with a different C library, for
+    example from a container.
     """
     compilers = [shlex.split(os.environ["CC"])] if os.environ.get("CC") else [[one] for one in _COMPILERS]
     for linking in (["-static"], []):
@@ -161,12 +164,12 @@ def _compile_here(sources: Sequence[Path], program: Path) -> bool:
 
 
 def _runs(command: Path | Sequence[str | Path]) -> bool:
-    """Whether a command ends well; of the CNI program: whether it answers VERSION, which needs no daemon."""
+    """Returns whether a command succeeds. The CNI plugin is run with VERSION, which needs no daemon."""
     words = [command] if isinstance(command, Path) else command
     environ = {**os.environ, "CNI_COMMAND": "VERSION"}
-    # There is no time limit, because a compiler on a slow or busy machine would be taken for a missing one.
+    # There is no timeout, because a compiler on a slow or busy machine would be mistaken for a missing one.
     try:
-        ran = subprocess.run(  # noqa: S603 - a compiler, or what it made, by an argument list
+        ran = subprocess.run(  # noqa: S603 - a compiler or its output, run without a shell
             words,
             env=environ,
             stdin=subprocess.DEVNULL,
@@ -179,7 +182,7 @@ def _runs(command: Path | Sequence[str | Path]) -> bool:
 
 
 def _compile_anywhere(sources: Sequence[Path], program: Path, architecture: str, cache: Path) -> None:
-    """A static program for any Linux of an architecture."""
+    """Cross-compiles a static binary with zig, which runs on any Linux of the given architecture."""
     if importlib.util.find_spec("ziglang") is None:
         raise SystemExit(
             "The CNI program needs a C compiler, and none works here. Install one:\n"
@@ -188,7 +191,7 @@ def _compile_anywhere(sources: Sequence[Path], program: Path, architecture: str,
         )
     command = [sys.executable, "-m", "ziglang", "cc", *_flags(sources), "-Werror", "-static"]
     environ: Mapping[str, str] = {"ZIG_GLOBAL_CACHE_DIR": str(cache), "ZIG_LOCAL_CACHE_DIR": str(cache)}
-    subprocess.run(  # noqa: S603 - as above
+    subprocess.run(  # noqa: S603 - zig, run without a shell
         [*command, "-target", f"{architecture}-linux-musl", "-o", program, *sources],
         check=True,
         env={**os.environ, **environ},

@@ -1,7 +1,8 @@
 """
-Copies the manifests of `deploy/` into the Helm chart, whose templates can only read files of the chart.
+Copies the manifests in `deploy/` into the Helm chart, because templates can only read files inside a chart.
 
-Links would do too, but Helm reports each of them on every command, and some archives leave them out.
+Symbolic links would also work, but Helm warns about each of them on every command, and some archives omit
+them.
 
 `make generate` runs this. With `--check` it changes nothing, and fails if a copy is out of date.
 """
@@ -41,7 +42,7 @@ _README = b"`make generate` copies these files from `deploy/` and `values.yaml`.
 
 
 def wanted() -> dict[Path, bytes]:
-    """The content of each file that the directory of copies must have."""
+    """Returns the expected content of each file in the chart's `manifests/` directory, by path."""
     sources = [file for pattern in _PATTERNS for file in DEPLOY.glob(pattern)]
     # Templates cannot read values.yaml itself.
     defaults = (COPIES.parent / "values.yaml").read_bytes()

@@ -1,7 +1,7 @@
 """
-Writes the parts of the manual and of the definition of WeavePool that follow from the settings of pools.
+Generates the parts of the manual and of the WeavePool CRD that describe the pool settings.
 
-`make generate` runs it. With `--check` it changes nothing, and fails if a file is out of date.
+`make generate` runs this. With `--check` it changes nothing, and fails if a file is out of date.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from weaveipam.core.protocol.values import NAME_CHARACTERS_MAX
 
 Schema: TypeAlias = dict[str, Any]
 Words: TypeAlias = Mapping[str, Any]
-"""The tables of pool_settings.toml, by the key of the setting."""
+"""The descriptive texts from pool_settings.toml: either the whole file, or the table for one setting."""
 
 ROOT = Path(__file__).resolve().parents[1]
 BEGIN = "`make generate` writes the following lines from the settings of pools."
@@ -60,17 +60,17 @@ LARGE_NUMBER = {"x-kubernetes-int-or-string": True, "pattern": "^[1-9][0-9]*$"}
 
 
 def one_line(text: str) -> str:
-    """Joins the lines of a text."""
+    """Joins the lines of a text into one line."""
     return " ".join(text.split())
 
 
 def properties(settings: Iterable[Setting], words: Words) -> Schema:
-    """The schema of each setting, by its key in the Kubernetes API."""
+    """Returns the schema of each setting, by its field name in the Kubernetes API."""
     return {camel(setting.key): schema_of(setting, words[setting.key]) for setting in settings}
 
 
 def schema_of(setting: Setting, words: Words) -> Schema:
-    """The schema of one setting. `words` is its table in pool_settings.toml."""
+    """Returns the CRD schema of one setting. `words` is the setting's table in pool_settings.toml."""
     least, greatest = setting.bounds
     schema = {"description": one_line(words["explain"])}
     if greatest > INTEGER_MAX:
@@ -84,7 +84,7 @@ def schema_of(setting: Setting, words: Words) -> Schema:
 
 
 def definition(words: Words) -> Iterator[str]:
-    """The lines for the properties of a WeavePool's `spec`."""
+    """Returns the YAML lines for the properties of `spec` in the WeavePool CRD."""
     one_range = {"description": "A CIDR, a range such as 10.32.0.5-10.32.0.9, or a single address.", **RANGE}
     subnets = {
         "description": "Additional ranges, each with its own settings, which override the pool's.",
@@ -99,7 +99,7 @@ def definition(words: Words) -> Iterator[str]:
 
 
 def yaml_lines(schema: Schema, indent: str) -> Iterator[str]:
-    """A schema as YAML, with folded descriptions and each list on one line."""
+    """Yields a schema as YAML lines, with wrapped descriptions and each list on one line."""
     for key, value in schema.items():
         if isinstance(value, dict):
             yield f"{indent}{key}:"
@@ -113,7 +113,7 @@ def yaml_lines(schema: Schema, indent: str) -> Iterator[str]:
 
 
 def key_table(words: Words) -> Iterator[str]:
-    """The lines for the table of keys in config.md."""
+    """Yields the lines of the table of pool settings in config.md."""
     yield "| `[[pool]]` setting | Description | Default |"
     yield "| --- | --- | --- |"
     for key, texts in words.items():
@@ -121,7 +121,7 @@ def key_table(words: Words) -> Iterator[str]:
 
 
 def flag_table(words: Words) -> Iterator[str]:
-    """The lines for the table of flags in cli.md."""
+    """Yields the lines of the table of pool flags in cli.md."""
     yield "| Option of `pool create` and `pool change` | [Key in the configuration](config.md#pools) |"
     yield "| --- | --- |"
     for key in words:
@@ -135,7 +135,7 @@ def flag_table(words: Words) -> Iterator[str]:
 
 
 def with_lines(text: str, lines: Iterable[str]) -> str:
-    """Replaces the lines between the two comments that have `BEGIN` and `END`."""
+    """Returns `text` with the lines between the `BEGIN` and `END` comments replaced by `lines`."""
     start = text.index("\n", text.index(BEGIN)) + 1
     stop = text.rindex("\n", 0, text.index(END)) + 1
     return text[:start] + "".join(f"{line}\n" for line in lines) + text[stop:]

@@ -1,9 +1,10 @@
 """
-Takes docs/page.png: the page of five real daemons on loopback, while nodes join, and pods start and end.
+Regenerates docs/page.png, a screenshot of the web UI.
+
+It runs five real daemons on the loopback interface, and simulates nodes that join and pods that start and
+stop. It needs Chromium and pngquant, and takes about a minute:
 
     PYTHONPATH=tests/lib .venv/bin/python -m tools.web_ui_screenshot
-
-It needs Chromium and pngquant, and takes about a minute.
 """
 
 from __future__ import annotations
@@ -38,9 +39,13 @@ ROUNDS = (
     {"gpu-1": 45, "worker-1": 60},
     {"worker-3": 70, "worker-2": 60},
 )
-"""Pods that start on each node. A node joins before its first pod, and gets addresses from the others."""
+"""
+The number of pods that start on each node, per round.
+
+A node joins just before its first pod, and receives addresses from the other nodes.
+"""
 ROUND_S = 4.0
-"""Long enough for the page to see each round."""
+"""Seconds per round, which is long enough for the web UI to show each one."""
 
 
 def start_pods(daemon: Daemon, pool: str, count: int, chance: Random) -> list[str]:
@@ -55,7 +60,7 @@ def start_pods(daemon: Daemon, pool: str, count: int, chance: Random) -> list[st
 
 
 async def play(cluster: Cluster, page: Page) -> None:
-    """Starts daemons and pods, creates pools, ends some pods, and waits until the page shows the result."""
+    """Starts daemons and pods, creates pools, stops some pods, and waits for the web UI to catch up."""
     chance = Random(1)
     started: list[tuple[Daemon, str]] = []
     for pods in ROUNDS:
@@ -75,12 +80,12 @@ async def play(cluster: Cluster, page: Page) -> None:
     for daemon, key in ended:
         daemon.ask("DELETE", f"/v1/allocations/{key}")
     await page.wait_text(f"{len(started) - len(ended)} used", "#pools")
-    await asyncio.sleep(2 * ROUND_S)  # the map asks every five seconds
+    await asyncio.sleep(2 * ROUND_S)  # the address map polls every five seconds
     await page.wait_text("healthy", "#verdict")
 
 
 async def point_at_pod(page: Page) -> None:
-    """Moves the mouse from the middle of the map to the right and down, until the page names a pod."""
+    """Moves the mouse right and down from the centre of the address map until the tooltip shows a pod."""
     x, y = await page.point("#map")
     await page.evaluate("scrollTo(0, 0)")
     for down, right in product(range(5, 100, 20), range(40, 320, 14)):
@@ -90,7 +95,7 @@ async def point_at_pod(page: Page) -> None:
 
 
 async def watch(cluster: Cluster, url: str, profile: Path) -> None:
-    """Keeps the page open during the play, and writes the picture at its end."""
+    """Keeps the web UI open while the scenario runs, and then saves the screenshot."""
     async with browsing(profile) as page:
         await page.look(1400, 900)
         await page.open(f"{url}&pool=pods")
@@ -101,7 +106,7 @@ async def watch(cluster: Cluster, url: str, profile: Path) -> None:
 
 
 async def take(directory: Path) -> None:
-    """Writes the picture. The daemons and the browser keep their files in the directory."""
+    """Starts the cluster and takes the screenshot. The daemons and the browser store files in `directory`."""
     with Relay(list(NODES)) as relay:
         plans = [
             replace(plan, seeds=NODES[:1], join=plan.join[:1] if place else (), preset="lan")
@@ -121,7 +126,7 @@ if __name__ == "__main__":
         sys.exit("The picture needs two programs. Install them: apt-get install chromium pngquant")
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as temporary:
         asyncio.run(take(Path(temporary)))
-    # With 256 colours it looks the same, and has a third of the size.
+    # With 256 colours, the image looks the same at a third of the size.
     shrink = [pngquant, "--nofs", "--force", "--output", str(PICTURE), str(PICTURE)]
     subprocess.run(shrink, check=True)  # noqa: S603 - fixed arguments
     sys.stdout.write(f"Wrote {PICTURE}: {PICTURE.stat().st_size // 1000} KB\n")

@@ -1,1 +1,1 @@
-"""Writes `weaveipam/daemon/http/openapi.json`, the description of the HTTP API."""
+"""Generates `weaveipam/daemon/http/openapi.json`, the OpenAPI description of the HTTP API."""

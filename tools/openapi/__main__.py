@@ -1,4 +1,8 @@
-"""`make generate` runs this. With `--check` it changes nothing, and fails if the file is out of date."""
+"""
+Generates `openapi.json` from the daemon's table of HTTP operations.
+
+`make generate` runs this. With `--check` it changes nothing, and fails if the file is out of date.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ ABOUT = (
     " Unknown fields and parameters are rejected. Later releases may add fields to responses."
 )
 TOKEN = (
-    "Required only on the TCP port. The token in the daemon's file `http.token` has"  # noqa: S105 - no token
+    "Required only on the TCP port. The token in the daemon's file `http.token` has"  # noqa: S105 - not a secret
     " full access. A token from `weaveipam token create` may use the operations that list its scope in"
     " `x-scopes`."
 )
@@ -60,7 +64,7 @@ ERRORS = {
 
 
 def error(status: int) -> Schema:
-    """The response with an error status."""
+    """Returns the OpenAPI response object for an HTTP error status."""
     types = [f"`{reason}`: {REASONS[reason]}." for reason in Reason if PROBLEMS[reason][0] == status]
     content = {"application/problem+json": {"schema": ref("Refusal")}}
     retry = {
@@ -73,7 +77,7 @@ def error(status: int) -> Schema:
 
 
 def bodies(body: Body) -> dict[str, Schema]:
-    """The schemas of a body and of the objects in it, by name."""
+    """Returns the schemas of a request body and of its nested objects, by name."""
     found: dict[str, Schema] = {}
     properties = {}
     for key, field in body.form.items():
@@ -90,7 +94,7 @@ def bodies(body: Body) -> dict[str, Schema]:
 
 
 def parameter(name: str, field: Field, place: str) -> Schema:
-    """A parameter in the `path` or the `query`."""
+    """Returns an OpenAPI parameter object. `place` is `path` or `query`."""
     required = place == "path" or bool(field.missing)
     return {
         "name": name,
@@ -102,7 +106,7 @@ def parameter(name: str, field: Field, place: str) -> Schema:
 
 
 def described(name: str, tag: str, operation: Operation) -> Schema:
-    """One operation."""
+    """Returns the OpenAPI operation object for one operation."""
     summary, _, more = operation.description.partition(". ")
     media = "text/plain" if operation.response is str else "application/json"
     schema = schema_of(operation.response)
@@ -133,7 +137,7 @@ def described(name: str, tag: str, operation: Operation) -> Schema:
 
 
 def document() -> Schema:
-    """The description of the whole API."""
+    """Returns the complete OpenAPI document."""
     paths: dict[str, Schema] = {}
     for tag, (_, group) in GROUPS.items():
         for name, operation in group.items():

@@ -1,4 +1,4 @@
-"""The JSON Schemas of the settings of a pool, from their table."""
+"""Builds the JSON Schemas for pool settings, with the descriptions in `tools/pool_settings.toml`."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ _ANSWERED: Mapping[Type, Schema] = {
     Type.DNS: ref("Dns"),
     Type.ROUTES: {"type": "array", "items": ref("Route")},
 }
+"""The schemas in responses, for the setting types that differ from the CRD's `SCHEMAS`."""
 _ASKED: Mapping[Type, Schema] = {
     **dict.fromkeys((*_LISTS, Type.GATEWAYS), _ONE_OR_MORE),
     Type.DNS: ref("DnsSettings"),
@@ -28,10 +29,11 @@ _ASKED: Mapping[Type, Schema] = {
     Type.LABELS: by_name(nullable(TEXT)),
     Type.ADDRESSES_BY_NAME: by_name(nullable(_ONE_OR_MORE)),
 }
-"""Requests can have one string in place of a list, and null for the default."""
+"""The schemas in requests, which accept a single string in place of a list, and null for the default."""
 
 
 def _description(words: Words) -> str:
+    """Returns a setting's description as plain sentences, without Markdown links and in JSON terms."""
     text = words.get("manual", words["explain"]) + (
         f". Default: {words['default']}" if "default" in words else ""
     )
@@ -40,6 +42,7 @@ def _description(words: Words) -> str:
 
 
 def _properties(settings: Iterable[Setting], words: Words, *, asked: bool) -> Schema:
+    """Returns the schema of each setting by its key, in the form that requests or responses use."""
     properties = {}
     for setting in settings:
         schema = {**SCHEMAS, **(_ASKED if asked else _ANSWERED)}[setting.type]
@@ -64,7 +67,7 @@ def _object(about: str, properties: Schema, *required: str, asked: bool) -> Sche
 
 
 def schemas() -> dict[str, Schema]:
-    """The schemas of settings in requests and in answers, by name."""
+    """Returns the schemas for pool settings in requests and responses, by name."""
     words = tomllib.loads((Path(__file__).parents[1] / "pool_settings.toml").read_text())
     found = {}
     for asked, suffix in ((False, ""), (True, "Settings")):

@@ -27,16 +27,17 @@ _WORDS = {
     "endings": ", ".join(Ending),
     "ended_max": ENDED_MAX,
 }
+"""The values of the `$name` placeholders in the docstrings of the response types."""
 _PLAIN = {str: "string", int: "integer", float: "number", bool: "boolean"}
 
 
 def ref(name: str) -> Schema:
-    """The schema with this name."""
+    """Returns a reference to the schema with this name."""
     return {"$ref": f"#/components/schemas/{name}"}
 
 
 def nullable(schema: Schema) -> Schema:
-    """The same schema, which also allows null."""
+    """Returns a copy of `schema` that also allows null."""
     if "type" in schema and not schema.keys() & {"enum", "properties", "additionalProperties", "items"}:
         return {**schema, "type": [schema["type"], "null"]}
     words = {key: value for key, value in schema.items() if key == "description"}
@@ -45,12 +46,12 @@ def nullable(schema: Schema) -> Schema:
 
 
 def by_name(schema: Schema) -> Schema:
-    """An object with any keys, and values of one schema."""
+    """Returns the schema of an object with arbitrary keys, whose values match `schema`."""
     return {"type": "object", **({"additionalProperties": schema} if schema else {})}
 
 
 def schema_of(hint: Any) -> Schema:
-    """The schema of a type. It refers to the schemas of `records`."""
+    """Returns the schema of a type annotation. For a `TypedDict`, it is a reference into `records`."""
     if is_typeddict(hint):
         return ref(hint.__name__)
     origin, arguments = get_origin(hint), get_args(hint)
@@ -79,7 +80,7 @@ def _marked(hint: Any, mark: responses.Named | responses.Format | responses.OneO
 
 
 def records(*hints: Any) -> dict[str, Schema]:
-    """The schemas of all `TypedDict`s in these types, by name."""
+    """Returns the schemas of all `TypedDict`s that occur in these type annotations, by name."""
     found: dict[str, Schema] = {}
     for hint in hints:
         if is_typeddict(hint):
@@ -101,7 +102,11 @@ def _record(of: Any) -> Schema:
 
 @cache
 def _descriptions(response: str) -> dict[str, str]:
-    """The docstring of each field, also of inherited ones. Only the source has them."""
+    """
+    Returns the docstring of each field of a response class, including inherited fields.
+
+    Attribute docstrings do not exist at runtime, so they are parsed from the source.
+    """
     (definition,) = ast.parse(inspect.getsource(getattr(responses, response))).body
     assert isinstance(definition, ast.ClassDef), response
     found: dict[str, str] = {}
@@ -115,4 +120,5 @@ def _descriptions(response: str) -> dict[str, str]:
 
 
 def _line(docstring: str) -> str:
+    """Joins a docstring into one line, and fills in its placeholders."""
     return Template(" ".join(docstring.split())).substitute(_WORDS)

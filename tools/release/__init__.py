@@ -1,1 +1,1 @@
-"""Writes the files of a release. CONTRIBUTING.md has the steps."""
+"""Builds the release artifacts. CONTRIBUTING.md describes the release process."""

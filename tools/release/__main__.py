@@ -1,4 +1,8 @@
-"""`make release` runs this: `python -m tools.release IMAGE DIRECTORY`. It sends nothing anywhere."""
+"""
+Builds all release artifacts in a local directory, and publishes nothing.
+
+`make release` runs this as `python -m tools.release IMAGE DIRECTORY`.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +21,10 @@ from weaveipam import __version__
 
 def find_tool(name: str) -> str:
     """
-    The binary that `make kubernetes` installs, or else the one on PATH.
+    Returns the path of a binary that `make kubernetes` has installed, or else of the one on PATH.
 
     Raises:
-        ReleaseError: there is none.
+        ReleaseError: the binary is in neither place.
     """
     tool = shutil.which(name, path=os.environ.get("KUBEBUILDER_ASSETS", "")) or shutil.which(name)
     if tool is None:
@@ -32,11 +36,11 @@ def find_tool(name: str) -> str:
 
 def write(image: Image, directory: Path, download_url: str) -> None:
     """
-    Creates a directory with all files of the release.
+    Creates `directory`, and writes all release artifacts into it.
 
     Raises:
-        ReleaseError: something is missing or out of date. Nothing was written.
-        subprocess.CalledProcessError: a program has failed, and has printed why.
+        ReleaseError: a tool is missing, or an input is invalid or out of date. Nothing was written.
+        subprocess.CalledProcessError: a build command has failed, and has printed the reason.
     """
     if download_url and not download_url.startswith(("https://", "http://")):
         raise ReleaseError(f"the download URL {download_url!r} must start with https:// or http://")
@@ -49,9 +53,9 @@ def write(image: Image, directory: Path, download_url: str) -> None:
         (directory / name).write_text(text)
     plugin.package(directory, download_url)
     chart.package(helm, image, directory)
-    # This builds the source archive, and the wheel from that archive. So the archive is known to be complete.
+    # This builds the sdist, and then the wheel from the sdist, which proves that the sdist is complete.
     command = [sys.executable, "-m", "build", "--no-isolation", "--outdir", str(directory), str(version.ROOT)]
-    subprocess.run(command, check=True)  # noqa: S603 - by an argument list
+    subprocess.run(command, check=True)  # noqa: S603 - run without a shell
     sums = [
         f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n"
         for file in sorted(directory.iterdir())
@@ -60,7 +64,7 @@ def write(image: Image, directory: Path, download_url: str) -> None:
 
 
 def main() -> str | None:
-    """Returns an error message, or None."""
+    """Runs the command line. Returns an error message, or None on success."""
     parser = argparse.ArgumentParser(prog="python -m tools.release")
     parser.add_argument("image", help="the image that the files name; its default tag is the version")
     parser.add_argument("directory", type=Path, help="a new directory for the files")

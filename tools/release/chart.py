@@ -1,4 +1,4 @@
-"""The package of the Helm chart, with the image of the release as its default."""
+"""Packages the Helm chart, with the release's image as its default."""
 
 from __future__ import annotations
 
@@ -22,20 +22,21 @@ def package(helm: str, image: Image, directory: Path) -> None:
     Writes `weaveipam-VERSION.tgz` into a directory.
 
     Raises:
-        subprocess.CalledProcessError: Helm has failed, and has printed why.
+        subprocess.CalledProcessError: Helm has failed, and has printed the reason.
     """
     with tempfile.TemporaryDirectory() as temporary:
         copy = shutil.copytree(CHART, Path(temporary, CHART.name))
         values = copy / "values.yaml"
         values.write_text(_with_image(values.read_text(), image))
-        shutil.copy(values, copy / "manifests" / "defaults.yaml")  # for keys that users leave empty
+        # The defaults for values that users leave empty.
+        shutil.copy(values, copy / "manifests" / "defaults.yaml")
         command = [helm, "package", str(copy), "--destination", str(directory)]
-        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # noqa: S603 - by an argument list
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # noqa: S603 - run without a shell
 
 
 def _with_image(values: str, image: Image) -> str:
-    """Replaces the values of `image` in the text, so that `helm show values` still has the comments."""
-    # An empty tag stands for the version of the chart.
+    """Sets the image in values.yaml by editing the text, so that `helm show values` keeps the comments."""
+    # An empty tag defaults to the chart's version.
     tag = "" if image.tag == __version__ else image.tag
     wanted = {"repository": image.repository, "tag": tag, "digest": image.digest}
     document = yaml.compose(values)

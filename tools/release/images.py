@@ -1,4 +1,4 @@
-"""The name of the image that the files of a release use."""
+"""Parses and formats the container image reference that the release artifacts use."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from weaveipam import __version__
 
 IN_MANIFESTS = f"weaveipam:{__version__}"
-"""The image that the files of `deploy/` name."""
+"""The image reference in the manifests in `deploy/`, which a release replaces."""
 
 _LABEL = r"[a-zA-Z0-9](?:[a-zA-Z0-9-]*[a-zA-Z0-9])?"
 _PART = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
-# The first part is a registry only if it has a dot or a port, or is localhost.
+# The first component is a registry only if it has a dot or a port, or is localhost.
 _REGISTRY = rf"{_LABEL}(?:\.{_LABEL})+(?::\d+)?|{_LABEL}:\d+|localhost"
 _NAME = re.compile(
     rf"(?:(?P<registry>{_REGISTRY})/)?(?P<path>{_PART}(?:/{_PART})*)"
@@ -22,12 +22,12 @@ _NAME = re.compile(
 
 
 class ReleaseError(Exception):
-    """The release cannot be made. The message says what to do."""
+    """The release cannot be built. The message explains what to do."""
 
 
 @dataclass(frozen=True, slots=True)
 class Image:
-    """The parts of a name. `registry` and `digest` can be empty."""
+    """A parsed image reference. `registry` and `digest` can be empty."""
 
     registry: str
     path: str
@@ -37,10 +37,10 @@ class Image:
     @classmethod
     def parse(cls, name: str) -> Image:
         """
-        Reads a name as container runtimes do, except that the default tag is the version.
+        Parses a reference as container runtimes do, except that the tag defaults to the weaveipam version.
 
         Raises:
-            ReleaseError: it is no name of an image.
+            ReleaseError: `name` is not a valid image reference.
         """
         match = _NAME.fullmatch(name)
         if match is None:
@@ -52,11 +52,11 @@ class Image:
 
     @property
     def repository(self) -> str:
-        """The name without tag and digest."""
+        """The reference without its tag and digest."""
         return f"{self.registry}/{self.path}" if self.registry else self.path
 
     def canonical(self) -> Image:
-        """The same image, with the parts that a short name on Docker Hub leaves out."""
+        """Returns the fully qualified reference, with Docker Hub's default registry and namespace."""
         registry = self.registry or "docker.io"
         is_short = registry == "docker.io" and "/" not in self.path
         return Image(registry, f"library/{self.path}" if is_short else self.path, self.tag, self.digest)

@@ -1,4 +1,4 @@
-"""The files for `kubectl apply -f`. Each has the objects of one directory of `deploy/`."""
+"""Builds the release manifests for `kubectl apply -f`, each from one directory in `deploy/`."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ _FILES = {
     "weaveipam-services.yaml": ("services", "addresses for Services of type LoadBalancer"),
     "weaveipam-uninstall.yaml": ("kubernetes/uninstall", "cleans the nodes after you have deleted the rest"),
 }
+"""The source directory and the purpose of each manifest, by file name."""
 _ADD_ONS = {
     "services": "LoadBalancer Services",
     "secondary-networks": "IPAM for Multus networks",
@@ -26,19 +27,19 @@ _ADD_ONS = {
 
 
 def joined(*names: str, image: Image) -> str:
-    """Files of `deploy/` as one stream of YAML, with another image."""
+    """Returns the given files from `deploy/` as one YAML stream that uses `image`."""
     texts = ((DEPLOY / name).read_text() for name in names)
     return _with_image("---\n".join(texts), image)
 
 
 def resources(directory: str) -> list[str]:
-    """The files that the kustomization of a directory lists, in its order."""
+    """Returns the files that a directory's kustomization lists, in order and relative to `deploy/`."""
     kustomization = yaml.safe_load((DEPLOY / directory / "kustomization.yaml").read_text())
     return [f"{directory}/{name}" for name in kustomization["resources"]]
 
 
 def files(image: Image) -> dict[str, str]:
-    """The text of each file, by its name."""
+    """Returns the content of each manifest that needs no Kustomize, by file name."""
     return {
         name: _header(name, purpose) + joined(*resources(directory), image=image)
         for name, (directory, purpose) in _FILES.items()
@@ -47,16 +48,16 @@ def files(image: Image) -> dict[str, str]:
 
 def render_add_ons(kubectl: str, image: Image) -> dict[str, str]:
     """
-    The manifest of each add-on install, by its file name. Their directories have patches, so need Kustomize.
+    Returns the manifest of each add-on by file name, rendered with Kustomize because add-ons use patches.
 
     Raises:
-        subprocess.CalledProcessError: kubectl has failed, and has printed why.
+        subprocess.CalledProcessError: kubectl has failed, and has printed the reason.
     """
     rendered = {}
     for directory, features in _ADD_ONS.items():
         name = f"weaveipam-addon-{directory}.yaml"
         command = [kubectl, f"--kubeconfig={os.devnull}", "kustomize", str(DEPLOY / "addon" / directory)]
-        text = subprocess.check_output(command, text=True)  # noqa: S603 - by an argument list
+        text = subprocess.check_output(command, text=True)  # noqa: S603 - run without a shell
         purpose = f"{features} beside another pod network"
         rendered[name] = _header(name, purpose) + _with_image(text, image)
     return rendered

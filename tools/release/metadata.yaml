@@ -1,4 +1,4 @@
-# Tells clusterctl which contract of Cluster API each series of weaveipam follows.
+# Tells clusterctl which Cluster API contract each weaveipam release series implements.
 apiVersion: clusterctl.cluster.x-k8s.io/v1alpha3
 kind: Metadata
 releaseSeries:

@@ -1,4 +1,4 @@
-"""The kubectl plugin in a release: the script, and the archive and manifest that Krew installs it from."""
+"""Packages the kubectl plugin: the script, and the archive and manifest from which Krew installs it."""
 
 from __future__ import annotations
 
@@ -16,21 +16,23 @@ from weaveipam import __version__
 SCRIPT = "kubectl-weaveipam"
 ARCHIVE = f"{SCRIPT}-{__version__}.tar.gz"
 MANIFEST = "krew-weaveipam.yaml"
-"""A Krew index needs it as `weaveipam.yaml`, but in a release that name belongs to the pod network."""
+"""
+The Krew manifest. An index expects `weaveipam.yaml`, but in a release that is the pod network's manifest.
+"""
 
 _SOURCE = ROOT / "weaveipam" / "cli" / "kubectl_plugin.py"
 
 
 def package(directory: Path, download_url: str) -> None:
     """
-    Write the plugin's three files into a directory.
+    Writes the plugin's three files into a directory.
 
     Args:
-        directory: The directory of the release.
-        download_url: The URL under which the files of the release will be published. If it is empty, the
-            manifest has only the archive's file name, and Krew needs the option `--archive`.
+        directory: The release directory.
+        download_url: The URL under which the release artifacts will be published. If it is empty, the
+            manifest contains only the archive's file name, and Krew needs the `--archive` option.
     """
-    # The script is also a file of its own, because the wheel is for Linux only.
+    # The script is also published separately, because the wheel is for Linux only.
     shutil.copy(_SOURCE, directory / SCRIPT)
     with tarfile.open(directory / ARCHIVE, "w:gz") as archive:
         for name, source, mode in ((SCRIPT, _SOURCE, 0o755), ("LICENSE", ROOT / "LICENSE", 0o644)):

@@ -1,8 +1,9 @@
 """
-The files for `clusterctl init --ipam weaveipam`, as the provider contract of Cluster API asks.
+Builds the files for `clusterctl init --ipam weaveipam`, according to the Cluster API provider contract.
 
-The objects are those that `kubectl` installs for Cluster API, in a namespace of their own. Their names stay.
-So a cluster has one binding for the rights to serve claims, and two controllers never serve the same claim.
+The provider consists of the same objects as the `kubectl` installation for Cluster API, moved to their own
+namespace. The objects keep their names, so a cluster has only one binding for the RBAC permissions to serve
+claims, and two controllers never serve the same claim.
 """
 
 from __future__ import annotations
@@ -17,26 +18,28 @@ from tools.release.version import CONTRACT, METADATA, ROOT
 
 LABEL = "ipam-weaveipam"
 NAMESPACE = "weaveipam"
-"""`clusterctl delete` removes only those ClusterRoles and bindings whose names begin with this one."""
+"""
+The provider's namespace. `clusterctl delete` removes only ClusterRoles and bindings with this name prefix.
+"""
 _GROUP = "ipam.cluster.x-k8s.io"
 
 Object = dict[str, Any]
 
 
 def files(image: Image) -> dict[str, str]:
-    """The text of each file, by its name."""
+    """Returns the content of each provider file, by file name."""
     text = yaml.safe_dump_all(components(image), sort_keys=False)
     return {"metadata.yaml": (ROOT / METADATA).read_text(), "ipam-components.yaml": text}
 
 
 def components(image: Image) -> list[Object]:
-    """All objects, in an order in which they can be created."""
+    """Returns all objects of the provider, in an order in which they can be created."""
     names = (
         "claims/cluster-api.yaml",
         *manifests.resources("claims-webhook"),
         *manifests.resources("management"),
     )
-    # clusterctl refuses short names of images.
+    # clusterctl rejects image references that are not fully qualified.
     text = manifests.joined(*names, image=image.canonical())
     text = text.replace("namespace: kube-system\n", f"namespace: {NAMESPACE}\n")
     namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}}
@@ -47,6 +50,7 @@ def components(image: Image) -> list[Object]:
 
 
 def _adapt(item: Object) -> None:
+    """Adapts a Kubernetes object to the provider contract, in place."""
     labels = item["metadata"].setdefault("labels", {})
     labels["cluster.x-k8s.io/provider"] = LABEL
     match item["kind"]:
@@ -58,7 +62,8 @@ def _adapt(item: Object) -> None:
                 if container["name"] == "controller":
                     container["name"] = "manager"
         case "ValidatingWebhookConfiguration":
-            # Metal3's address manager is another provider, which can be installed beside this one.
+            # Keep only the Cluster API rules, because Metal3's IPAM is a separate provider that can be
+            # installed alongside this one.
             for webhook in item["webhooks"]:
                 webhook["rules"] = [rule for rule in webhook["rules"] if rule["apiGroups"] == [_GROUP]]
             item["webhooks"] = [webhook for webhook in item["webhooks"] if webhook["rules"]]

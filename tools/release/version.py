@@ -1,7 +1,7 @@
 """
-Copies the version from `weaveipam/__init__.py` to the manifests and pages that name it.
+Copies the version from `weaveipam/__init__.py` to the manifests and manual pages that mention it.
 
-`make generate` runs this. With `--check` it changes nothing, and fails if a file has another version.
+`make generate` runs this. With `--check` it changes nothing, and fails if a file has a different version.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from weaveipam import __version__
 
 ROOT = Path(__file__).resolve().parents[2]
 METADATA = "tools/release/metadata.yaml"
-"""It keeps the series of all earlier releases, because `clusterctl upgrade` looks up the installed one."""
+"""clusterctl's metadata. It keeps every release series, because `clusterctl upgrade` looks up the old one."""
 CONTRACT = "v1beta2"
-"""The contract of Cluster API that a new series follows."""
+"""The Cluster API contract version that a new release series implements."""
 
 _FILES = ("README.md", "CONTRIBUTING.md", "docs/**/*.md", "deploy/**/*")
 _BEFORE_THE_VERSION = (
-    r"\bweaveipam[:/-]v?",  # an image, a provider of clusterctl and its directory, a file of a release
+    r"\bweaveipam[:/-]v?",  # an image, a clusterctl provider or its directory, or a release artifact
     r"\bnewName: weaveipam\n +newTag: ",  # a kustomization
     r'^(?:version|appVersion): "?',  # the chart
 )
@@ -28,19 +28,19 @@ _VERSION = re.compile(rf"({'|'.join(_BEFORE_THE_VERSION)})\d+\.\d+\.\d+(?!\.?\d)
 
 
 def with_version(text: str, version: str) -> str:
-    """Replaces the version wherever it is part of a name. Sentences about earlier releases stay."""
+    """Replaces the version wherever it is part of a name. Prose about earlier releases is left unchanged."""
     return _VERSION.sub(lambda match: match[1] + version, text)
 
 
 def with_series(text: str, version: str) -> str:
-    """Adds the series of a version to clusterctl's metadata, if it is new."""
+    """Adds a version's release series to clusterctl's metadata, unless it is already listed."""
     major, minor, _ = version.split(".")
     series = f"  - major: {major}\n    minor: {minor}\n"
     return text if series in text else f"{text}{series}    contract: {CONTRACT}\n"
 
 
 def outdated(root: Path, version: str) -> dict[Path, str]:
-    """The files that name another version, with their new text."""
+    """Returns the updated text of each file that mentions a different version, by path."""
     files = sorted(file for pattern in _FILES for file in root.glob(pattern) if file.is_file())
     changes = dict.fromkeys(files, with_version) | {root / METADATA: with_series}
     texts = {file: file.read_text(errors="surrogateescape") for file in changes}
@@ -48,7 +48,7 @@ def outdated(root: Path, version: str) -> dict[Path, str]:
 
 
 def problem(root: Path, version: str) -> str | None:
-    """An error message if files name another version, or None."""
+    """Returns an error message if any file mentions a different version, and otherwise None."""
     names = ", ".join(str(file.relative_to(root)) for file in outdated(root, version))
     return f"these files name another version than {version}: {names}. Run `make generate`" if names else None
 

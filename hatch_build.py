@@ -49,7 +49,9 @@ class CniProgramHook(BuildHookInterface[Any]):
         if self.target_name != "wheel":
             return []
         with tempfile.TemporaryDirectory() as directory:
-            if not _is_release() and _compile_here(_sources(Path(self.root)), Path(directory) / "program"):
+            if not _is_release() and _compile_natively(
+                _sources(Path(self.root)), Path(directory) / "program"
+            ):
                 return []
         return ["ziglang"]
 
@@ -61,11 +63,11 @@ class CniProgramHook(BuildHookInterface[Any]):
         release = _is_release() and version == "standard"
         programs = build(root, self.app.display_info, release=release)
         if version == "standard":
-            build_data["artifacts"] += [f"/{one.relative_to(root)}" for one in programs]
+            build_data["artifacts"] += [f"/{program.relative_to(root)}" for program in programs]
             build_data["tag"] = f"py3-none-{_release_platforms() if release else _this_platform()}"
 
 
-def build(root: Path, say: Callable[[str], None], *, release: bool) -> list[Path]:
+def build(root: Path, report: Callable[[str], None], *, release: bool) -> list[Path]:
     """
     Builds the CNI binaries in `cni/bin/`.
 
@@ -73,7 +75,7 @@ def build(root: Path, say: Callable[[str], None], *, release: bool) -> list[Path
 
     Args:
         root: The directory that contains `cni/`.
-        say: Called with a progress message for each binary that is built.
+        report: Called with a progress message for each binary that is built.
         release: Whether to build for all release architectures instead. These binaries are always rebuilt.
 
     Returns:
@@ -87,17 +89,18 @@ def build(root: Path, say: Callable[[str], None], *, release: bool) -> list[Path
     directory = root / "cni" / "bin"
     directory.mkdir(exist_ok=True)
     programs = [
-        directory / f"weaveipam-{one}" for one in (ARCHITECTURES if release else [platform.machine()])
+        directory / f"weaveipam-{architecture}"
+        for architecture in (ARCHITECTURES if release else [platform.machine()])
     ]
 
     def make(program: Path) -> None:
         if not release and _is_fresh(program, sources):
             return
-        say(f"building {program.relative_to(root)} from cni/native/*.c")
+        report(f"building {program.relative_to(root)} from cni/native/*.c")
         draft = program.with_suffix(f".{os.getpid()}")
         try:
-            if release or not _compile_here(sources, draft):
-                _compile_anywhere(
+            if release or not _compile_natively(sources, draft):
+                _cross_compile(
                     sources, draft, program.name.removeprefix("weaveipam-"), root / ".cache" / "zig"
                 )
             draft.chmod(0o755)
@@ -117,12 +120,14 @@ def _is_release() -> bool:
 
 def _release_platforms() -> str:
     """Returns the compressed tag set of all platforms on which the release binaries run."""
-    return ".".join(sorted(f"{one}_{each}" for one in RELEASE_PLATFORMS for each in ARCHITECTURES))
+    return ".".join(
+        sorted(f"{tag}_{architecture}" for tag in RELEASE_PLATFORMS for architecture in ARCHITECTURES)
+    )
 
 
 def _this_platform() -> str:
     """Returns the platform tag with only this machine's system and architecture, such as `linux_x86_64`."""
-    return next(one for one in platform_tags() if not one.startswith(("manylinux", "musllinux")))
+    return next(tag for tag in platform_tags() if not tag.startswith(("manylinux", "musllinux")))
 
 
 def _sources(root: Path) -> list[Path]:
@@ -140,22 +145,22 @@ def _build_id(sources: Sequence[Path]) -> bytes:
 
     Modification times would be less reliable, because copying a checkout resets them.
     """
-    made_of = (*sources, *sorted(sources[0].parent.glob("*.h")), Path(__file__))
-    return hashlib.sha1(b"".join(one.read_bytes() for one in made_of), usedforsecurity=False).digest()
+    inputs = (*sources, *sorted(sources[0].parent.glob("*.h")), Path(__file__))
+    return hashlib.sha1(b"".join(path.read_bytes() for path in inputs), usedforsecurity=False).digest()
 
 
 def _flags(sources: Sequence[Path]) -> tuple[str, ...]:
     return (*_FLAGS, f"-Wl,--build-id=0x{_build_id(sources).hex()}")
 
 
-def _compile_here(sources: Sequence[Path], program: Path) -> bool:
+def _compile_natively(sources: Sequence[Path], program: Path) -> bool:
     """
     Compiles with a local compiler, and returns whether that produced a binary that runs.
 
     Static linking is tried first, because the binary may be copied to a host with a different C library, for
     example from a container.
     """
-    compilers = [shlex.split(os.environ["CC"])] if os.environ.get("CC") else [[one] for one in _COMPILERS]
+    compilers = [shlex.split(os.environ["CC"])] if os.environ.get("CC") else [[name] for name in _COMPILERS]
     for linking in (["-static"], []):
         for compiler in compilers:
             if _runs([*compiler, *_flags(sources), *linking, "-o", program, *sources]) and _runs(program):
@@ -165,12 +170,12 @@ def _compile_here(sources: Sequence[Path], program: Path) -> bool:
 
 def _runs(command: Path | Sequence[str | Path]) -> bool:
     """Returns whether a command succeeds. The CNI plugin is run with VERSION, which needs no daemon."""
-    words = [command] if isinstance(command, Path) else command
+    arguments = [command] if isinstance(command, Path) else command
     environ = {**os.environ, "CNI_COMMAND": "VERSION"}
     # There is no timeout, because a compiler on a slow or busy machine would be mistaken for a missing one.
     try:
-        ran = subprocess.run(  # noqa: S603 - a compiler or its output, run without a shell
-            words,
+        result = subprocess.run(  # noqa: S603 - a compiler or its output, run without a shell
+            arguments,
             env=environ,
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -178,10 +183,10 @@ def _runs(command: Path | Sequence[str | Path]) -> bool:
         )
     except OSError:
         return False
-    return ran.returncode == 0
+    return result.returncode == 0
 
 
-def _compile_anywhere(sources: Sequence[Path], program: Path, architecture: str, cache: Path) -> None:
+def _cross_compile(sources: Sequence[Path], program: Path, architecture: str, cache: Path) -> None:
     """Cross-compiles a static binary with zig, which runs on any Linux of the given architecture."""
     if importlib.util.find_spec("ziglang") is None:
         raise SystemExit(

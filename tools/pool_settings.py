@@ -71,16 +71,16 @@ def properties(settings: Iterable[Setting], words: Words) -> Schema:
 
 def schema_of(setting: Setting, words: Words) -> Schema:
     """Returns the CRD schema of one setting. `words` is the setting's table in pool_settings.toml."""
-    least, greatest = setting.bounds
+    minimum, maximum = setting.bounds
     schema = {"description": one_line(words["explain"])}
-    if greatest > INTEGER_MAX:
-        return {**schema, **LARGE_NUMBER, "minimum": least}
-    more: Schema = {"enum": list(setting.choices)} if setting.choices else {}
+    if maximum > INTEGER_MAX:
+        return {**schema, **LARGE_NUMBER, "minimum": minimum}
+    constraints: Schema = {"enum": list(setting.choices)} if setting.choices else {}
     if setting.type is Type.NUMBER:
-        more = {"minimum": least, "maximum": greatest}
+        constraints = {"minimum": minimum, "maximum": maximum}
     elif setting.type is Type.DNS:
-        more = {"properties": properties(DNS_SETTINGS, words)}
-    return {**schema, **SCHEMAS[setting.type], **more}
+        constraints = {"properties": properties(DNS_SETTINGS, words)}
+    return {**schema, **SCHEMAS[setting.type], **constraints}
 
 
 def definition(words: Words) -> Iterator[str]:

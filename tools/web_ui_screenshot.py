@@ -61,7 +61,7 @@ def start_pods(daemon: Daemon, pool: str, count: int, chance: Random) -> list[st
 
 async def play(cluster: Cluster, page: Page) -> None:
     """Starts daemons and pods, creates pools, stops some pods, and waits for the web UI to catch up."""
-    chance = Random(1)
+    rng = Random(1)
     started: list[tuple[Daemon, str]] = []
     for pods in ROUNDS:
         for node, count in pods.items():
@@ -69,14 +69,14 @@ async def play(cluster: Cluster, page: Page) -> None:
             if daemon.pid is None:
                 daemon.start()
                 daemon.wait_ready()
-            started += [(daemon, key) for key in start_pods(daemon, "pods", count, chance)]
+            started += [(daemon, key) for key in start_pods(daemon, "pods", count, rng)]
         await asyncio.sleep(ROUND_S)
     for pool, addresses in LATER_POOLS.items():
         cluster.daemons[NODES[0]].ask("POST", "/v1/pools", {"name": pool, "ranges": [addresses]})
         await asyncio.sleep(ROUND_S)
         for daemon in cluster.daemons.values():
-            start_pods(daemon, pool, chance.randint(2, 10), chance)
-    ended = chance.sample(started, len(started) // 10)
+            start_pods(daemon, pool, rng.randint(2, 10), rng)
+    ended = rng.sample(started, len(started) // 10)
     for daemon, key in ended:
         daemon.ask("DELETE", f"/v1/allocations/{key}")
     await page.wait_text(f"{len(started) - len(ended)} used", "#pools")
@@ -109,8 +109,8 @@ async def take(directory: Path) -> None:
     """Starts the cluster and takes the screenshot. The daemons and the browser store files in `directory`."""
     with Relay(list(NODES)) as relay:
         plans = [
-            replace(plan, seeds=NODES[:1], join=plan.join[:1] if place else (), preset="lan")
-            for place, plan in enumerate(plan_cluster(NODES, relay, directory, POOLS))
+            replace(plan, seeds=NODES[:1], join=plan.join[:1] if index else (), preset="lan")
+            for index, plan in enumerate(plan_cluster(NODES, relay, directory, POOLS))
         ]
         with Cluster(plans, program_path()) as cluster:
             first = cluster.daemons[NODES[0]]

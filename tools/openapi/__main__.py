@@ -107,7 +107,7 @@ def parameter(name: str, field: Field, place: str) -> Schema:
 
 def described(name: str, tag: str, operation: Operation) -> Schema:
     """Returns the OpenAPI operation object for one operation."""
-    summary, _, more = operation.description.partition(". ")
+    summary, _, details = operation.description.partition(". ")
     media = "text/plain" if operation.response is str else "application/json"
     schema = schema_of(operation.response)
     statuses = sorted({400, 401, 403, 500, 503, *operation.refusals, *([413] if operation.body else [])})
@@ -115,7 +115,7 @@ def described(name: str, tag: str, operation: Operation) -> Schema:
         "operationId": name,
         "tags": [tag],
         "summary": summary.removesuffix("."),
-        "description": (more + " Available only on the Unix socket." * operation.is_local).strip(),
+        "description": (details + " Available only on the Unix socket." * operation.is_local).strip(),
         "parameters": [
             *(parameter(key, field, "path") for key, field in operation.variables.items()),
             *(parameter(key, field, "query") for key, field in operation.query.items() if field.description),
@@ -129,7 +129,7 @@ def described(name: str, tag: str, operation: Operation) -> Schema:
     }
     if operation.is_public:
         found["security"] = [{"token": []}, {}]
-        found["description"] = f"{more} With `--http-public`, no token is required.".strip()
+        found["description"] = f"{details} With `--http-public`, no token is required.".strip()
     if body := operation.body:
         content = {"application/json": {"schema": ref(body.name)}}
         found["requestBody"] = {"required": not body.is_optional, "content": content}
@@ -144,9 +144,9 @@ def document() -> Schema:
             methods = paths.setdefault(operation.path.replace(":.+", ""), {})
             methods[operation.method.lower()] = described(name, tag, operation)
     report = {"description": "The report of `weaveipam routes`. Its format is unstable.", "type": "object"}
-    itself = {"description": "This document.", "type": "object"}
+    openapi = {"description": "This document.", "type": "object"}
     schemas = records(responses.Refusal, *(operation.response for operation in OPERATIONS.values()))
-    schemas |= {**pools.schemas(), "NodeReport": report, "OpenApi": itself}
+    schemas |= {**pools.schemas(), "NodeReport": report, "OpenApi": openapi}
     for operation in OPERATIONS.values():
         if operation.body and operation.body.form:
             schemas |= bodies(operation.body)

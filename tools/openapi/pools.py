@@ -15,14 +15,14 @@ from weaveipam.daemon.http.fields import Schema
 _TEXTS: Schema = {"type": "array", "items": TEXT}
 _ONE_OR_MORE: Schema = {"anyOf": [_TEXTS, TEXT]}
 _LISTS = (Type.TEXTS, Type.RANGES, Type.PREFIX_LENGTHS)
-_ANSWERED: Mapping[Type, Schema] = {
+_RESPONSE_SCHEMAS: Mapping[Type, Schema] = {
     **dict.fromkeys(_LISTS, _TEXTS),
     Type.GATEWAYS: _ONE_OR_MORE,
     Type.DNS: ref("Dns"),
     Type.ROUTES: {"type": "array", "items": ref("Route")},
 }
 """The schemas in responses, for the setting types that differ from the CRD's `SCHEMAS`."""
-_ASKED: Mapping[Type, Schema] = {
+_REQUEST_SCHEMAS: Mapping[Type, Schema] = {
     **dict.fromkeys((*_LISTS, Type.GATEWAYS), _ONE_OR_MORE),
     Type.DNS: ref("DnsSettings"),
     Type.ROUTES: {"type": "array", "items": ref("RouteSettings")},
@@ -45,7 +45,7 @@ def _properties(settings: Iterable[Setting], words: Words, *, asked: bool) -> Sc
     """Returns the schema of each setting by its key, in the form that requests or responses use."""
     properties = {}
     for setting in settings:
-        schema = {**SCHEMAS, **(_ASKED if asked else _ANSWERED)}[setting.type]
+        schema = {**SCHEMAS, **(_REQUEST_SCHEMAS if asked else _RESPONSE_SCHEMAS)}[setting.type]
         if setting.type is Type.NUMBER:
             schema = {**schema, "minimum": setting.bounds[0], "maximum": setting.bounds[1]}
         if setting.choices:
@@ -61,8 +61,8 @@ def _properties(settings: Iterable[Setting], words: Words, *, asked: bool) -> Sc
     return properties
 
 
-def _object(about: str, properties: Schema, *required: str, asked: bool) -> Schema:
-    schema = {"description": about, "type": "object", "required": [*required], "properties": properties}
+def _object(description: str, properties: Schema, *required: str, asked: bool) -> Schema:
+    schema = {"description": description, "type": "object", "required": [*required], "properties": properties}
     return schema | ({"additionalProperties": False} if asked else {})
 
 
@@ -72,19 +72,21 @@ def schemas() -> dict[str, Schema]:
     found = {}
     for asked, suffix in ((False, ""), (True, "Settings")):
         dns = _properties(DNS_SETTINGS, words["dns"], asked=asked)
-        link = _properties(RANGE_SETTINGS, words, asked=asked)
-        link["range"] = {"description": "A CIDR, `FIRST-LAST`, or one address.", **TEXT}
+        range_settings = _properties(RANGE_SETTINGS, words, asked=asked)
+        range_settings["range"] = {"description": "A CIDR, `FIRST-LAST`, or one address.", **TEXT}
         route: Schema = {**ROUTE}["properties"]  # type: ignore[assignment] # a schema
         found[f"Dns{suffix}"] = _object("DNS settings, returned with each address.", dns, asked=asked)
-        found[f"Range{suffix}"] = _object("A range with its own settings.", link, "range", asked=asked)
+        found[f"Range{suffix}"] = _object(
+            "A range with its own settings.", range_settings, "range", asked=asked
+        )
         route = {**route, "gw": nullable(route["gw"])} if asked else route
         found[f"Route{suffix}"] = _object("A route, returned with each address.", route, "dst", asked=asked)
-    shown, given = (_properties(SETTINGS.values(), words, asked=asked) for asked in (False, True))
-    given["hold"] = {
+    in_response, in_request = (_properties(SETTINGS.values(), words, asked=asked) for asked in (False, True))
+    in_request["hold"] = {
         "description": "Replaces the addresses that are held for a restore. Default: they stay held.",
         **nullable({"type": "array", "items": TEXT}),
     }
-    given["held_blocks"] = {
+    in_request["held_blocks"] = {
         "description": "With `hold` and `per_node`: the block that each node should take, as `NODE=CIDR`.",
         **nullable({"type": "array", "items": TEXT}),
     }
@@ -92,12 +94,12 @@ def schemas() -> dict[str, Schema]:
         "parent": {"description": "The pool from which to take a free block.", **nullable(TEXT)},
         "selector": {"description": "Selects the parent pool by its labels.", **nullable(TEXT)},
     }
-    new = _object("The settings of a new pool.", given | sources, "name", "ranges", asked=True)
+    new = _object("The settings of a new pool.", in_request | sources, "name", "ranges", asked=True)
     return found | {
         "PoolDefinition": _object(
-            "The settings of a pool, without defaults.", shown, "name", "ranges", asked=False
+            "The settings of a pool, without defaults.", in_response, "name", "ranges", asked=False
         ),
         "NewPool": {**new, "examples": [{"name": "vms", "ranges": ["10.40.0.0/24"]}]},
-        "PoolReplacement": _object("All settings of a pool.", given, "ranges", asked=True),
-        "PoolPatch": _object("The settings to change.", given, asked=True),
+        "PoolReplacement": _object("All settings of a pool.", in_request, "ranges", asked=True),
+        "PoolPatch": _object("The settings to change.", in_request, asked=True),
     }

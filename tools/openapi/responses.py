@@ -22,7 +22,7 @@ CAUSES = {
     Cause.HELD: "the pool in `subject` holds the address until a restore has claimed it",
     Cause.SERVICE_POOL: "another client's first request for the Service pool in `subject` has to wait",
 }
-_WORDS = {
+_PLACEHOLDERS = {
     "causes": " ".join(f"`{cause}`: {CAUSES[cause]}." for cause in Cause),
     "endings": ", ".join(Ending),
     "ended_max": ENDED_MAX,
@@ -40,9 +40,9 @@ def nullable(schema: Schema) -> Schema:
     """Returns a copy of `schema` that also allows null."""
     if "type" in schema and not schema.keys() & {"enum", "properties", "additionalProperties", "items"}:
         return {**schema, "type": [schema["type"], "null"]}
-    words = {key: value for key, value in schema.items() if key == "description"}
+    description = {key: value for key, value in schema.items() if key == "description"}
     rest = {key: value for key, value in schema.items() if key != "description"}
-    return {**words, "anyOf": [*rest.get("anyOf", [rest]), {"type": "null"}]}
+    return {**description, "anyOf": [*rest.get("anyOf", [rest]), {"type": "null"}]}
 
 
 def by_name(schema: Schema) -> Schema:
@@ -56,7 +56,7 @@ def schema_of(hint: Any) -> Schema:
         return ref(hint.__name__)
     origin, arguments = get_origin(hint), get_args(hint)
     if origin is Annotated:
-        return _marked(*arguments)
+        return _annotated_schema(*arguments)
     if origin is NotRequired:
         return schema_of(arguments[0])
     if origin in (Union, UnionType):
@@ -69,7 +69,7 @@ def schema_of(hint: Any) -> Schema:
     return {} if hint is Any else {"type": _PLAIN[hint]}
 
 
-def _marked(hint: Any, mark: responses.Named | responses.Format | responses.OneOf) -> Schema:
+def _annotated_schema(hint: Any, mark: responses.Named | responses.Format | responses.OneOf) -> Schema:
     match mark:
         case responses.Named():
             return ref(mark.name)
@@ -84,41 +84,43 @@ def records(*hints: Any) -> dict[str, Schema]:
     found: dict[str, Schema] = {}
     for hint in hints:
         if is_typeddict(hint):
-            found |= {hint.__name__: _record(hint), **records(*hint.__annotations__.values())}
+            found |= {hint.__name__: _record_schema(hint), **records(*hint.__annotations__.values())}
         found |= records(*get_args(hint))
     return found
 
 
-def _record(of: Any) -> Schema:
-    hints, descriptions = of.__annotations__, _descriptions(of.__name__)
-    assert hints.keys() == descriptions.keys(), f"describe {hints.keys() - descriptions.keys()} of {of}"
+def _record_schema(record_type: Any) -> Schema:
+    hints, descriptions = record_type.__annotations__, _descriptions(record_type.__name__)
+    assert hints.keys() == descriptions.keys(), (
+        f"describe {hints.keys() - descriptions.keys()} of {record_type}"
+    )
     return {
-        "description": _line(of.__doc__),
+        "description": _format_description(record_type.__doc__),
         "type": "object",
-        "required": [name for name in hints if name in of.__required_keys__],
+        "required": [name for name in hints if name in record_type.__required_keys__],
         "properties": {name: {"description": descriptions[name], **schema_of(hints[name])} for name in hints},
     }
 
 
 @cache
-def _descriptions(response: str) -> dict[str, str]:
+def _descriptions(class_name: str) -> dict[str, str]:
     """
     Returns the docstring of each field of a response class, including inherited fields.
 
     Attribute docstrings do not exist at runtime, so they are parsed from the source.
     """
-    (definition,) = ast.parse(inspect.getsource(getattr(responses, response))).body
-    assert isinstance(definition, ast.ClassDef), response
+    (definition,) = ast.parse(inspect.getsource(getattr(responses, class_name))).body
+    assert isinstance(definition, ast.ClassDef), class_name
     found: dict[str, str] = {}
     for base in map(ast.unparse, definition.bases):
         if base != "TypedDict":
             found |= _descriptions(base)
     for field, below in pairwise(definition.body):
         if isinstance(field, ast.AnnAssign) and isinstance(below, ast.Expr):
-            found[ast.unparse(field.target)] = _line(ast.literal_eval(below.value))
+            found[ast.unparse(field.target)] = _format_description(ast.literal_eval(below.value))
     return found
 
 
-def _line(docstring: str) -> str:
+def _format_description(docstring: str) -> str:
     """Joins a docstring into one line, and fills in its placeholders."""
-    return Template(" ".join(docstring.split())).substitute(_WORDS)
+    return Template(" ".join(docstring.split())).substitute(_PLACEHOLDERS)

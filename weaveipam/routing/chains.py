@@ -96,13 +96,13 @@ def node_chains(version: int, pods: Pods, ports: Collection[Port]) -> tuple[Chai
     origins = [f"-s {prefix}" for prefix in prefixes] + [f"-i {POD_DEVICES}+"] * pods.by_device
     targets = [f"-d {prefix}" for prefix in prefixes]
 
-    def drops(matches: Iterable[str]) -> list[str]:
-        return [f"{match} {some} -j DROP" for match in matches for some in _matches(ports)]
+    def drop_rules(matches: Iterable[str]) -> list[str]:
+        return [f"{match} {port_match} -j DROP" for match in matches for port_match in _port_matches(ports)]
 
     # A node's tunnel addresses come from the pools too, so other nodes would treat them as pod addresses and
     # forward packets to them. The input chain therefore also matches on the destination.
-    incoming = ("-i lo -j RETURN", _REPLIES, *drops([*origins, *targets]))
-    forwarded = (*(f"{target} -j RETURN" for target in targets), _REPLIES, *drops(origins))
+    incoming = ("-i lo -j RETURN", _REPLIES, *drop_rules([*origins, *targets]))
+    forwarded = (*(f"{target} -j RETURN" for target in targets), _REPLIES, *drop_rules(origins))
     return Chain(version, THIS_NODE, incoming), Chain(version, OTHER_NODES, forwarded)
 
 
@@ -126,7 +126,7 @@ def services_chain(version: int, services: ServicePorts) -> Chain | None:
         f"-p {_ICMP[version]} -j RETURN",
     ]
     for address in addresses:
-        rules += [f"-d {address} {some} -j RETURN" for some in _matches(services[address])]
+        rules += [f"-d {address} {port_match} -j RETURN" for port_match in _port_matches(services[address])]
         rules.append(f"-d {address} -j DROP")
     return Chain(version, SERVICES, tuple(rules))
 
@@ -177,7 +177,7 @@ def moved_chain(version: int, moved: Mapping[Address, Address]) -> Chain | None:
     return Chain(version, MOVED, tuple(rules))
 
 
-def _matches(ports: Collection[Port]) -> Iterator[str]:
+def _port_matches(ports: Collection[Port]) -> Iterator[str]:
     """Yields the `multiport` matches that together cover `ports`."""
     for protocol in sorted({port.protocol for port in ports}):
         numbers = [str(port.number) for port in sorted(set(ports)) if port.protocol == protocol]

@@ -29,7 +29,7 @@ def undo(config: RoutesConfig) -> Iterator[str]:
     yield from undo_kernel(config)
     Path(config.socket).with_name(pod_routes.NAME).unlink(missing_ok=True)
     say_removed(config.socket)
-    yield from _release(RoutesClient(config.socket))
+    yield from _release_tunnel_addresses(RoutesClient(config.socket))
 
 
 def undo_kernel(config: RoutesConfig) -> Iterator[str]:
@@ -56,7 +56,7 @@ def undo_kernel(config: RoutesConfig) -> Iterator[str]:
         yield f"cannot look for rules of iptables: {error}"
 
 
-def _release(client: RoutesClient) -> Iterator[str]:
+def _release_tunnel_addresses(client: RoutesClient) -> Iterator[str]:
     """Releases the allocations of this node's tunnel addresses, if the daemon is reachable."""
     try:
         name = client.status()["name"]

@@ -71,12 +71,12 @@ class Firewall:
         self._masquerade_except = masquerade_except
         self._forward_accept = forward_accept
         self._log = log
-        self._listed: dict[Chain, str | None] = {}
+        self._listings: dict[Chain, str | None] = {}
         """The iptables listing of each chain, taken just after the chain was last installed."""
         self._iptables: Iptables | None = None
-        self._dropped: set[tuple[int, str]] = set()
+        self._known_absent: set[tuple[int, str]] = set()
         """The IP version and name of each unwanted chain that is known to be absent."""
-        self._checked: tuple[Needs, int | None] | None = None
+        self._last_applied: tuple[Needs, int | None] | None = None
         """
         The last needs that were fully applied, and the nftables generation before they were applied.
 
@@ -90,73 +90,73 @@ class Firewall:
 
         Rules that an earlier process left behind stay until it is known whether they are needed.
         """
-        checked = needs, generation()
+        current = needs, generation()
         # Running iptables for every chain would account for a third of an idle node's CPU time.
-        if checked == self._checked:
+        if current == self._last_applied:
             return
-        known = {
+        decidable = {
             name
             for name in PARENTS
             if (needs.services is not None if name in {SERVICES, HOST_PORTS, MOVED} else needs.prefixes)
         }
-        troubles, unpassed = [], None
+        errors, handover_warning = [], None
         for version in PROGRAMS:
-            chains = self._chains(version, needs)
+            chains = self._desired_chains(version, needs)
             for chain in chains:
                 try:
-                    self._keep(chain)
+                    self._ensure_chain(chain)
                 except (OSError, IptablesError) as error:
                     if chain.name == MOVED:  # this causes no outage, and some kernels lack the module
                         why = f"{error}. The kernel needs the modules xt_TEE and xt_hl"
-                        unpassed = Report.warning("connections-not-passed", why=why)
+                        handover_warning = Report.warning("connections-not-passed", why=why)
                     else:
-                        troubles.append(str(error))
-            self._drop(version, known.difference(chain.name for chain in chains))
-        report = Report.warning("firewall-incomplete", why="; ".join(dict.fromkeys(troubles)))
-        self._log.update("firewall", report if troubles else None)
-        self._log.update("moved", unpassed)
-        is_counted = self._iptables == Iptables("nft") and checked[1] is not None
-        self._checked = checked if is_counted and not (troubles or unpassed) else None
+                        errors.append(str(error))
+            self._remove_unwanted(version, decidable.difference(chain.name for chain in chains))
+        report = Report.warning("firewall-incomplete", why="; ".join(dict.fromkeys(errors)))
+        self._log.update("firewall", report if errors else None)
+        self._log.update("moved", handover_warning)
+        has_generation = self._iptables == Iptables("nft") and current[1] is not None
+        self._last_applied = current if has_generation and not (errors or handover_warning) else None
 
-    def _chains(self, version: int, needs: Needs) -> list[Chain]:
-        own = [prefix for prefix in needs.prefixes if prefix.version == version]
-        masqueraded = {prefix: needs.masquerade.get(prefix, self._masquerade) for prefix in own}
+    def _desired_chains(self, version: int, needs: Needs) -> list[Chain]:
+        prefixes = [prefix for prefix in needs.prefixes if prefix.version == version]
+        masqueraded = {prefix: needs.masquerade.get(prefix, self._masquerade) for prefix in prefixes}
         chains = [masquerade_chain(masqueraded, self._masquerade_except)]
         # A host that needs none of the other rules might not have iptables installed.
-        if own and (any(chains) or self._forward_accept or needs.closed):
-            chains.append(from_node_chain(own, needs.node))
-        if own and self._forward_accept:
-            chains.append(forward_chain(own))
+        if prefixes and (any(chains) or self._forward_accept or needs.closed):
+            chains.append(from_node_chain(prefixes, needs.node))
+        if prefixes and self._forward_accept:
+            chains.append(forward_chain(prefixes))
         # Pods have link-local IPv6 addresses even if no pool has an IPv6 range.
-        if needs.closed and (own or (needs.prefixes and has_ipv6())):
+        if needs.closed and (prefixes or (needs.prefixes and has_ipv6())):
             chains += node_chains(version, needs.pods, needs.closed)
         chains.append(services_chain(version, needs.services or {}))
         chains.append(host_ports_chain(version, needs.services or {}))
         chains.append(moved_chain(version, needs.moved))
         return [chain for chain in chains if chain is not None]
 
-    def _keep(self, chain: Chain) -> None:
+    def _ensure_chain(self, chain: Chain) -> None:
         """Installs a chain, unless its listing is unchanged since it was last installed."""
         if self._iptables is not None:
-            listed = _list(self._iptables, chain)
-            if listed is not None and listed == self._listed.get(chain):
+            listing = _list_chain(self._iptables, chain)
+            if listing is not None and listing == self._listings.get(chain):
                 return
         # The host may have switched to the other iptables variant since this process started.
         self._iptables = of_host()
-        _set(self._iptables, chain)
-        self._listed = {known: text for known, text in self._listed.items() if known[:2] != chain[:2]}
-        self._listed[chain] = _list(self._iptables, chain)
+        _install_chain(self._iptables, chain)
+        self._listings = {known: text for known, text in self._listings.items() if known[:2] != chain[:2]}
+        self._listings[chain] = _list_chain(self._iptables, chain)
         self._log(
             Report.info(
                 "firewall-changed", chain=chain.name, family=chain.version, variant=self._iptables.variant
             )
         )
 
-    def _drop(self, version: int, names: Collection[str]) -> None:
+    def _remove_unwanted(self, version: int, names: Collection[str]) -> None:
         """Removes unwanted chains. Each is looked for only once, because no other program creates them."""
         for name in sorted(names):
             with suppress(OSError, IptablesError):  # a host without iptables has no rules to remove
-                if (version, name) not in self._dropped and _remove(version, name):
+                if (version, name) not in self._known_absent and _remove_chain(version, name):
                     self._log(
                         Report.info(
                             "firewall-removed",
@@ -165,22 +165,22 @@ class Firewall:
                             why="no pool or option asks for it",
                         )
                     )
-        others = {entry for entry in self._dropped if entry[0] != version}
-        self._dropped = others.union((version, name) for name in names)
+        others = {entry for entry in self._known_absent if entry[0] != version}
+        self._known_absent = others.union((version, name) for name in names)
 
 
 def remove_rules() -> list[str]:
     """Removes all our chains from both iptables variants, and returns the names of those that existed."""
-    return [name for version in PROGRAMS for name in PARENTS if _remove(version, name)]
+    return [name for version in PROGRAMS for name in PARENTS if _remove_chain(version, name)]
 
 
-def _remove(version: int, name: str) -> bool:
+def _remove_chain(version: int, name: str) -> bool:
     """Removes one of our chains from both iptables variants. Returns whether either variant had it."""
     table, parent = PARENTS[name]
     if name == HOST_PORTS:
-        found = [variant for variant in in_use() if _inlined(variant, version, name)]
+        found = [variant for variant in in_use() if _inlined_rules(variant, version, name)]
         for iptables in found:
-            _set_inlined(iptables, Chain(version, name, ()))
+            _install_inlined(iptables, Chain(version, name, ()))
             iptables.run(version, ["-t", table, "-X", parent])  # fails if another program uses the parent
         return bool(found)
     found = [
@@ -193,21 +193,21 @@ def _remove(version: int, name: str) -> bool:
     return bool(found)
 
 
-def _list(iptables: Iptables, chain: Chain) -> str | None:
+def _list_chain(iptables: Iptables, chain: Chain) -> str | None:
     """Returns the iptables listing of a chain with its reference count, or None if it does not exist."""
     if chain.name == HOST_PORTS:
-        return str(_inlined(iptables, chain.version, chain.name))
+        return str(_inlined_rules(iptables, chain.version, chain.name))
     return iptables.run(chain.version, ["-t", PARENTS[chain.name][0], "-n", "-L", chain.name])
 
 
-def _inlined(iptables: Iptables, version: int, name: str) -> dict[int, str]:
+def _inlined_rules(iptables: Iptables, version: int, name: str) -> dict[int, str]:
     """Returns the rules of an inlined chain as iptables prints them, by their position in the parent."""
     table, parent = PARENTS[name]
     lines = (iptables.run(version, ["-t", table, "-S", parent]) or "").splitlines()
     return {position: line.removeprefix("-A ") for position, line in enumerate(lines) if name in line}
 
 
-def _set_inlined(iptables: Iptables, chain: Chain) -> None:
+def _install_inlined(iptables: Iptables, chain: Chain) -> None:
     """
     Atomically replaces the rules of an inlined chain in its parent.
 
@@ -215,15 +215,15 @@ def _set_inlined(iptables: Iptables, chain: Chain) -> None:
     """
     table, parent = PARENTS[chain.name]
     iptables.run(chain.version, ["-t", table, "-N", parent])
-    old = (f"-D {rule}" for rule in _inlined(iptables, chain.version, chain.name).values())
+    old = (f"-D {rule}" for rule in _inlined_rules(iptables, chain.version, chain.name).values())
     new = (f"-I {parent} {rule}" for rule in chain.rules)
     iptables.restore(chain.version, "\n".join([f"*{table}", *old, *new, "COMMIT", ""]))
 
 
-def _set(iptables: Iptables, chain: Chain) -> None:
+def _install_chain(iptables: Iptables, chain: Chain) -> None:
     """Atomically replaces the rules of a chain, and adds the jump from its parent if that is missing."""
     if chain.name == HOST_PORTS:
-        _set_inlined(iptables, chain)
+        _install_inlined(iptables, chain)
         return
     table, parent = PARENTS[chain.name]
     lines = [f"*{table}", f":{chain.name} - [0:0]", *(f"-A {chain.name} {rule}" for rule in chain.rules)]

@@ -18,10 +18,10 @@ from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import TUNNEL_DEVICE
 from weaveipam.system.log import PlainLog
 
-_SETTINGS = Path("/proc/sys/net")
-_MOUNTED = Path("/host/proc/sys/net")
+_SYSCTLS = Path("/proc/sys/net")
+_MOUNTED_SYSCTLS = Path("/host/proc/sys/net")
 """Where the DaemonSet mounts the host's network sysctls, because `/proc/sys` is read-only in a container."""
-_SWITCHES = {4: "ipv4/ip_forward", 6: "ipv6/conf/all/forwarding"}
+_FORWARDING_SYSCTLS = {4: "ipv4/ip_forward", 6: "ipv6/conf/all/forwarding"}
 _RTF_ADDRCONF = 0x40000
 """The flag of a route that was learned from a router advertisement."""
 
@@ -36,13 +36,13 @@ def keep_forwarding(versions: Collection[int], uplinks: Collection[int], log: Pl
             advertisements, because their first one may not have arrived yet.
         log: Receives each change and each failure.
     """
-    settings = _MOUNTED if _MOUNTED.is_dir() else _SETTINGS
-    for version, switch in _SWITCHES.items():
-        name, report = f"net.{switch.replace('/', '.')}", None
+    settings = _MOUNTED_SYSCTLS if _MOUNTED_SYSCTLS.is_dir() else _SYSCTLS
+    for version, sysctl in _FORWARDING_SYSCTLS.items():
+        name, report = f"net.{sysctl.replace('/', '.')}", None
         try:
-            if version in versions and _read(settings / switch) == "0":
-                kept = _keep_advertisements(settings, uplinks) if switch.startswith("ipv6") else []
-                (settings / switch).write_text("1")
+            if version in versions and _read(settings / sysctl) == "0":
+                kept = _keep_advertisements(settings, uplinks) if sysctl.startswith("ipv6") else []
+                (settings / sysctl).write_text("1")
                 log(Report.info("forwarding-changed", setting=name, accept_ra=" ".join(kept)))
         except OSError as error:
             why = f"cannot change {error.filename or name}: {error.strerror}. Set {name}=1 on the host"

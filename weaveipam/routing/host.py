@@ -43,7 +43,7 @@ from weaveipam.routing.underlay import Underlay, api_service, contains, read_und
 from weaveipam.routing.uplinks import read_uplinks
 from weaveipam.system.log import PlainLog
 
-_MTU = 1500
+_DEFAULT_MTU = 1500
 """The MTU that is assumed for the underlay until its device is known."""
 
 
@@ -79,11 +79,11 @@ class Host:
             self._exported = RouteTable(
                 netlink, RouteMark(config.protocol, config.metric, config.export_table), log
             )
-        self._whole_mtu = _MTU
+        self._underlay_mtu = _DEFAULT_MTU
         """The MTU of the underlay. It keeps its last value while the node has no address."""
         self._swept = False
         """Whether our leftover routes in other routing tables have been removed."""
-        self._latest: tuple[View, Sequence[KernelRoute], Collection[NodeRoute]] | None = None
+        self._cached_plan: tuple[View, Sequence[KernelRoute], Collection[NodeRoute]] | None = None
         """The last plan, after the view and the kernel routes from which it was computed."""
         self.services: Collection[Prefix] = ()
         """The prefixes of this node's `remote` (BGP) Service addresses, which the next `follow` exports."""
@@ -110,39 +110,39 @@ class Host:
         own = self._config.node_address or view.nodes.get(view.name)
         if not self._config.pod_network:
             self._export(replace(view, owned=()), why)
-            return Comparison((), {}, {}, _MTU, 0, Pods(), own)
+            return Comparison((), {}, {}, _DEFAULT_MTU, 0, Pods(), own)
         tunnel = find_device(self._netlink)
         underlay = read_underlay(self._netlink, own, tunnel)
         optional = {pool.name for pool in view.pools if self._may_lack_routes(pool)}
-        view, overlaps = self._routable(view, underlay)
-        second_networks = optional.intersection(view.unrouted)
+        view, overlaps = self._filter_routable(view, underlay)
+        secondary_networks = optional.intersection(view.unrouted)
         hops = NextHops(self._config.mode, underlay, own, sources)
         others = {node for name, node in view.nodes.items() if node is not None and name != view.name}
-        uplinks = self._uplinks(underlay, own, others, tunnel)
+        uplinks = self._find_uplinks(underlay, own, others, tunnel)
         far = hops.far(others, {prefix.version for pool in view.pools for prefix in pool.prefixes})
-        mtu = self._mtu(own)
+        mtu = self._pod_mtu(own)
         # Routes to members whose address is unknown are kept, and they may need the tunnel.
         needed = bool(far) or (tunnel > 0 and None in view.nodes.values())
-        trouble = ""
+        tunnel_error = ""
         if needed and own is not None and self._config.mode != "direct":
             try:
-                hops.tunnel = self._keep_device(view, own, mtu)
+                hops.tunnel = self._ensure_tunnel(view, own, mtu)
             except OSError as error:
                 if tunnel or error.errno == errno.EPERM:
                     raise  # leave the existing routes as they are
-                trouble = f"the kernel cannot create a vxlan device: {error.strerror}"
+                tunnel_error = f"the kernel cannot create a vxlan device: {error.strerror}"
         if no_ipv6 := why_no_ipv6(mtu, has_tunnel=hops.tunnel > 0):
             view = _without_ipv6(view, no_ipv6)
             hops.sources = {version: source for version, source in sources.items() if version == Family.V4}
-        self._tell_pools(view.unrouted, overlaps, second_networks)
+        self._report_pools(view.unrouted, overlaps, secondary_networks)
         prefixes = tuple(prefix for pool in view.pools for prefix in pool.prefixes)
         keep_forwarding({prefix.version for prefix in prefixes}, uplinks, self._log)
         if hops.tunnel and own is not None:
             hops.remotes = Remotes(self._netlink, hops.tunnel, own.version, has_ipv6=not no_ipv6)
-        refused = self._keep_routes(view, hops, far, why)
+        refused = self._sync_routes(view, hops, far, why)
         if tunnel and not hops.tunnel and delete_device(self._netlink):
             self._log(Report.info("tunnel-deleted", why="no node needs it any more"))
-        self._tell_unreached(far, hops, trouble)
+        self._report_unreachable(far, hops, tunnel_error)
         self._export(view, why)
         self.devices = frozenset(
             {hops.tunnel, *uplinks, *(assigned.device for assigned in underlay.assigned)}
@@ -151,7 +151,7 @@ class Host:
         source_pools = self._needed_sources(view, far, hops)
         return Comparison(prefixes, view.unrouted, source_pools, mtu, refused, pods, own)
 
-    def _keep_routes(self, view: View, hops: NextHops, far: frozenset[Address], why: str) -> int:
+    def _sync_routes(self, view: View, hops: NextHops, far: frozenset[Address], why: str) -> int:
         """Updates the routes and the tunnel's peers and addresses. Returns the number of rejected routes."""
         remotes, sources = hops.remotes, hops.sources.values()
         if remotes is not None:
@@ -162,29 +162,29 @@ class Host:
             )
             remotes.keep(far, others=True)
         present = self._table.read(hops.tunnel)
-        routes = self._wanted(view, present, remotes)
+        routes = self._plan_routes(view, present, remotes)
         refused = self._table.settle(present, routes, hops.hop, why)
         if remotes is not None:
-            through = {route.node for route in routes if route.node is not None and hops.hop(route).device}
-            remotes.keep(far | through, others=False)
+            tunnelled = {route.node for route in routes if route.node is not None and hops.hop(route).device}
+            remotes.keep(far | tunnelled, others=False)
             keep_addresses(self._netlink, hops.tunnel, sources)
         return refused
 
-    def _wanted(
+    def _plan_routes(
         self, view: View, present: Sequence[KernelRoute], remotes: Remotes | None
     ) -> Collection[NodeRoute]:
         """Returns the routes that the host needs, and reuses the last plan if its inputs have not changed."""
-        if self._latest is None or self._latest[:2] != (view, present):
+        if self._cached_plan is None or self._cached_plan[:2] != (view, present):
             nodes = [_node(installed.hop, remotes) for installed in present]
             before = [
                 NodeRoute(installed.prefix, node) for installed, node in zip(present, nodes, strict=True)
             ]
             gc.disable()  # otherwise the collector spends half of the time traversing the planner's trees
             try:
-                self._latest = view, present, wanted(view, before)
+                self._cached_plan = view, present, wanted(view, before)
             finally:
                 gc.enable()
-        return self._latest[2]
+        return self._cached_plan[2]
 
     def _export(self, view: View, why: str) -> None:
         """Writes this node's own ranges and its Service prefixes to the table that a BGP daemon exports."""
@@ -207,10 +207,10 @@ class Host:
         for table in marked_tables(self._netlink, self._config.protocol):
             if table not in {MAIN_TABLE, self._config.export_table}:
                 mark = RouteMark(self._config.protocol, self._config.metric, table)
-                left = RouteTable(self._netlink, mark, self._log)
-                left.settle(left.read(), (), lambda _: Hop(None), why)
+                leftovers = RouteTable(self._netlink, mark, self._log)
+                leftovers.settle(leftovers.read(), (), lambda _: Hop(None), why)
 
-    def _routable(self, view: View, underlay: Underlay) -> tuple[View, dict[str, str]]:
+    def _filter_routable(self, view: View, underlay: Underlay) -> tuple[View, dict[str, str]]:
         """
         Returns the view without the pools whose routes would make hosts unreachable.
 
@@ -218,11 +218,11 @@ class Host:
         network at any time. The second result describes the overlap of each such pool, by pool name.
         """
         nodes = [node for node in view.nodes.values() if node is not None]
-        threats = {pool.name: self._threat(pool, underlay, nodes) for pool in view.pools}
-        routed = {installed.prefix for installed in self._table.read()} if any(threats.values()) else set()
+        problems = {pool.name: self._why_unroutable(pool, underlay, nodes) for pool in view.pools}
+        routed = {installed.prefix for installed in self._table.read()} if any(problems.values()) else set()
         pools, unrouted, overlaps = [], dict(view.unrouted), {}
         for pool in view.pools:
-            why = threats[pool.name]
+            why = problems[pool.name]
             if why is None:
                 pools.append(pool)
             elif any(contains(outer, inner) for outer in pool.prefixes for inner in routed):
@@ -232,17 +232,17 @@ class Host:
                 unrouted[pool.name] = why
         return replace(view, pools=tuple(pools), unrouted=unrouted), overlaps
 
-    def _threat(self, pool: RoutedPool, underlay: Underlay, nodes: Collection[Address]) -> str | None:
+    def _why_unroutable(self, pool: RoutedPool, underlay: Underlay, nodes: Collection[Address]) -> str | None:
         """Returns the result of `why_unroutable` for a pool, with a remedy that fits the configuration."""
         if self._is_named(pool):
             return why_unroutable(pool.prefixes, underlay, nodes)
-        cure = (
+        remedy = (
             f"If it is for a second network, run: weaveipam pool change {pool.name} --manual. "
             "Otherwise give it ranges that are in no network of the hosts"
         )
         if pool.manual:
-            cure = "Use it only for further interfaces of pods"
-        return why_unroutable(pool.prefixes, underlay, nodes, cure)
+            remedy = "Use it only for further interfaces of pods"
+        return why_unroutable(pool.prefixes, underlay, nodes, remedy)
 
     def _is_named(self, pool: RoutedPool) -> bool:
         """Returns False if only `*` selects the pool, in which case the configuration cannot exclude it."""
@@ -254,18 +254,18 @@ class Host:
         has_services = service is not None and any(service in prefix for prefix in pool.prefixes)
         return pool.manual and not self._is_named(pool) and not has_services
 
-    def _tell_pools(
-        self, unrouted: Mapping[str, str], overlaps: Mapping[str, str], second_networks: Collection[str]
+    def _report_pools(
+        self, unrouted: Mapping[str, str], overlaps: Mapping[str, str], secondary_networks: Collection[str]
     ) -> None:
         reports = {pool: Report.error("pool-overlaps", pool=pool, why=why) for pool, why in overlaps.items()}
         reports |= {
             pool: Report.error("pool-not-routed", pool=pool, why=why)
             for pool, why in unrouted.items()
-            if pool not in second_networks
+            if pool not in secondary_networks
         }
         self._log.update_all("pool", reports)
 
-    def _uplinks(
+    def _find_uplinks(
         self, underlay: Underlay, own: Address | None, others: Collection[Address], tunnel: int
     ) -> set[int]:
         """
@@ -279,10 +279,10 @@ class Host:
         mtus = read_uplinks(self._netlink, own, device, others, tunnel)
         # Prefer the MTU of the node's own link, so that one node behind a VPN with a small MTU does not
         # disable IPv6 for all pods.
-        self._whole_mtu = mtus.get(device) or min(mtus.values(), default=self._whole_mtu)
+        self._underlay_mtu = mtus.get(device) or min(mtus.values(), default=self._underlay_mtu)
         return {device, *mtus}
 
-    def _mtu(self, own: Address | None) -> int:
+    def _pod_mtu(self, own: Address | None) -> int:
         """
         Returns the MTU for pods and the tunnel, in bytes.
 
@@ -292,15 +292,15 @@ class Host:
         if self._config.mtu is not None:
             return self._config.mtu
         overhead = 0 if self._config.mode == "direct" or own is None else OVERHEAD_BYTES[own.version]
-        return self._whole_mtu - overhead
+        return self._underlay_mtu - overhead
 
-    def _keep_device(self, view: View, own: Address, mtu: int) -> int:
+    def _ensure_tunnel(self, view: View, own: Address, mtu: int) -> int:
         """Creates or updates the tunnel device, and returns its index."""
         known_as = view.nodes.get(view.name)
         plan = TunnelPlan(node=own, known_as=known_as, mtu=mtu, vni=self._config.vni, port=self._config.port)
-        device, done = keep_device(self._netlink, plan)
-        if done:
-            self._log(Report.info("tunnel-changed", what=done, node=str(own), port=plan.port, mtu=mtu))
+        device, change = keep_device(self._netlink, plan)
+        if change:
+            self._log(Report.info("tunnel-changed", what=change, node=str(own), port=plan.port, mtu=mtu))
         return device
 
     def _needed_sources(self, view: View, far: Collection[Address], hops: NextHops) -> dict[int, str]:
@@ -323,21 +323,22 @@ class Host:
                         kept[prefix.version] = pool.name
         return {version: name for version, name in (kept | serving).items() if hops.far(far, {version})}
 
-    def _tell_unreached(self, far: Collection[Address], hops: NextHops, trouble: str) -> None:
+    def _report_unreachable(self, far: Collection[Address], hops: NextHops, tunnel_error: str) -> None:
         """
         Reports the nodes whose pods are unreachable, and the remedy.
 
-        `trouble` explains why the tunnel could not be created, and is empty if nothing failed.
+        `tunnel_error` explains why the tunnel could not be created, and is empty if nothing failed.
         """
         report = None
-        lost = [node for node in far if not hops.reaches(node, node.version)]
-        if lost:
+        unreachable = [node for node in far if not hops.reaches(node, node.version)]
+        if unreachable:
             why = (
-                trouble or "they are not on a network of this host, and routes.mode is direct: set it to auto"
+                tunnel_error
+                or "they are not on a network of this host, and routes.mode is direct: set it to auto"
             )
             if hops.own is None:
                 why = "this node's own address is not known: set routes.node_address"
-            report = Report.error("nodes-unreachable", nodes=" ".join(sorted(map(str, lost))), why=why)
+            report = Report.error("nodes-unreachable", nodes=" ".join(sorted(map(str, unreachable))), why=why)
         self._log.update("unreachable", report)
 
 
@@ -355,9 +356,11 @@ def _without_ipv6(view: View, why: str) -> View:
 
 def _pods(prefixes: Sequence[Prefix], nodes: Collection[Address | None], uplinks: Collection[int]) -> Pods:
     """Returns criteria that match packets from pods but not from nodes, which arrive on `uplinks`."""
-    alone = [prefix for prefix in prefixes if not any(node is not None and node in prefix for node in nodes)]
+    pod_only = [
+        prefix for prefix in prefixes if not any(node is not None and node in prefix for node in nodes)
+    ]
     return Pods(
-        tuple(alone), not any(socket.if_indextoname(uplink).startswith(POD_DEVICES) for uplink in uplinks)
+        tuple(pod_only), not any(socket.if_indextoname(uplink).startswith(POD_DEVICES) for uplink in uplinks)
     )
 
 

@@ -48,13 +48,13 @@ class Iptables:
         Raises:
             IptablesError: the binary is missing, or times out.
         """
-        done = self._done(version, "", ["-w", str(_LOCK_WAIT_S), *arguments], "")
-        return done.stdout if done.returncode == 0 else None
+        result = self._execute(version, "", ["-w", str(_LOCK_WAIT_S), *arguments], "")
+        return result.stdout if result.returncode == 0 else None
 
     def save(self, version: int, arguments: Sequence[str] = ()) -> str:
         """Runs `iptables-save` and returns its output, which is empty if it failed."""
         with suppress(IptablesError):
-            return self._done(version, "-save", arguments, "").stdout
+            return self._execute(version, "-save", arguments, "").stdout
         return ""
 
     def restore(self, version: int, text: str) -> None:
@@ -64,11 +64,11 @@ class Iptables:
         Raises:
             IptablesError: the binary is missing, times out, or rejects the rules.
         """
-        done = self._done(version, "-restore", ["--noflush", "-w", str(_LOCK_WAIT_S)], text)
-        if done.returncode != 0:
-            raise IptablesError(f"{done.args[0]}: {' '.join(done.stderr.split())}")
+        result = self._execute(version, "-restore", ["--noflush", "-w", str(_LOCK_WAIT_S)], text)
+        if result.returncode != 0:
+            raise IptablesError(f"{result.args[0]}: {' '.join(result.stderr.split())}")
 
-    def _done(
+    def _execute(
         self, version: int, suffix: str, arguments: Sequence[str], text: str
     ) -> subprocess.CompletedProcess[str]:
         name = PROGRAMS[version] + (f"-{self.variant}" if self.variant else "") + suffix

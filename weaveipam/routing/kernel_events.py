@@ -27,7 +27,7 @@ from weaveipam.routing.underlay import is_of_service
 _LINK_GROUPS = RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR
 _INDEX = struct.Struct("=4xi")
 """The device index in link and address messages."""
-_ANSWER_BYTES_MAX = 1 << 16
+_RECEIVE_BYTES_MAX = 1 << 16
 
 
 class _Subscription(socket.socket):
@@ -42,11 +42,11 @@ class _Subscription(socket.socket):
         self.setblocking(False)
         self.bind((0, groups))
 
-    def _received(self) -> Iterator[Entry | None]:
+    def _drain(self) -> Iterator[Entry | None]:
         """Yields the pending notifications. None means that some were lost because the buffer overflowed."""
         while True:
             try:
-                yield from parsed(self.recv(_ANSWER_BYTES_MAX))
+                yield from parsed(self.recv(_RECEIVE_BYTES_MAX))
             except BlockingIOError:
                 return
             except OSError:
@@ -66,7 +66,7 @@ class LinkEvents(_Subscription):
         Adding or renewing a Service address does not count.
         """
         is_changed = False
-        for change in self._received():
+        for change in self._drain():
             if change is None:
                 is_changed = True
             elif _INDEX.unpack_from(change[-1])[0] in devices:
@@ -100,17 +100,17 @@ class RouteEvents(_Subscription):
         Returns why routes over `devices` may be missing, or "" if none are.
         """
         reason = ""
-        for change in self._received():
+        for change in self._drain():
             match change:
                 case None:
                     reason = "the kernel reported too many changes to follow"
                     self._note_pods(())
                 case (kind, _, _, port, entry) if port != self._own_port:
                     reason = reason or self._reason(kind, entry, devices)
-                    self._tell_pods(kind, entry)
+                    self._notify_pods(kind, entry)
         return reason
 
-    def _tell_pods(self, kind: int, entry: bytes) -> None:
+    def _notify_pods(self, kind: int, entry: bytes) -> None:
         if kind in {RTM_NEWROUTE, RTM_DELROUTE} and may_be_route(entry):
             self._note_pods([entry])
         # The kernel sends no notification for the IPv4 routes that a device loses when it goes down or loses

@@ -40,10 +40,10 @@ from weaveipam.system.log import PlainLog
 CHECK_S = 10.0
 """Seconds between reconciliations if nothing seems to have changed."""
 
-_ROUND_S = 3.0
+_ROUND_TIMEOUT_S = 3.0
 """Seconds for which an inspection waits for each reconcile loop, before it settles for the last findings."""
 _LOCK_PAUSE_S = 0.5
-_SETTLING_S = 0.02
+_DEBOUNCE_S = 0.02
 """Seconds to wait after a kernel notification, because more changes usually follow immediately."""
 _LEAVING = frozenset({"leaving", "left"})
 """The states in which the daemon is giving up all its addresses, so the tunnel addresses are released."""
@@ -82,25 +82,25 @@ class RoutesLoop:
         self._config = config
         self._log = log
         self._ready = ready
-        self._bell, self._wires = socket.socketpair()
-        self._bell.setblocking(False)
-        self._wires.setblocking(False)
+        self._wake_reader, self._wake_writer = socket.socketpair()
+        self._wake_reader.setblocking(False)
+        self._wake_writer.setblocking(False)
         self._client = RoutesClient(config.socket)
-        self._answers = OwnersWatch(self._client, config.pools, log, self.wake)
-        self._sources = TunnelAddresses(self._client, log, self.wake)
+        self._owners = OwnersWatch(self._client, config.pools, log, self.wake)
+        self._tunnel_addresses = TunnelAddresses(self._client, log, self.wake)
         self._rules_due = threading.Event()
         self._announcer = Announcer(config, self._client, log, self.wake, self._rules_due.set)
         self._state = StateFile(config.socket)
         self._needs = Needs()
         """The inputs for the firewall rules, except the Service addresses, which the announcer supplies."""
-        self._ruled: Needs | None = None
+        self._applied_needs: Needs | None = None
         """
         The needs that the firewall thread last applied or tried to apply, or None before its first round.
         """
-        self._comparisons = Rounds(self.wake)
+        self._route_rounds = Rounds(self.wake)
         self._rule_rounds = Rounds(self._rules_due.set)
         self._pods = PodRoutes(config.socket, log)
-        self._inspection = HostInspector(
+        self._inspector = HostInspector(
             config, log, self._repair, lambda: [*findings(), *self._pods.findings(time.monotonic())]
         )
         self._ended = False
@@ -108,7 +108,7 @@ class RoutesLoop:
     def wake(self) -> None:
         """Makes the loop reconcile immediately. Safe to call from any thread, and from a signal handler."""
         try:
-            self._wires.send(b"!")
+            self._wake_writer.send(b"!")
         except BlockingIOError:
             return  # the socket buffer is full, so a wakeup is already pending
 
@@ -124,7 +124,7 @@ class RoutesLoop:
         Raises:
             OSError: the process is not allowed to read routes, or the state file cannot be written.
         """
-        self._wait_alone()
+        self._acquire_lock()
         if self._ended:
             return  # the inspection socket still belongs to the other process
         self._serve()
@@ -134,21 +134,21 @@ class RoutesLoop:
         ):
             host = Host(self._config, netlink, self._log)
             if self._config.pod_network:
-                self._sources.start(host.sources())
-            self._answers.start()
+                self._tunnel_addresses.start(host.sources())
+            self._owners.start()
             self._announcer.start()
-            threading.Thread(target=self._keep_rules, name="firewall", daemon=True).start()
+            threading.Thread(target=self._maintain_rules, name="firewall", daemon=True).start()
             seen: View | None = None
             why = ""
             while not self._ended:
-                with self._comparisons.one():
-                    view = self._answers.view
+                with self._route_rounds.one():
+                    view = self._owners.view
                     if view is not None and view.known:
                         self._compare(host, view, why if view == seen else "the daemon reported a change")
                         seen = view
                     else:
                         why = "the daemon has not answered yet" if view is None else self._why_unknown(view)
-                        self._state.say(State(ready=False, detail=self._answers.trouble or why))
+                        self._state.say(State(ready=False, detail=self._owners.trouble or why))
                 why = self._wait(netlink, events, host.devices)
         if not self._config.pod_network:
             # There are no routes that could become stale, so the daemon must not report this exit as a
@@ -158,18 +158,18 @@ class RoutesLoop:
     def _serve(self) -> None:
         """Opens the socket on which the daemon requests findings. Routing works even if this fails."""
         try:
-            serve(self._config.socket, self._inspection.answer)
+            serve(self._config.socket, self._inspector.answer)
         except OSError as error:
             why = f"cannot create a socket beside {self._config.socket}: {error.strerror or error}"
             self._log(Report.warning("findings-not-served", why=why))
 
     def _repair(self) -> None:
         """Triggers a reconciliation of routes and rules, and waits for it. Called from another thread."""
-        self._sources.retry(_ROUND_S)
-        self._comparisons.await_next(_ROUND_S)
-        self._rule_rounds.await_next(_ROUND_S)
+        self._tunnel_addresses.retry(_ROUND_TIMEOUT_S)
+        self._route_rounds.await_next(_ROUND_TIMEOUT_S)
+        self._rule_rounds.await_next(_ROUND_TIMEOUT_S)
 
-    def _wait_alone(self) -> None:
+    def _acquire_lock(self) -> None:
         """Waits for the state file's lock, which another routes process holds while it is being replaced."""
         while not self._ended and not self._state.lock():
             self._log.update(
@@ -188,16 +188,16 @@ class RoutesLoop:
         """Reconciles the kernel with `view`, and passes the result to other threads and the state file."""
         host.services = self._announcer.exported
         try:
-            outcome = host.follow(view, self._sources.addresses, why)
+            outcome = host.follow(view, self._tunnel_addresses.addresses, why)
         except OSError as error:
             advice = ". The process needs the capability NET_ADMIN" if error.errno == errno.EPERM else ""
-            trouble = f"the kernel refuses: {error.strerror}{advice}"
-            self._log.update("kernel", Report.error("kernel-refused", why=trouble))
-            self._state.say(State(ready=False, detail=trouble))
+            message = f"the kernel refuses: {error.strerror}{advice}"
+            self._log.update("kernel", Report.error("kernel-refused", why=message))
+            self._state.say(State(ready=False, detail=message))
             return
         self._log.update("kernel", None)
         self._pods.follow(outcome.prefixes)
-        self._sources.want(view.name, {} if view.state in _LEAVING else outcome.sources, view.pools)
+        self._tunnel_addresses.want(view.name, {} if view.state in _LEAVING else outcome.sources, view.pools)
         masquerade = {
             prefix: pool.masquerade
             for pool in view.pools
@@ -209,25 +209,27 @@ class RoutesLoop:
         if needs != self._needs:
             self._needs = needs
             self._rules_due.set()
-        if needs == self._ruled:
-            self._inspection.routed = Routed(view, outcome.prefixes, outcome.mtu, self._answers.gossip_ports)
-        self._say(view, outcome)
+        if needs == self._applied_needs:
+            self._inspector.routed = Routed(view, outcome.prefixes, outcome.mtu, self._owners.gossip_ports)
+        self._publish_state(view, outcome)
 
     def _closed_ports(self) -> frozenset[Port]:
         """Returns the gossip and tunnel ports to block for pods, or none if `close_ports` is disabled."""
         if not self._config.close_ports:
             return frozenset()
-        gossip = (Port(protocol, port) for protocol in ("tcp", "udp") for port in self._answers.gossip_ports)
+        gossip = (Port(protocol, port) for protocol in ("tcp", "udp") for port in self._owners.gossip_ports)
         return frozenset({*gossip, Port("udp", self._config.port)})
 
-    def _say(self, view: View, outcome: Comparison) -> None:
+    def _publish_state(self, view: View, outcome: Comparison) -> None:
         """Writes the state file, and calls the `ready` callback if pods can start."""
         if outcome.refused:
             self._state.say(State(ready=False, detail=f"the kernel refused {outcome.refused} routes"))
         elif not outcome.prefixes and (outcome.unrouted or self._ready):
-            whys = [f"{pool}: {why}" for pool, why in outcome.unrouted.items()] or ["there are none"]
-            self._state.say(State(ready=False, detail=f"none of the pools can be routed. {'. '.join(whys)}"))
-        elif self._ruled != self._needs:
+            reasons = [f"{pool}: {why}" for pool, why in outcome.unrouted.items()] or ["there are none"]
+            self._state.say(
+                State(ready=False, detail=f"none of the pools can be routed. {'. '.join(reasons)}")
+            )
+        elif self._applied_needs != self._needs:
             self._state.say(State(ready=False, detail="the rules of iptables are not set yet"))
         else:
             prefixes = tuple(map(str, outcome.prefixes))
@@ -244,7 +246,7 @@ class RoutesLoop:
             if view.ready and self._ready:
                 self._ready(outcome.mtu)
 
-    def _keep_rules(self) -> None:
+    def _maintain_rules(self) -> None:
         """Maintains the firewall rules. Runs in its own thread, because iptables waits for other programs."""
         firewall = Firewall(
             masquerade=self._config.masquerade,
@@ -258,8 +260,8 @@ class RoutesLoop:
                 needs, services, moved = self._needs, self._announcer.ports, self._announcer.moved
                 firewall.keep(needs._replace(services=services, moved=moved))
             self._announcer.ruled, self._announcer.passed = services or {}, moved
-            if needs != self._ruled:
-                self._ruled = needs
+            if needs != self._applied_needs:
+                self._applied_needs = needs
                 self.wake()
             self._rules_due.wait(CHECK_S)
 
@@ -269,13 +271,13 @@ class RoutesLoop:
         while (now := time.monotonic()) < deadline:
             if now >= self._pods.due_at:
                 self._pods.keep(netlink, now)
-            left_s = min(deadline, self._pods.due_at) - now
-            ready, _, _ = select.select([self._bell.fileno(), events.fileno()], [], [], left_s)
-            if self._bell.fileno() in ready:
-                self._bell.recv(4096)
+            remaining_s = min(deadline, self._pods.due_at) - now
+            ready, _, _ = select.select([self._wake_reader.fileno(), events.fileno()], [], [], remaining_s)
+            if self._wake_reader.fileno() in ready:
+                self._wake_reader.recv(4096)
                 return "this node's addresses or rules have changed"
             if events.fileno() in ready:
-                time.sleep(_SETTLING_S)
+                time.sleep(_DEBOUNCE_S)
                 if reason := events.take(devices):
                     return reason
         return "something was missing"

@@ -23,8 +23,8 @@ def masquerade_chain(pods: Mapping[Prefix, bool], exceptions: Iterable[Prefix]) 
     if not any(pods.values()):
         return None
     version = next(iter(pods)).version
-    kept = (*pods, *(prefix for prefix in exceptions if prefix.version == version), _MULTICAST[version])
-    rules = [f"-m mark --mark {_KUBE_PROXY_MARK} -j RETURN", *(f"-d {prefix} -j RETURN" for prefix in kept)]
+    exempt = (*pods, *(prefix for prefix in exceptions if prefix.version == version), _MULTICAST[version])
+    rules = [f"-m mark --mark {_KUBE_PROXY_MARK} -j RETURN", *(f"-d {prefix} -j RETURN" for prefix in exempt)]
     inner_first = sorted(pods, key=lambda prefix: -prefix.prefixlen)  # a pool can be nested in another pool
     targets = {True: "MASQUERADE --random-fully", False: "RETURN"}
     rules += [f"-s {prefix} -j {targets[pods[prefix]]}" for prefix in inner_first]
@@ -43,8 +43,10 @@ def from_node_chain(prefixes: Sequence[Prefix], node: Address | None) -> Chain:
     """
     version = prefixes[0].version
     not_own = f"! -s {node} " if node is not None and node.version == version else ""
-    of_other_device = "-m addrtype --src-type LOCAL -m addrtype ! --src-type LOCAL --limit-iface-out"
-    ways = [f"-o {TUNNEL_DEVICE}"]
-    ways += [f"{not_own}-d {prefix} ! -o {POD_DEVICES}+ -m conntrack --ctstate DNAT" for prefix in prefixes]
-    rules = [f"{way} {of_other_device} -j MASQUERADE --random-fully" for way in ways]
+    from_other_device = "-m addrtype --src-type LOCAL -m addrtype ! --src-type LOCAL --limit-iface-out"
+    matches = [f"-o {TUNNEL_DEVICE}"]
+    matches += [
+        f"{not_own}-d {prefix} ! -o {POD_DEVICES}+ -m conntrack --ctstate DNAT" for prefix in prefixes
+    ]
+    rules = [f"{match} {from_other_device} -j MASQUERADE --random-fully" for match in matches]
     return Chain(version, FROM_NODE, (f"-m mark --mark {_KUBE_PROXY_MARK} -j RETURN", *rules))

@@ -52,11 +52,11 @@ _MESSAGES: Mapping[int, Any] = {
 }
 _ERROR = struct.Struct("=i")
 _ATTRIBUTE = struct.Struct("=HH")
-_NUMBER = 0x3FFF
+_ATTRIBUTE_TYPE_MASK = 0x3FFF
 """The mask for an attribute's type number. The remaining bits are flags that describe its encoding."""
 _SOL_NETLINK, _NETLINK_CAP_ACK, _NETLINK_GET_STRICT_CHK = 270, 10, 12
 _NLM_F_DUMP_INTR = 0x10
-_ANSWER_BYTES_MAX = 1 << 18
+_RECEIVE_BYTES_MAX = 1 << 18
 _BATCH_MAX = 64
 """The most changes in one batch, so that their acknowledgements fit into a default-sized receive buffer."""
 _TIMEOUT_S = 10.0
@@ -107,18 +107,18 @@ class Netlink(socket.socket):
             OSError: the kernel rejects the request, or concurrent changes interrupted every attempt.
         """
         for _ in range(ATTEMPTS_MAX):
-            self.send(self._encoded(request, NLM_F_DUMP))
+            self.send(self._encode(request, NLM_F_DUMP))
             entries: list[bytes] = []
-            whole = True
+            is_consistent = True
             for kind, flags, payload in self._answers():
-                whole = whole and not flags & _NLM_F_DUMP_INTR
+                is_consistent = is_consistent and not flags & _NLM_F_DUMP_INTR
                 if kind == NLMSG_DONE:
                     break
                 if kind == NLMSG_ERROR:
-                    raise _error(payload) or OSError(errno.EPROTO, "the kernel has sent no list")
+                    raise _parse_error(payload) or OSError(errno.EPROTO, "the kernel has sent no list")
                 if keep(payload):
                     entries.append(payload)
-            if whole:
+            if is_consistent:
                 return entries
         raise OSError(errno.EAGAIN, "the kernel's tables change faster than they can be read")
 
@@ -135,11 +135,11 @@ class Netlink(socket.socket):
         Raises:
             OSError: the kernel rejects the request for any other reason.
         """
-        self.send(self._encoded(request, 0))
+        self.send(self._encode(request, 0))
         for kind, _, payload in self._answers():
             if kind != NLMSG_ERROR:
                 return self.decoded(kind, payload)
-            error = _error(payload)
+            error = _parse_error(payload)
             if error is not None and error.errno not in {errno.ENODEV, errno.ENOENT}:
                 raise error
             break
@@ -156,14 +156,14 @@ class Netlink(socket.socket):
         for start in range(0, len(requests), _BATCH_MAX):
             first = self._sequence + 1
             batch = b"".join(
-                self._encoded(request, NLM_F_ACK) for request in requests[start : start + _BATCH_MAX]
+                self._encode(request, NLM_F_ACK) for request in requests[start : start + _BATCH_MAX]
             )
             self.send(batch)
             responses: dict[int, OSError | None] = {}
             while len(responses) <= self._sequence - first:
-                for kind, _, number, _, payload in self._received():
+                for kind, _, number, _, payload in self._receive():
                     if kind == NLMSG_ERROR and number >= first:
-                        responses[number] = _error(payload)
+                        responses[number] = _parse_error(payload)
             results += [responses[number] for number in sorted(responses)]
         return results
 
@@ -178,7 +178,7 @@ class Netlink(socket.socket):
         if error is not None and error.errno != harmless:
             raise error
 
-    def _encoded(self, request: Request, flags: int) -> bytes:
+    def _encode(self, request: Request, flags: int) -> bytes:
         self._sequence += 1
         message = _MESSAGES[request.kind]()
         for name, value in request.fields.items():
@@ -195,12 +195,12 @@ class Netlink(socket.socket):
     def _answers(self) -> Iterator[tuple[int, int, bytes]]:
         """Yields the type, flags and payload of each response to the latest request, and skips older ones."""
         while True:
-            for kind, flags, number, _, payload in self._received():
+            for kind, flags, number, _, payload in self._receive():
                 if number == self._sequence:
                     yield kind, flags, payload
 
-    def _received(self) -> Iterator[Entry]:
-        return parsed(self.recv(_ANSWER_BYTES_MAX))
+    def _receive(self) -> Iterator[Entry]:
+        return parsed(self.recv(_RECEIVE_BYTES_MAX))
 
 
 def parsed(data: bytes) -> Iterator[Entry]:
@@ -223,12 +223,12 @@ def attributes(entry: bytes, start: int) -> dict[int, bytes]:
         length, number = _ATTRIBUTE.unpack_from(entry, start)
         if length < _ATTRIBUTE.size:
             break
-        found[number & _NUMBER] = entry[start + _ATTRIBUTE.size : start + length]
+        found[number & _ATTRIBUTE_TYPE_MASK] = entry[start + _ATTRIBUTE.size : start + length]
         start += length + -length % 4
     return found
 
 
-def _error(payload: bytes) -> OSError | None:
+def _parse_error(payload: bytes) -> OSError | None:
     """Returns the error in an `NLMSG_ERROR` payload, or None if the message acknowledges success."""
     code = -_ERROR.unpack_from(payload)[0]
     return OSError(code, os.strerror(code)) if code else None

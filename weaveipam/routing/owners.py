@@ -27,13 +27,13 @@ GOSSIP_PORT = 6783
 """The daemon's default gossip port."""
 WAIT_S = 30.0
 """Seconds for which the daemon may hold a request open if nothing has changed."""
-_PAUSES_S = (0.1, 0.3, 1.0)
+_RETRY_DELAYS_S = (0.1, 0.3, 1.0)
 """Seconds to wait after consecutive failed requests. The last value applies to all further failures."""
 _RESOLVE_S = 1.0
 """The time budget in seconds for resolving members' hostnames. The rest wait for the next response."""
-_REST = 4.0
+_IDLE_RATIO = 4.0
 """The ratio of idle time to CPU time, which limits the process to a fifth of a core."""
-_REST_S_MAX = 1.0
+_IDLE_S_MAX = 1.0
 
 
 class OwnersWatch:
@@ -67,20 +67,20 @@ class OwnersWatch:
 
     def start(self) -> None:
         """Starts the polling thread, which runs until the process exits."""
-        threading.Thread(target=self._ask_on, name="answers", daemon=True).start()
+        threading.Thread(target=self._poll_forever, name="answers", daemon=True).start()
 
-    def _ask_on(self) -> None:
+    def _poll_forever(self) -> None:
         failures = 0
         began_s = time.process_time()
         while True:
             try:
-                view = self._ask()
+                view = self._fetch_view()
             except (DaemonError, ValueError) as error:
                 self.trouble = str(error)
                 self._log.update(
                     "daemon", Report.warning("daemon-away", why=self.trouble, routes="they stay as they are")
                 )
-                time.sleep(_PAUSES_S[min(failures, len(_PAUSES_S) - 1)])
+                time.sleep(_RETRY_DELAYS_S[min(failures, len(_RETRY_DELAYS_S) - 1)])
                 failures += 1
                 continue
             self.trouble = ""
@@ -95,19 +95,19 @@ class OwnersWatch:
                 self.view = view
                 self._wake()
                 # This includes the CPU time that the main loop spent on the previous view.
-                worked_s = time.process_time() - began_s
-                began_s += worked_s
+                cpu_s = time.process_time() - began_s
+                began_s += cpu_s
                 # Changes during the pause are coalesced, so the daemon has to build only one response.
-                time.sleep(rest_s(worked_s))
+                time.sleep(rest_s(cpu_s))
             else:
                 began_s = time.process_time()
 
-    def _ask(self) -> View:
+    def _fetch_view(self) -> View:
         """Returns the next view. The first request, and a retry after an error, return immediately."""
-        waits = bool(self._version) and not self.trouble
-        if not waits:  # the ports change only when the daemon restarts
+        is_long_poll = bool(self._version) and not self.trouble
+        if not is_long_poll:  # the ports change only when the daemon restarts
             self.gossip_ports = gossip_ports(self._client.config())
-        document = self._client.routes(self._pools, self._version if waits else None, WAIT_S)
+        document = self._client.routes(self._pools, self._version if is_long_poll else None, WAIT_S)
         resolve(names(document), self._resolved, _RESOLVE_S)
         return read(document, self._resolved)
 
@@ -120,7 +120,7 @@ def gossip_ports(document: Any) -> frozenset[int]:
 
 def rest_s(worked_s: float) -> float:
     """Returns the seconds to pause before the next request, given the CPU time spent on the last view."""
-    return min(_REST * worked_s, _REST_S_MAX)
+    return min(_IDLE_RATIO * worked_s, _IDLE_S_MAX)
 
 
 def resolve(hosts: Collection[str], known: dict[str, Address | None], most_s: float) -> None:
@@ -135,8 +135,8 @@ def resolve(hosts: Collection[str], known: dict[str, Address | None], most_s: fl
             unresponsive name server costs seconds per name, and must not hold up route updates.
     """
     until_s = time.monotonic() + most_s
-    fresh = [host for host in hosts if host not in known]
-    for host in [*fresh, *(host for host in known if host in hosts)]:
+    unseen = [host for host in hosts if host not in known]
+    for host in [*unseen, *(host for host in known if host in hosts)]:
         before = known.pop(host, None)
         known[host] = _resolve(host) or before
         if time.monotonic() >= until_s:
@@ -165,7 +165,7 @@ def read(document: Any, resolved: Mapping[str, Address | None] = NOTHING_RESOLVE
         ValueError: the response has an unexpected format, for example because it is from another release.
     """
     try:
-        return _read(document, resolved)
+        return _parse_view(document, resolved)
     except (AttributeError, KeyError, TypeError, ValueError, OSError) as error:
         raise ValueError(f"cannot read the daemon's answer: {type(error).__name__}: {error}") from None
 
@@ -176,7 +176,7 @@ def names(document: Any) -> frozenset[str]:
     return frozenset(host for host in hosts if host is not None and _address(host) is None)
 
 
-def _read(document: Any, resolved: Mapping[str, Address | None]) -> View:
+def _parse_view(document: Any, resolved: Mapping[str, Address | None]) -> View:
     members = document["members"]
     return View(
         version=document["version"],
@@ -184,36 +184,36 @@ def _read(document: Any, resolved: Mapping[str, Address | None]) -> View:
         state=document["state"],
         ready=document["ready"],
         known=document["known"],
-        pools=tuple(_pool(pool) for pool in document["pools"]),
+        pools=tuple(_parse_pool(pool) for pool in document["pools"]),
         unrouted=dict(document["unrouted"]),
-        nodes={member["name"]: _node(member["host"], resolved) for member in members},
-        owned=_pieces(members, "owned"),
-        lent=_pieces(members, "lent"),
+        nodes={member["name"]: _node_address(member["host"], resolved) for member in members},
+        owned=_parse_pieces(members, "owned"),
+        lent=_parse_pieces(members, "lent"),
         missing=frozenset(document.get("missing", ())),
     )
 
 
-def _pool(document: Any) -> RoutedPool:
+def _parse_pool(document: Any) -> RoutedPool:
     return RoutedPool(
         document["name"],
-        _prefixes(part["range"] for part in document["ranges"]),
+        _parse_prefixes(part["range"] for part in document["ranges"]),
         document.get("masquerade"),
         document.get("manual", False),
-        frozenset(_prefixes(document.get("reserve", ()))),
+        frozenset(_parse_prefixes(document.get("reserve", ()))),
     )
 
 
-def _prefixes(texts: Iterable[str]) -> tuple[Prefix, ...]:
+def _parse_prefixes(texts: Iterable[str]) -> tuple[Prefix, ...]:
     ranges = sorted(map(_range, texts))
     return tuple(prefix_of(family, block) for family, addresses in ranges for block in blocks(addresses))
 
 
-def _pieces(members: Iterable[Any], field: str) -> tuple[Piece, ...]:
+def _parse_pieces(members: Iterable[Any], field: str) -> tuple[Piece, ...]:
     found = [Piece(*_range(text), member["name"]) for member in members for text in member[field]]
     return tuple(sorted(found, key=lambda piece: (piece.family, piece.range.start, piece.member)))
 
 
-def _node(host: str | None, resolved: Mapping[str, Address | None]) -> Address | None:
+def _node_address(host: str | None, resolved: Mapping[str, Address | None]) -> Address | None:
     return None if host is None else _address(host) or resolved.get(host)
 
 
@@ -230,12 +230,12 @@ def _range(text: str) -> tuple[Family, Range]:
     first, slash, length = text.partition("/")
     first, _, last = first.partition("-")
     family = Family.V6 if ":" in first else Family.V4
-    start = _number(family, first)
+    start = _address_to_int(family, first)
     if slash:
         return family, Range(start, start + (1 << family.bits - int(length)))
-    return family, Range(start, (_number(family, last) if last else start) + 1)
+    return family, Range(start, (_address_to_int(family, last) if last else start) + 1)
 
 
-def _number(family: Family, text: str) -> int:
+def _address_to_int(family: Family, text: str) -> int:
     kind = socket.AF_INET if family is Family.V4 else socket.AF_INET6
     return int.from_bytes(socket.inet_pton(kind, text), "big")

@@ -40,32 +40,33 @@ def wanted(view: View, before: Collection[NodeRoute] = ()) -> frozenset[NodeRout
     """
     if not view.known:
         return frozenset(before)
-    return frozenset(route for family in Family for route in _routes(view, before, family))
+    return frozenset(route for family in Family for route in _plan_family(view, before, family))
 
 
-def _routes(view: View, before: Iterable[NodeRoute], family: Family) -> Iterator[NodeRoute]:
+def _plan_family(view: View, before: Iterable[NodeRoute], family: Family) -> Iterator[NodeRoute]:
     """Yields the routes for one address family."""
-    whole = union(
+    pool_ranges = union(
         range_of(prefix) for pool in view.pools for prefix in pool.prefixes if prefix.version == family
     )
-    hops = _hops(view)
-    found: list[Stretch[_Hop]] = [Stretch(span.start, span.stop, None) for span in whole]
-    found = laid_over(found, _stretches(view.owned, hops, family))
-    found = laid_over(found, _stretches(view.lent, hops, family))
-    unknown = [stretch for stretch in found if stretch.hop is _UNKNOWN]
+    hops = _member_hops(view)
+    stretches: list[Stretch[_Hop]] = [Stretch(span.start, span.stop, None) for span in pool_ranges]
+    stretches = laid_over(stretches, _stretches(view.owned, hops, family))
+    stretches = laid_over(stretches, _stretches(view.lent, hops, family))
+    unknown = [stretch for stretch in stretches if stretch.hop is _UNKNOWN]
     if unknown:
-        found = laid_over(found, _as_before(unknown, before, family))
-    for start, stop, hop in aggregated(found, sorted({stretch.hop for stretch in found}, key=_rank)):
+        stretches = laid_over(stretches, _previous_hops(unknown, before, family))
+    for start, stop, hop in aggregated(
+        stretches, sorted({stretch.hop for stretch in stretches}, key=_hop_sort_key)
+    ):
         assert hop is not _UNKNOWN, "what is not known is as before"
         yield NodeRoute(prefix_of(family, Range(start, stop)), hop)
 
 
-def _hops(view: View) -> dict[str, _Hop]:
+def _member_hops(view: View) -> dict[str, _Hop]:
     """Returns the next hop for each member, by name. Members with this node's address count as this node."""
-    here = view.nodes.get(view.name)
+    own = view.nodes.get(view.name)
     hops: dict[str, _Hop] = {
-        name: _UNKNOWN if node is None else None if node == here else node
-        for name, node in view.nodes.items()
+        name: _UNKNOWN if node is None else None if node == own else node for name, node in view.nodes.items()
     }
     return {**hops, view.name: None}
 
@@ -81,20 +82,20 @@ def _stretches(pieces: Iterable[Piece], hops: Mapping[str, _Hop], family: Family
     return found
 
 
-def _as_before(
+def _previous_hops(
     unknown: Sequence[Stretch[_Hop]], before: Iterable[NodeRoute], family: Family
 ) -> list[Stretch[_Hop]]:
     """Returns the `unknown` stretches with the next hops of the current routes, or None without a route."""
-    there: list[Stretch[_Hop]] = [
+    current: list[Stretch[_Hop]] = [
         Stretch(addresses.start, addresses.stop, route.node)
         for route in before
         if route.prefix.version == family
         for addresses in (range_of(route.prefix),)
     ]
-    return laid_over([stretch._replace(hop=None) for stretch in unknown], flattened(there))
+    return laid_over([stretch._replace(hop=None) for stretch in unknown], flattened(current))
 
 
-def _rank(hop: _Hop) -> tuple[int, int]:
+def _hop_sort_key(hop: _Hop) -> tuple[int, int]:
     """Returns a sort key (None first, then by address), so that equal views give equal routes."""
     return (0, 0) if hop is None or hop is _UNKNOWN else (hop.version, int(hop))
 
@@ -109,12 +110,12 @@ def changes(old: Iterable[NodeRoute], new: Iterable[NodeRoute]) -> list[RouteCha
     """
     before, after = frozenset(old), frozenset(new)
     kept = {route.prefix for route in after}
-    fresh = sorted(after - before, key=_length, reverse=True)
-    stale = sorted((route for route in before if route.prefix not in kept), key=_length)
+    fresh = sorted(after - before, key=_route_sort_key, reverse=True)
+    stale = sorted((route for route in before if route.prefix not in kept), key=_route_sort_key)
     return [*(RouteChange(route, True) for route in fresh), *(RouteChange(route, False) for route in stale)]
 
 
-def _length(route: NodeRoute) -> tuple[int, int, int]:
+def _route_sort_key(route: NodeRoute) -> tuple[int, int, int]:
     """Returns a sort key of prefix length, IP version and address, which makes the order deterministic."""
     prefix = route.prefix
     return prefix.prefixlen, prefix.version, int(prefix.network_address)

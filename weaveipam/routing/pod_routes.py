@@ -52,7 +52,7 @@ class PodRoutes:
         self._seen: dict[Part, str] | None = None
         """The observed parts, each with the name of its device. None until the file has been read."""
         self._repaired_at = self._recurred_at = -math.inf
-        self._cut_off: Mapping[str, float] = {}
+        self._problems: Mapping[str, float] = {}
         """When each current problem with a pod's route began, keyed by its message."""
 
     def follow(self, prefixes: Collection[Prefix]) -> None:
@@ -76,19 +76,19 @@ class PodRoutes:
         before = _load(self._path) if self._seen is None else self._seen
         try:
             present = read_parts(netlink)
-            self._seen = self._learned(before, [*self._noticed, *present])
+            self._seen = self._merge_parts(before, [*self._noticed, *present])
             self._noticed, self.due_at = [], math.inf
             if self._seen != before:
                 _store(self._path, self._seen)
-            whys = [*self._restore(netlink, self._seen, set(present), now), *_never_routed(self._seen)]
+            problems = [*self._restore(netlink, self._seen, set(present), now), *_never_routed(self._seen)]
         except OSError:  # the main reconciliation already reports kernel errors
             self.due_at = now + PAUSE_S
             return
-        self._cut_off = {why: self._cut_off.get(why, now) for why in whys}
+        self._problems = {why: self._problems.get(why, now) for why in problems}
 
     def findings(self, now: float) -> list[Report]:
         """Returns the problems that an operator needs to know about. Safe to call from any thread."""
-        lasting = [why for why, since in self._cut_off.items() if now >= since + LASTING_S]
+        lasting = [why for why, since in self._problems.items() if now >= since + LASTING_S]
         reports = [Report.error("pod-cut-off", why=why) for why in lasting]
         if now < self._recurred_at + SHOWN_S:
             why = (
@@ -99,7 +99,7 @@ class PodRoutes:
             reports.append(Report.warning("pod-routes-deleted", why=why))
         return reports
 
-    def _learned(self, before: Mapping[Part, str], parts: Sequence[Part]) -> dict[Part, str]:
+    def _merge_parts(self, before: Mapping[Part, str], parts: Sequence[Part]) -> dict[Part, str]:
         """
         Merges `parts` into `before`, and returns those whose device still exists, with the device's name.
 
@@ -121,9 +121,9 @@ class PodRoutes:
         """Adds the missing parts, gateways first. Returns a message for each route that was rejected."""
         missing = sorted((part for part in seen if part not in present), key=lambda part: part.is_route)
         errors = dict(zip(missing, netlink.change([part.request() for part in missing]), strict=True))
-        if done := [part for part, error in errors.items() if error is None]:
-            devices = listed(sorted({seen[part] for part in done}))
-            addresses = listed(list(dict.fromkeys(str(part.address) for part in done)))
+        if restored := [part for part, error in errors.items() if error is None]:
+            devices = listed(sorted({seen[part] for part in restored}))
+            addresses = listed(list(dict.fromkeys(str(part.address) for part in restored)))
             self._log(Report.info("pod-routes-restored", devices=devices, addresses=addresses))
             if now < self._repaired_at + RECURS_S:
                 self._recurred_at = now

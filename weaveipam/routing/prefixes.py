@@ -139,15 +139,15 @@ def aggregated(stretches: Iterable[Stretch[Hop]], order: Sequence[Hop]) -> Itera
     bits = {hop: 1 << index for index, hop in enumerate(order)}
     todo = [(root, 0) for root in reversed(_trees(joined(stretches), bits))]
     while todo:
-        (start, size, hops, halves), above = todo.pop()
+        (start, size, hops, halves), inherited = todo.pop()
         # A block needs its own prefix only if the hop of the enclosing prefix is not one of its candidates.
-        if not hops & above:
+        if not hops & inherited:
             # Choose the lowest set bit, which is the most preferred candidate.
-            above = hops & -hops
-            yield Stretch(start, start + size, order[above.bit_length() - 1])
+            inherited = hops & -hops
+            yield Stretch(start, start + size, order[inherited.bit_length() - 1])
         if halves is not None:
-            todo.append((halves[1], above))
-            todo.append((halves[0], above))
+            todo.append((halves[1], inherited))
+            todo.append((halves[0], inherited))
 
 
 def _trees(stretches: Iterable[Stretch[Hop]], bits: Mapping[Hop, int]) -> list[_Node]:
@@ -167,7 +167,7 @@ def _trees(stretches: Iterable[Stretch[Hop]], bits: Mapping[Hop, int]) -> list[_
                     break  # the two blocks are not siblings
                 # ORTC: the parent's candidates are those that both halves share, or else those of either
                 # half.
-                either = left[2] & node[2] or left[2] | node[2]
-                node = (left[0], 2 * left[1], either, (roots.pop(), node))
+                candidates = left[2] & node[2] or left[2] | node[2]
+                node = (left[0], 2 * left[1], candidates, (roots.pop(), node))
             roots.append(node)
     return roots

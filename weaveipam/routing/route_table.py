@@ -37,9 +37,9 @@ _DST, _OIF, _GATEWAY, _PRIORITY, _PREFSRC, _TABLE, _VIA = 1, 4, 5, 6, 7, 15, 18
 """`RTA_*` attribute numbers."""
 _ROUTE = struct.Struct("=BBBBBBBBI")
 """`rtmsg`: family, destination and source prefix lengths, TOS, table, protocol, scope, type and flags."""
-_PROTOCOL_AT = 5
-_SHORT_MAX = 255
-_OTHER = IPv4Address(0)
+_PROTOCOL_OFFSET = 5
+_HEADER_TABLE_MAX = 255
+_PLACEHOLDER = IPv4Address(0)
 """
 A placeholder for a missing gateway, and for the node of a route to delete, where the node is irrelevant.
 """
@@ -86,10 +86,10 @@ def read_routes(netlink: Netlink, mark: RouteMark, tunnel: int) -> list[KernelRo
     """
     found = []
     for family in FAMILIES.values():
-        fields = {"family": family, "proto": mark.protocol, "table": _short(mark.table)}
+        fields = {"family": family, "proto": mark.protocol, "table": _header_table(mark.table)}
         request = Request(RTM_GETROUTE, fields, [("RTA_TABLE", mark.table)])
-        for entry in netlink.read(request, lambda entry: entry[_PROTOCOL_AT] == mark.protocol):
-            table, route = _read(entry, tunnel)
+        for entry in netlink.read(request, lambda entry: entry[_PROTOCOL_OFFSET] == mark.protocol):
+            table, route = _decode_route(entry, tunnel)
             # A kernel without IPv6 responds to an IPv6 dump request with the routes of all other families.
             if table == mark.table and entry[0] == family:
                 found.append(route)
@@ -106,9 +106,9 @@ def marked_tables(netlink: Netlink, protocol: int) -> list[int]:
     requests = [Request(RTM_GETROUTE, {"family": family, "proto": protocol}) for family in FAMILIES.values()]
     return sorted(
         {
-            _read(entry, 0)[0]
+            _decode_route(entry, 0)[0]
             for request in requests
-            for entry in netlink.read(request, lambda entry: entry[_PROTOCOL_AT] == protocol)
+            for entry in netlink.read(request, lambda entry: entry[_PROTOCOL_OFFSET] == protocol)
         }
     )
 
@@ -142,7 +142,7 @@ def _request(
         "family": FAMILIES[prefix.version],
         "dst_len": prefix.prefixlen,
         "proto": mark.protocol,
-        "table": _short(mark.table),
+        "table": _header_table(mark.table),
     }
     attached = [
         ("RTA_DST", str(prefix.network_address)),
@@ -155,7 +155,7 @@ def _request(
 
 
 @lru_cache(maxsize=1 << 13)  # every reconciliation reads mostly the same routes
-def _read(entry: bytes, tunnel: int) -> tuple[int, KernelRoute]:
+def _decode_route(entry: bytes, tunnel: int) -> tuple[int, KernelRoute]:
     """Decodes a raw route entry, and returns its table number and the route."""
     values = attributes(entry, _ROUTE.size)
     family, length, _, _, _, _, _, kind, _ = _ROUTE.unpack_from(entry)
@@ -167,7 +167,7 @@ def _read(entry: bytes, tunnel: int) -> tuple[int, KernelRoute]:
         device = _number(values.get(_OIF, bytes(4)))
         source = values.get(_PREFSRC)
         hop = Hop(
-            ip_address(gateway) if gateway else _OTHER,
+            ip_address(gateway) if gateway else _PLACEHOLDER,
             device if device == tunnel else 0,
             ip_address(source) if source else None,
         )
@@ -175,9 +175,9 @@ def _read(entry: bytes, tunnel: int) -> tuple[int, KernelRoute]:
     return table, KernelRoute(ip_network((network, length)), metric, hop)
 
 
-def _short(table: int) -> int:
+def _header_table(table: int) -> int:
     """Returns the table number for the one-byte field of `rtmsg`. `RTA_TABLE` carries the full number."""
-    return table if table <= _SHORT_MAX else 0
+    return table if table <= _HEADER_TABLE_MAX else 0
 
 
 def _number(value: bytes) -> int:
@@ -231,7 +231,7 @@ class RouteTable:
         strays = [installed for installed in present if installed.metric != self.mark.metric]
         # Popping the desired prefixes leaves only the routes to delete in `hops`.
         fresh = [route for route in wanted if hops.pop(route.prefix, None) != hop(route)]
-        steps = changes([NodeRoute(prefix, _OTHER) for prefix in hops], fresh)
+        steps = changes([NodeRoute(prefix, _PLACEHOLDER) for prefix in hops], fresh)
         requests = [
             set_route(step.route.prefix, hop(step.route), self.mark)
             if step.present
@@ -240,7 +240,7 @@ class RouteTable:
         ]
         requests += [delete_route(stray.prefix, self.mark._replace(metric=stray.metric)) for stray in strays]
         errors = self.netlink.change(requests)
-        refused = self._refused(steps, errors[: len(steps)])
+        refused = self._report_refused(steps, errors[: len(steps)])
         if len(requests) > refused:
             fields = (
                 ("set", len(fresh)),
@@ -251,7 +251,7 @@ class RouteTable:
             self.log(Report(Level.INFO, "routes-changed", (("table", self.mark.table), *fields)))
         return refused
 
-    def _refused(self, steps: Sequence[RouteChange], errors: Sequence[OSError | None]) -> int:
+    def _report_refused(self, steps: Sequence[RouteChange], errors: Sequence[OSError | None]) -> int:
         """Reports the steps that the kernel rejected, and returns their number."""
         refused = [
             (step.route, error)

@@ -20,7 +20,7 @@ DEVICE = TUNNEL_DEVICE
 OVERHEAD_BYTES: Mapping[int, int] = {4: 50, 6: 70}
 """The bytes that encapsulation adds to a packet, by the IP version of the node addresses."""
 
-_READ = Request(RTM_GETLINK, {}, [("IFLA_IFNAME", DEVICE)])
+_GET_TUNNEL = Request(RTM_GETLINK, {}, [("IFLA_IFNAME", DEVICE)])
 _UP = 1
 _NO_DAD = 0x02
 
@@ -45,7 +45,7 @@ class TunnelPlan:
 
 def find_device(netlink: Netlink) -> int:
     """Returns the index of the tunnel device, or 0 if it does not exist."""
-    link = netlink.get(_READ)
+    link = netlink.get(_GET_TUNNEL)
     return 0 if link is None else int(link["index"])
 
 
@@ -56,23 +56,23 @@ def keep_device(netlink: Netlink, plan: TunnelPlan) -> tuple[int, str]:
     Raises:
         OSError: the kernel rejects a change.
     """
-    link = netlink.get(_READ)
-    done = ""
+    link = netlink.get(_GET_TUNNEL)
+    change = ""
     if link is not None and (difference := _difference(link, plan)):
         netlink.demand(Request(RTM_DELLINK, {"index": link["index"]}), errno.ENODEV)
-        link, done = None, f"created again, as it had {difference}"
+        link, change = None, f"created again, as it had {difference}"
     if link is None:
         # If the device cannot be brought up because its port is in use, the kernel discards it.
-        netlink.demand(_creation(plan))
-        return find_device(netlink), done or "created"
+        netlink.demand(_create_request(plan))
+        return find_device(netlink), change or "created"
     index = int(link["index"])
     if link.get_attr("IFLA_MTU") != plan.mtu:
         netlink.demand(Request(RTM_NEWLINK, {"index": index}, [("IFLA_MTU", plan.mtu)]))
-        done = f"its MTU was {link.get_attr('IFLA_MTU')} and is {plan.mtu}"
+        change = f"its MTU was {link.get_attr('IFLA_MTU')} and is {plan.mtu}"
     if not link["flags"] & _UP:
         netlink.demand(Request(RTM_NEWLINK, {"index": index, "flags": _UP, "change": _UP}))
-        done = "set up, as it was down"
-    return index, done
+        change = "set up, as it was down"
+    return index, change
 
 
 def delete_device(netlink: Netlink) -> bool:
@@ -88,7 +88,7 @@ def delete_device(netlink: Netlink) -> bool:
     return bool(index)
 
 
-def _creation(plan: TunnelPlan) -> Request:
+def _create_request(plan: TunnelPlan) -> Request:
     # Set the MAC address at creation, because systemd-udevd then does not replace it.
     local = "IFLA_VXLAN_LOCAL" if isinstance(plan.node, IPv4Address) else "IFLA_VXLAN_LOCAL6"
     data = [
@@ -119,14 +119,14 @@ def _difference(link: Any, plan: TunnelPlan) -> str:
     if data is None:
         return f"the kind {kind}"
     local = data.get_attr("IFLA_VXLAN_LOCAL") or data.get_attr("IFLA_VXLAN_LOCAL6")
-    found = {
+    settings = {
         "the hardware address": (link.get_attr("IFLA_ADDRESS"), plan.mac),
         "the VNI": (data.get_attr("IFLA_VXLAN_ID"), plan.vni),
         "the port": (data.get_attr("IFLA_VXLAN_PORT"), plan.port),
         "the node address": (local and ip_address(local), plan.node),
         "learning": (data.get_attr("IFLA_VXLAN_LEARNING"), 0),
     }
-    return ", ".join(f"{name} {has}" for name, (has, wanted) in found.items() if has != wanted)
+    return ", ".join(f"{name} {actual}" for name, (actual, wanted) in settings.items() if actual != wanted)
 
 
 def tunnel_addresses(netlink: Netlink, device: int) -> set[Address]:
@@ -149,12 +149,12 @@ def keep_addresses(netlink: Netlink, device: int, addresses: Collection[Address]
     """
     present = tunnel_addresses(netlink, device)
     for address in present - set(addresses):
-        netlink.demand(_assignment(RTM_DELADDR, device, address), errno.EADDRNOTAVAIL)
+        netlink.demand(_address_request(RTM_DELADDR, device, address), errno.EADDRNOTAVAIL)
     for address in set(addresses) - present:
-        netlink.demand(_assignment(RTM_NEWADDR, device, address), errno.EEXIST)
+        netlink.demand(_address_request(RTM_NEWADDR, device, address), errno.EEXIST)
 
 
-def _assignment(kind: int, device: int, address: Address) -> Request:
+def _address_request(kind: int, device: int, address: Address) -> Request:
     # Duplicate address detection is unnecessary, because the daemon has allocated the address.
     flags = _NO_DAD if isinstance(address, IPv6Address) else 0
     return address_request(kind, DeviceAddress(ip_interface(address), device), flags=flags)

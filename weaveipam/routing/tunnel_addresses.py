@@ -48,8 +48,8 @@ class TunnelAddresses:
         self._node = ""
         self._wanted: Mapping[int, str] = {}
         self._routed: Sequence[RoutedPool] = ()
-        self._news = threading.Event()
-        self._rounds = Rounds(self._news.set)
+        self._changed = threading.Event()
+        self._rounds = Rounds(self._changed.set)
         self._complete = True
         self.addresses: Mapping[int, Address] = {}
         """This node's tunnel addresses, by IP version."""
@@ -57,7 +57,7 @@ class TunnelAddresses:
     def start(self, present: Mapping[int, Address]) -> None:
         """Starts the thread. `present` are the addresses that the tunnel already has, by IP version."""
         self.addresses = present
-        threading.Thread(target=self._keep_on, name="sources", daemon=True).start()
+        threading.Thread(target=self._run, name="sources", daemon=True).start()
 
     def want(self, node: str, pools: Mapping[int, str], routed: Sequence[RoutedPool] = ()) -> None:
         """
@@ -71,27 +71,27 @@ class TunnelAddresses:
         """
         if (node, pools, routed) != (self._node, self._wanted, self._routed):
             self._node, self._wanted, self._routed = node, dict(pools), routed
-            self._news.set()
+            self._changed.set()
 
     def retry(self, most_s: float) -> None:
         """Retries immediately if the last attempt failed, and waits up to `most_s` seconds for the result."""
         if not self._complete:
             self._rounds.await_next(most_s)
 
-    def _keep_on(self) -> None:
+    def _run(self) -> None:
         while True:
-            self._news.clear()
+            self._changed.clear()
             with self._rounds.one():
-                self._complete = self._keep()
-            self._news.wait(RENEWAL_S if self._complete else _PAUSE_S)
+                self._complete = self._sync()
+            self._changed.wait(RENEWAL_S if self._complete else _PAUSE_S)
 
-    def _keep(self) -> bool:
+    def _sync(self) -> bool:
         """Allocates, renews and releases addresses as needed. Returns whether all requests succeeded."""
         node, wanted = self._node, self._wanted
         if not node:
             return True
         found: dict[int, Address] = {}
-        troubles = []
+        errors = []
         for version in (4, 6):
             try:
                 if version in wanted:
@@ -99,15 +99,15 @@ class TunnelAddresses:
                 elif version in self.addresses:
                     self._client.release(key_of(node, version))
             except DaemonError as error:
-                troubles.append(str(error))
+                errors.append(str(error))
                 if version in self.addresses and version in wanted:
                     found[version] = self.addresses[version]
-        report = Report.warning("node-address-missing", why="; ".join(troubles))
-        self._log.update("sources", report if troubles else None)
+        report = Report.warning("node-address-missing", why="; ".join(errors))
+        self._log.update("sources", report if errors else None)
         if found != self.addresses:
             self.addresses = found
             self._wake()
-        return not troubles
+        return not errors
 
     def _allocate(self, key: str, version: int, pool: str) -> Address:
         allocate = partial(self._client.allocate, key, family=version, pool=pool, durable=True, ttl=TTL_S)

@@ -35,8 +35,8 @@ class NextHops:
         if found is None:
             # Linux can route IPv4 via an IPv6 gateway, but not IPv6 via an IPv4 gateway.
             can_carry = isinstance(node, IPv6Address) or version == node.version
-            is_near = self.underlay.is_neighbour(node, on_segment=self.mode == "auto")
-            found = self.mode != "vxlan" and can_carry and is_near
+            is_neighbour = self.underlay.is_neighbour(node, on_segment=self.mode == "auto")
+            found = self.mode != "vxlan" and can_carry and is_neighbour
             self._direct[node, version] = found
         return found
 
@@ -48,8 +48,8 @@ class NextHops:
 
     def reaches(self, node: Address, version: int) -> bool:
         """Returns whether a node is reachable. The tunnel only connects nodes of the same IP version."""
-        through = self.tunnel and self.own is not None and self.own.version == node.version
-        return bool(through) or self.is_direct(node, version)
+        via_tunnel = self.tunnel and self.own is not None and self.own.version == node.version
+        return bool(via_tunnel) or self.is_direct(node, version)
 
     def hop(self, route: NodeRoute) -> Hop:
         """Returns the kernel's next hop for a route, which is `unreachable` if its node cannot be reached."""

@@ -57,8 +57,8 @@ def hop_through(device: int, node: Address, version: int, source: Address | None
         version: The IP version of the routed prefix.
         source: This node's tunnel address of that IP version, or None if it has none yet.
     """
-    same = isinstance(node, IPv4Address) and version == node.version
-    return Hop(node if same else IPv6Address(_link_local(node)), device, source)
+    is_all_ipv4 = isinstance(node, IPv4Address) and version == node.version
+    return Hop(node if is_all_ipv4 else IPv6Address(_link_local(node)), device, source)
 
 
 class Remotes:
@@ -145,7 +145,7 @@ class Remotes:
 
     def _entries(self, node: Address) -> Iterable[tuple[Entry, bytes]]:
         if self.has_ipv6:
-            return _usual_entries(node)
+            return _entries_with_ipv6(node)
         mac = mac_of(node)
         return ((AF_BRIDGE, mac), node.packed), ((AF_INET, self.ipv4_gateway(node).packed), mac)
 
@@ -168,12 +168,12 @@ class Remotes:
 
 
 @lru_cache(maxsize=1 << 13)
-def _usual_entries(node: Address) -> tuple[tuple[Entry, bytes], ...]:
+def _entries_with_ipv6(node: Address) -> tuple[tuple[Entry, bytes], ...]:
     """Returns a node's entries and their values, for a tunnel on which IPv6 is enabled."""
     mac = mac_of(node)
     entries: Mapping[Entry, bytes] = {(AF_BRIDGE, mac): node.packed, (AF_INET6, _link_local(node)): mac}
-    own = (((int(AF_INET), node.packed), mac),) if isinstance(node, IPv4Address) else ()
-    return (*((entry, value) for entry, value in entries.items()), *own)
+    ipv4_entries = (((int(AF_INET), node.packed), mac),) if isinstance(node, IPv4Address) else ()
+    return (*((entry, value) for entry, value in entries.items()), *ipv4_entries)
 
 
 @lru_cache(maxsize=1 << 13)

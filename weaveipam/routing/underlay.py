@@ -140,7 +140,7 @@ def read_underlay(netlink: Netlink, own: Address | None, tunnel: int) -> Underla
     """
     packed = own.packed if own is not None else None
 
-    def matters(entry: bytes) -> bool:
+    def is_relevant(entry: bytes) -> bool:
         family, length, _, scope, device = IFADDR.unpack_from(entry)
         has_neighbours = length < HOST_LENGTHS.get(family, 0) and scope < _LINK_SCOPE
         is_own = packed is not None and packed in entry
@@ -148,7 +148,7 @@ def read_underlay(netlink: Netlink, own: Address | None, tunnel: int) -> Underla
 
     assigned = tuple(
         address
-        for address in read_addresses(netlink, matters)
+        for address in read_addresses(netlink, is_relevant)
         if address.interface.network.num_addresses > 1 or address.interface.ip == own
     )
     links = {device: read_link(netlink, device) for device in {address.device for address in assigned}}
@@ -198,18 +198,18 @@ def why_unroutable(
                 f"its range {prefix} contains {service}, the address of Kubernetes' own Service, so pods and "
                 "Services would share addresses. Give the pool ranges that Services do not have"
             )
-        threats = {
+        overlaps = {
             f"{assigned.interface.network}, which this host is connected to": contains(
                 prefix, assigned.interface.network
             )
             for assigned in underlay.assigned
         }
-        threats |= {
+        overlaps |= {
             f"{gateway}, the default gateway of this host": gateway in prefix for gateway in underlay.gateways
         }
-        threats |= {f"{node}, the address of a node": node in prefix for node in known}
-        for threat in (text for text, is_so in threats.items() if is_so):
-            return f"its range {prefix} contains {threat}, so routes would cut hosts off. {cure}"
+        overlaps |= {f"{node}, the address of a node": node in prefix for node in known}
+        for overlap in (text for text, applies in overlaps.items() if applies):
+            return f"its range {prefix} contains {overlap}, so routes would cut hosts off. {cure}"
     return None
 
 

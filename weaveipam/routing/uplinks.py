@@ -24,7 +24,7 @@ _FIB_MATCH = 0x2000
 """`RTM_F_FIB_MATCH`: returns the route as configured, with all next hops and without a cached path MTU."""
 _HOST_BITS = {4: 8, 6: 64}
 """Nodes whose addresses differ only in this many low bits are assumed to share a route, by IP version."""
-_ELSEWHERE = {4: ip_address("198.51.100.1"), 6: ip_address("2001:db8::1")}
+_VIA_DEFAULT_ROUTE = {4: ip_address("198.51.100.1"), 6: ip_address("2001:db8::1")}
 """Documentation addresses, which only a default route matches. No packet is sent to them."""
 
 
@@ -49,7 +49,7 @@ def read_uplinks(
     """
     link_of = cache(partial(read_link, netlink))
 
-    def towards(targets: Iterable[Address]) -> dict[int, int]:
+    def uplinks_to(targets: Iterable[Address]) -> dict[int, int]:
         found: dict[int, int] = {}
         for target in targets:
             for index, route_mtu in hops(netlink, own, target):
@@ -58,11 +58,13 @@ def read_uplinks(
                     found[index] = min(found.get(index, link.mtu), route_mtu or link.mtu)
         return found
 
-    if found := towards(_sample([node for node in nodes if node.version == own.version])):
+    if found := uplinks_to(_sample([node for node in nodes if node.version == own.version])):
         return found
     link = link_of(device)
     return (
-        {device: link.mtu} if link is not None and link.may_lead_out else towards([_ELSEWHERE[own.version]])
+        {device: link.mtu}
+        if link is not None and link.may_lead_out
+        else uplinks_to([_VIA_DEFAULT_ROUTE[own.version]])
     )
 
 

@@ -83,15 +83,17 @@ def for_gossip(drop: Drop, packet: Packet, nodes: Collection[Address]) -> str:
         rule = f"rule family=ipv{version} source address={network} port port={port}"
         return _firewalld(*(f"--add-rich-rule='{rule} protocol={name} accept'" for name in ("udp", "tcp")))
     if drop.manager == "ufw":
-        way = f"in from {network} to any" if is_input else f"out to {network}"
-        return f"ufw prepend allow {way} port {port}"
+        direction = f"in from {network} to any" if is_input else f"out to {network}"
+        return f"ufw prepend allow {direction} port {port}"
     # The TCP rule also matches replies, for which the firewall may have no rule of its own.
     if drop.is_iptables:
         ports = f"-p udp --dport {port}", f"-p tcp -m conntrack --ctorigdstport {port}"
-        far = f"{'-s' if is_input else '-d'} {network}"
-        return _iptables(drop, packet.hook, *(f"{far} {match}" for match in ports))
-    far = f"{_FAMILIES[version]} {'saddr' if is_input else 'daddr'} {network}"
-    return _nft(drop, f"{far} udp dport {port}", f"{far} meta l4proto tcp ct original proto-dst {port}")
+        peer_match = f"{'-s' if is_input else '-d'} {network}"
+        return _iptables(drop, packet.hook, *(f"{peer_match} {match}" for match in ports))
+    peer_match = f"{_FAMILIES[version]} {'saddr' if is_input else 'daddr'} {network}"
+    return _nft(
+        drop, f"{peer_match} udp dport {port}", f"{peer_match} meta l4proto tcp ct original proto-dst {port}"
+    )
 
 
 def _private_network(nodes: Collection[Address]) -> str:

@@ -28,7 +28,7 @@ _POD_PORT = 49732
 _PREFIXES_MAX = 8
 NODES_MAX = 3
 """The most nodes whose packets are traced through the firewalls."""
-_FULL = 0.95
+_CONNTRACK_FULL_RATIO = 0.95
 """The usage at which the conntrack table counts as full. Even a full table constantly loses entries."""
 
 
@@ -125,19 +125,34 @@ class Facts:
 
 def diagnose(facts: Facts) -> list[Report]:
     """Runs all checks on a host's facts, and returns the findings without duplicates."""
-    of_kernel = (_forwarding, _reverse_paths, _routed_clients, _ipvs, _conntrack, _other_routes, _mtu)
-    judges = (*of_kernel, _nat, _duplicates, _dropped_pods, _dropped_tunnel, _dropped_gossip)
-    return list(dict.fromkeys(report for judge in judges for report in judge(facts)))
+    kernel_checks = (
+        _check_forwarding,
+        _check_reverse_paths,
+        _check_routed_clients,
+        _check_ipvs,
+        _check_conntrack,
+        _check_foreign_routes,
+        _check_mtu,
+    )
+    checks = (
+        *kernel_checks,
+        _check_nat,
+        _check_duplicates,
+        _check_pod_firewall,
+        _check_tunnel_firewall,
+        _check_gossip_firewall,
+    )
+    return list(dict.fromkeys(report for check in checks for report in check(facts)))
 
 
 def packets(facts: Facts) -> list[Packet]:
     """Returns test packets that this host's firewalls must allow."""
-    pairs = (*_of_pods(facts), *_of_nodes(facts))
-    gossip = (packet for alike in _of_gossip(facts) for packet in alike)
-    return [*(packet for _, pair in pairs for packet in pair), *_of_tunnel(facts), *gossip]
+    pairs = (*_pod_packets(facts), *_node_packets(facts))
+    gossip = (packet for group in _gossip_packets(facts) for packet in group)
+    return [*(packet for _, pair in pairs for packet in pair), *_tunnel_packets(facts), *gossip]
 
 
-def _of_pods(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]:
+def _pod_packets(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]:
     """
     Yields pairs of pod-to-pod test packets, each with its prefix.
 
@@ -145,38 +160,38 @@ def _of_pods(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]:
     both.
     """
     for prefix in sorted(facts.prefixes, key=lambda prefix: -prefix.num_addresses)[:_PREFIXES_MAX]:
-        devices = {way.to_address.device for way in facts.ways if way.node and way.prefix == prefix} - {
+        devices = {path.to_address.device for path in facts.ways if path.node and path.prefix == prefix} - {
             Device()
         }
-        passages = [passage for device in sorted(devices) for passage in ((device, _POD), (_POD, device))]
-        for incoming, outgoing in (*passages, (_POD, _POD)):
+        device_pairs = [pair for device in sorted(devices) for pair in ((device, _POD), (_POD, device))]
+        for incoming, outgoing in (*device_pairs, (_POD, _POD)):
             packet = Packet("forward", prefix[0], prefix[-1], "tcp", _POD_PORT, incoming, outgoing)
             yield prefix, (packet, packet._replace(source=prefix[-1], destination=prefix[0]))
 
 
-def _of_nodes(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]:
+def _node_packets(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]:
     """Yields pairs of node-to-pod test packets. Without the tunnel, a node sends from its own address."""
     direct = {
-        way.prefix: way
-        for way in facts.ways
-        if way.to_address.device.name and way.node and not way.is_tunnelled
+        path.prefix: path
+        for path in facts.ways
+        if path.to_address.device.name and path.node and not path.is_tunnelled
     }
-    for prefix, way in direct.items():
-        if way.node is not None and way.node.version == prefix.version:
-            packet = Packet("forward", way.node, prefix[0], "tcp", _POD_PORT, way.to_address.device, _POD)
+    for prefix, path in direct.items():
+        if path.node is not None and path.node.version == prefix.version:
+            packet = Packet("forward", path.node, prefix[0], "tcp", _POD_PORT, path.to_address.device, _POD)
             yield prefix, (packet, packet._replace(destination=prefix[-1]))
 
 
-def _of_tunnel(facts: Facts) -> Iterator[Packet]:
+def _tunnel_packets(facts: Facts) -> Iterator[Packet]:
     """Yields incoming and outgoing VXLAN test packets for a sample of the nodes behind the tunnel."""
-    far = {way.node: way.to_node.device for way in facts.ways if way.node and way.is_tunnelled}
-    for node, device in list(far.items())[:NODES_MAX]:
+    tunnelled = {path.node: path.to_node.device for path in facts.ways if path.node and path.is_tunnelled}
+    for node, device in list(tunnelled.items())[:NODES_MAX]:
         if facts.own is not None and facts.own.version == node.version and device.name:
             yield Packet("input", node, facts.own, "udp", facts.port, incoming=device)
             yield Packet("output", facts.own, node, "udp", facts.port, outgoing=device)
 
 
-def _of_gossip(facts: Facts) -> Iterator[list[Packet]]:
+def _gossip_packets(facts: Facts) -> Iterator[list[Packet]]:
     """
     Yields groups of gossip test packets that differ only in their port.
 
@@ -193,7 +208,7 @@ def _of_gossip(facts: Facts) -> Iterator[list[Packet]]:
                 yield [packet._replace(protocol="udp", port=port, source_port=port) for port in ports]
 
 
-def _forwarding(facts: Facts) -> Iterator[Report]:
+def _check_forwarding(facts: Facts) -> Iterator[Report]:
     for device in sorted(facts.not_forwarding):
         why = (
             f"the kernel does not forward packets from the device {device}. Turn it on, also in "
@@ -203,14 +218,16 @@ def _forwarding(facts: Facts) -> Iterator[Report]:
         yield Report.warning("forwarding-off", why=why)
 
 
-def _reverse_paths(facts: Facts) -> Iterator[Report]:
+def _check_reverse_paths(facts: Facts) -> Iterator[Report]:
     """
     Reports a strict reverse path filter that drops packets to borrowed addresses.
 
     Such packets arrive via the owner of the address, and so on a different device than the one through which
     the replies leave.
     """
-    devices = {way.to_address.device.name for way in facts.ways if way.node and way.to_address.device.name}
+    devices = {
+        path.to_address.device.name for path in facts.ways if path.node and path.to_address.device.name
+    }
     if facts.borrows and len(devices) > 1 and facts.strict:
         why = (
             "pods here have addresses that other nodes own, so their packets take two ways, and the strict "
@@ -220,7 +237,7 @@ def _reverse_paths(facts: Facts) -> Iterator[Report]:
         yield Report.warning("reverse-path-strict", why=why)
 
 
-def _routed_clients(facts: Facts) -> Iterator[Report]:
+def _check_routed_clients(facts: Facts) -> Iterator[Report]:
     """Reports strict reverse path filters that drop packets from Service clients behind a router."""
     # If the filters have dropped nothing, all clients may be on the local segment.
     if not facts.filtered:
@@ -235,7 +252,7 @@ def _routed_clients(facts: Facts) -> Iterator[Report]:
         yield Report.warning("reverse-path-strict", why=why)
 
 
-def _ipvs(facts: Facts) -> Iterator[Report]:
+def _check_ipvs(facts: Facts) -> Iterator[Report]:
     if facts.ipvs_answers_arp:
         why = (
             "kube-proxy runs in IPVS mode without strictARP, so every node answers ARP for the addresses of "
@@ -246,8 +263,8 @@ def _ipvs(facts: Facts) -> Iterator[Report]:
         yield Report.warning("ipvs-without-strict-arp", why=why)
 
 
-def _conntrack(facts: Facts) -> Iterator[Report]:
-    if facts.connections >= _FULL * facts.connections_max > 0:
+def _check_conntrack(facts: Facts) -> Iterator[Report]:
+    if facts.connections >= _CONNTRACK_FULL_RATIO * facts.connections_max > 0:
         why = (
             f"the conntrack table is full or nearly full (limit {facts.connections_max}). At the limit, the "
             "kernel drops new connections of pods, Services, the tunnel and the daemon. Raise it, also in "
@@ -257,7 +274,7 @@ def _conntrack(facts: Facts) -> Iterator[Report]:
         yield Report.warning("conntrack-full", why=why)
 
 
-def _duplicates(facts: Facts) -> Iterator[Report]:
+def _check_duplicates(facts: Facts) -> Iterator[Report]:
     """
     Reports duplicate node addresses.
 
@@ -272,56 +289,56 @@ def _duplicates(facts: Facts) -> Iterator[Report]:
         yield Report.warning("node-address-duplicate", why=why)
 
 
-def _other_routes(facts: Facts) -> Iterator[Report]:
+def _check_foreign_routes(facts: Facts) -> Iterator[Report]:
     causes: dict[Prefix, str] = {}
-    for way in facts.ways:
-        if cause := _other_route(way, facts.protocol):
-            causes.setdefault(way.prefix, cause)
+    for path in facts.ways:
+        if cause := _describe_foreign_route(path, facts.protocol):
+            causes.setdefault(path.prefix, cause)
     for prefix, cause in causes.items():
         yield Report.warning("route-overridden", why=f"packets to pods in {prefix} {cause}")
 
 
-def _other_route(way: PathToAddress, protocol: int) -> str:
+def _describe_foreign_route(path: PathToAddress, protocol: int) -> str:
     """Describes how a foreign route diverts the packets, and the remedy. Empty if none diverts them."""
-    found, ip = way.to_address, {4: "ip", 6: "ip -6"}[way.prefix.version]
-    if found.is_blocked and way.node is not None:  # BGP daemons blackhole the node's own ranges
+    lookup, ip = path.to_address, {4: "ip", 6: "ip -6"}[path.prefix.version]
+    if lookup.is_blocked and path.node is not None:  # BGP daemons blackhole the node's own ranges
         return f"are refused by a foreign rule or route. To find it: {ip} rule; {ip} route show table all"
-    if found.route is None or found.is_local or found.protocol in {protocol, *_ROUTING_DAEMONS}:
+    if lookup.route is None or lookup.is_local or lookup.protocol in {protocol, *_ROUTING_DAEMONS}:
         return ""
-    if found.table != MAIN_TABLE:
+    if lookup.table != MAIN_TABLE:
         return (
-            f"go to {found.device.name or 'another way'}, because table {found.table} comes before our "
-            f"routes and has a route to {found.route}. VPNs make such tables. Put a rule before it: "
-            f"{ip} rule add to {way.prefix} lookup main priority 100"
+            f"go to {lookup.device.name or 'another way'}, because table {lookup.table} comes before our "
+            f"routes and has a route to {lookup.route}. VPNs make such tables. Put a rule before it: "
+            f"{ip} rule add to {path.prefix} lookup main priority 100"
         )
-    is_pod = found.route.num_addresses == 1
+    is_pod = lookup.route.num_addresses == 1
     # A route that is shorter than the pool prefix only matches because our routes are not installed yet.
-    if way.node is None or is_pod or found.route.prefixlen < way.prefix.prefixlen:
+    if path.node is None or is_pod or lookup.route.prefixlen < path.prefix.prefixlen:
         return ""
     return (
-        f"on {way.member} go to {found.device.name or 'another way'}, because another program's route to "
-        f"{found.route} comes before ours. Stop that program, and run: {ip} route del {found.route} "
-        f"proto {found.protocol}"
+        f"on {path.member} go to {lookup.device.name or 'another way'}, because another program's route to "
+        f"{lookup.route} comes before ours. Stop that program, and run: {ip} route del {lookup.route} "
+        f"proto {lookup.protocol}"
     )
 
 
-def _mtu(facts: Facts) -> Iterator[Report]:
-    room = [
-        (way.to_node.mtu - (OVERHEAD_BYTES[way.node.version] if way.is_tunnelled else 0), way.to_node)
-        for way in facts.ways
-        if way.node is not None and way.to_node.mtu and not way.to_node.is_local
+def _check_mtu(facts: Facts) -> Iterator[Report]:
+    limits = [
+        (path.to_node.mtu - (OVERHEAD_BYTES[path.node.version] if path.is_tunnelled else 0), path.to_node)
+        for path in facts.ways
+        if path.node is not None and path.to_node.mtu and not path.to_node.is_local
     ]
-    most, narrowest = min(room, key=lambda entry: entry[0], default=(facts.mtu, RouteLookup()))
-    if most < facts.mtu:
+    limit, narrowest = min(limits, key=lambda entry: entry[0], default=(facts.mtu, RouteLookup()))
+    if limit < facts.mtu:
         why = (
             f"pods have the MTU {facts.mtu}, but the way to other nodes over {narrowest.device.name} has "
-            f"room for {most}. Set mtu = {most} in [routes] on all nodes, and create the pods again"
+            f"room for {limit}. Set mtu = {limit} in [routes] on all nodes, and create the pods again"
         )
         yield Report.warning("mtu-too-large", why=why)
 
 
-def _nat(facts: Facts) -> Iterator[Report]:
-    sources = [way.to_node.source for way in facts.ways if way.is_tunnelled and way.to_node.source]
+def _check_nat(facts: Facts) -> Iterator[Report]:
+    sources = [path.to_node.source for path in facts.ways if path.is_tunnelled and path.to_node.source]
     if not facts.has_own and sources:
         why = (
             f"the tunnel sends from {facts.own}, which is no address of this host. If the node is behind "
@@ -331,40 +348,40 @@ def _nat(facts: Facts) -> Iterator[Report]:
         yield Report.warning("node-behind-nat", why=why)
 
 
-def _dropped_pods(facts: Facts) -> Iterator[Report]:
+def _check_pod_firewall(facts: Facts) -> Iterator[Report]:
     """Reports firewalls that drop pod-to-pod packets or, only if those pass, node-to-pod packets."""
-    between = [(prefix, pair) for prefix, pair in _of_pods(facts) if facts.drops.keys() >= set(pair)]
-    for prefix, pair in between:
+    dropped = [(prefix, pair) for prefix, pair in _pod_packets(facts) if facts.drops.keys() >= set(pair)]
+    for prefix, pair in dropped:
         drop = facts.drops[pair[0]]
-        helps = for_pods(drop, prefix, str(prefix))
-        why = f"{drop.place} drops packets between pods in {prefix}. Let them pass: {helps}"
+        command = for_pods(drop, prefix, str(prefix))
+        why = f"{drop.place} drops packets between pods in {prefix}. Let them pass: {command}"
         yield Report.warning("firewall-drops-pods", why=why)
-    if between:
+    if dropped:
         return
-    for prefix, pair in _of_nodes(facts):
+    for prefix, pair in _node_packets(facts):
         if facts.drops.keys() >= set(pair):
             drop = facts.drops[pair[0]]
-            helps = for_pods(drop, prefix, NODES)
+            command = for_pods(drop, prefix, NODES)
             why = (
                 f"{drop.place} drops packets from other nodes to pods in {prefix}, as those of the API "
-                f"server to webhooks. Let them pass: {helps}"
+                f"server to webhooks. Let them pass: {command}"
             )
             yield Report.warning("firewall-drops-pods", why=why)
 
 
-def _dropped_tunnel(facts: Facts) -> Iterator[Report]:
-    for packet in _of_tunnel(facts):
+def _check_tunnel_firewall(facts: Facts) -> Iterator[Report]:
+    for packet in _tunnel_packets(facts):
         if (drop := facts.drops.get(packet)) is not None:
-            side, helps = "from" if packet.hook == "input" else "to", for_tunnel(drop, packet)
-            why = f"{drop.place} drops the tunnel's packets {side} other nodes. Open its port: {helps}"
+            side, command = "from" if packet.hook == "input" else "to", for_tunnel(drop, packet)
+            why = f"{drop.place} drops the tunnel's packets {side} other nodes. Open its port: {command}"
             yield Report.warning("firewall-drops-tunnel", why=why)
 
 
-def _dropped_gossip(facts: Facts) -> Iterator[Report]:
-    for alike in _of_gossip(facts):
-        if not facts.drops.keys() >= set(alike):
+def _check_gossip_firewall(facts: Facts) -> Iterator[Report]:
+    for group in _gossip_packets(facts):
+        if not facts.drops.keys() >= set(group):
             continue
-        for packet in alike:
+        for packet in group:
             drop, side = facts.drops[packet], "from" if packet.hook == "input" else "to"
             why = (
                 f"{drop.place} drops packets {side} other daemons at port {packet.port}, so nodes that run "

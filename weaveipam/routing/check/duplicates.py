@@ -43,14 +43,14 @@ def find_duplicates(nodes: Collection[Address | None]) -> list[Duplicate]:
                 link = read_link(netlink, device)
                 if link is not None and link.is_segment:
                     with suppress(OSError):
-                        found |= _ask(interface.ip, socket.if_indextoname(device))
+                        found |= _probe(interface.ip, socket.if_indextoname(device))
         # Ignore this host's own replies, which occur if it has a second device on the segment.
         links = netlink.read(Request(RTM_GETLINK, {})) if found else ()
         own = {attributes(entry, _LINK_BYTES).get(_HARDWARE, b"").hex(":") for entry in links}
     return sorted(duplicate for duplicate in found if duplicate.hardware not in own)
 
 
-def _ask(address: Address, device: str) -> set[Duplicate]:
+def _probe(address: Address, device: str) -> set[Duplicate]:
     with closing(ProbeSockets(device, address.version)) as sockets:
         for _ in range(_PROBES):
             sockets.ask(address)

@@ -17,7 +17,7 @@ from weaveipam.routing.netlink import FAMILIES
 SMALL_BYTES = 84
 """The default packet size of `ping`, including the IPv4 header."""
 _PAUSE_S = 0.25
-_ANSWERS = 2
+_SAMPLES = 2
 """How many replies to time for each echo. One is not enough, because the first packet may wait for ARP."""
 _TOKEN_BYTES = 8
 _PACKET_BYTES_MAX = 1 << 16
@@ -56,7 +56,7 @@ def measure(echoes: Collection[Echo], most_s: float) -> dict[Echo, float]:
     Raises:
         OSError: the process lacks the NET_RAW capability, or the host does not have a source address.
     """
-    token, until = os.urandom(_TOKEN_BYTES), time.monotonic() + most_s
+    token, deadline = os.urandom(_TOKEN_BYTES), time.monotonic() + most_s
     times: dict[Echo, list[float]] = {echo: [] for echo in echoes}
     sent: list[tuple[Echo, float]] = []
     """The echo and the send time of each request, indexed by sequence number."""
@@ -64,12 +64,14 @@ def measure(echoes: Collection[Echo], most_s: float) -> dict[Echo, float]:
         sockets = {source: _open(stack, source) for source in {echo.source for echo in echoes}}
 
         def receive(wait_s: float) -> None:
-            for sequence in _answers(sockets, token, wait_s):
+            for sequence in _receive_replies(sockets, token, wait_s):
                 if sequence < len(sent):
                     echo, sent_at = sent[sequence]
                     times[echo].append(time.monotonic() - sent_at)
 
-        while (due := [echo for echo in times if len(times[echo]) < _ANSWERS]) and time.monotonic() < until:
+        while (
+            due := [echo for echo in times if len(times[echo]) < _SAMPLES]
+        ) and time.monotonic() < deadline:
             before = {echo: len(times[echo]) for echo in due}
             for echo in due:
                 packet = _request(echo, token, len(sent))
@@ -80,7 +82,7 @@ def measure(echoes: Collection[Echo], most_s: float) -> dict[Echo, float]:
             next_at = time.monotonic() + _PAUSE_S
             while any(len(times[echo]) == before[echo] for echo in due) and time.monotonic() < next_at:
                 receive(max(0.0, next_at - time.monotonic()))
-    return {echo: min(some) for echo, some in times.items() if some}
+    return {echo: min(samples) for echo, samples in times.items() if samples}
 
 
 def _open(stack: ExitStack, source: Address) -> socket.socket:
@@ -102,7 +104,7 @@ def _request(echo: Echo, token: bytes, sequence: int) -> bytes:
     return packet.ljust(echo.size_bytes - _VERSIONS[version].header_bytes, b"\0")
 
 
-def _answers(sockets: Mapping[Address, socket.socket], token: bytes, wait_s: float) -> Sequence[int]:
+def _receive_replies(sockets: Mapping[Address, socket.socket], token: bytes, wait_s: float) -> Sequence[int]:
     """Waits up to `wait_s` seconds, and returns the sequence numbers of the replies with our token."""
     ready = select.select(list(sockets.values()), [], [], wait_s)[0]
     found = []

@@ -29,7 +29,7 @@ from weaveipam.routing.uplinks import hops
 
 WAYS_MAX = 16
 """The most pool addresses that are looked up per family, so that the cost does not grow with the cluster."""
-_SETTINGS = Path("/proc/sys/net")
+_SYSCTLS = Path("/proc/sys/net")
 _COUNTERS = Path("/proc/thread-self/net/netstat")
 _FAR_CLIENT = IPv4Address("192.0.0.8")
 """A dummy address (RFC 7600), which only a default route matches. No packet is sent to it."""
@@ -60,13 +60,13 @@ def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu
     with Netlink() as netlink:
         has_own = own is None or look_up(netlink, own).is_local
         source = own if has_own else None
-        ways = [way for family in Family for way in _ways(netlink, view, prefixes, family, source)]
-        peers = _peers(netlink, view)
+        paths = [path for family in Family for path in _ways(netlink, view, prefixes, family, source)]
+        peers = _peer_routes(netlink, view)
         addresses = read_all(netlink)
         strict_for_services = _strict_for_services(netlink, addresses)
-    remote = [way for way in ways if way.node is not None and isinstance(way.address, IPv4Address)]
-    devices = {way.to_address.device.name for way in remote} - {""}
-    forwards = _setting("ip_forward") == 1 and any(isinstance(prefix, IPv4Network) for prefix in prefixes)
+    remote = [path for path in paths if path.node is not None and isinstance(path.address, IPv4Address)]
+    devices = {path.to_address.device.name for path in remote} - {""}
+    forwards = _sysctl("ip_forward") == 1 and any(isinstance(prefix, IPv4Network) for prefix in prefixes)
     return Facts(
         own=own,
         has_own=has_own,
@@ -74,21 +74,21 @@ def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu
         mtu=mtu,
         protocol=config.protocol,
         prefixes=prefixes,
-        ways=ways,
+        ways=paths,
         borrows=any(piece.member == view.name and piece.family is Family.V4 for piece in view.lent),
-        not_forwarding=[name for name in devices if forwards and _setting(f"conf/{name}/forwarding") == 0],
+        not_forwarding=[name for name in devices if forwards and _sysctl(f"conf/{name}/forwarding") == 0],
         strict=[name for name in devices if _is_strict(name)],
         strict_for_services=strict_for_services,
         ipvs_answers_arp=_ipvs_answers_arp(addresses, config.service_device),
-        filtered=_filtered(),
-        connections=_setting("nf_conntrack_count", "netfilter") or 0,
-        connections_max=_setting("nf_conntrack_max", "netfilter") or 0,
+        filtered=_count_filtered(),
+        connections=_sysctl("nf_conntrack_count", "netfilter") or 0,
+        connections_max=_sysctl("nf_conntrack_max", "netfilter") or 0,
         nodes=set(filter(None, view.nodes.values())),
         peers=peers,
     )
 
 
-def _peers(netlink: Netlink, view: View) -> dict[Address, RouteLookup]:
+def _peer_routes(netlink: Netlink, view: View) -> dict[Address, RouteLookup]:
     """
     Returns the routes to a sample of the other daemons, by node address.
 
@@ -120,7 +120,7 @@ def _ipvs_answers_arp(addresses: HostAddresses, service_device: str) -> bool:
         if isinstance(held.interface, IPv4Address) and held.interface.ip in proxied
     }
     return any(
-        max(_setting(f"conf/{name}/arp_ignore") or 0 for name in ("all", device)) not in _ARP_BY_DEVICE
+        max(_sysctl(f"conf/{name}/arp_ignore") or 0 for name in ("all", device)) not in _ARP_BY_DEVICE
         for device in devices - {service_device, SKIPPED_DEVICE, None}
     )
 
@@ -134,7 +134,7 @@ def _strict_for_services(netlink: Netlink, addresses: HostAddresses) -> list[str
     return [name for name in names if _is_strict(name)]
 
 
-def _filtered() -> int:
+def _count_filtered() -> int:
     """Returns the number of packets that reverse path filters have dropped, or 0 if it cannot be read."""
     with suppress(OSError, ValueError):
         names, values = (line.split() for line in _COUNTERS.read_text().splitlines()[:2])
@@ -197,13 +197,13 @@ def _is_strict(device: str) -> bool:
 
     The kernel uses the higher of the device's setting and the setting of `all`.
     """
-    return max(_setting(f"conf/{name}/rp_filter") or 0 for name in ("all", device)) == 1
+    return max(_sysctl(f"conf/{name}/rp_filter") or 0 for name in ("all", device)) == 1
 
 
-def _setting(name: str, folder: str = "ipv4") -> int | None:
+def _sysctl(name: str, folder: str = "ipv4") -> int | None:
     """Returns an integer sysctl below `net`, or None if it cannot be read."""
     with suppress(OSError, ValueError):
-        return int((_SETTINGS / folder / name).read_text())
+        return int((_SYSCTLS / folder / name).read_text())
     return None
 
 

@@ -39,10 +39,10 @@ def findings_of(standing: Iterable[Report]) -> list[Finding]:
         if report.level >= (Level.ERROR if report.event in HARMLESS else Level.WARNING):
             details.setdefault(report.event, set()).add(_detail(report))
     findings = []
-    for kind, some in sorted(details.items()):
-        shown = sorted(some)[:OF_A_KIND_MAX]
-        if len(some) > len(shown):
-            shown[-1] += f". The log of weaveipam routes has {len(some) - len(shown)} more like this"
+    for kind, texts in sorted(details.items()):
+        shown = sorted(texts)[:OF_A_KIND_MAX]
+        if len(texts) > len(shown):
+            shown[-1] += f". The log of weaveipam routes has {len(texts) - len(shown)} more like this"
         findings += [Finding(kind, detail) for detail in shown]
     return findings
 
@@ -51,10 +51,10 @@ def _detail(report: Report) -> str:
     """Returns a report's `why` field, preceded by its other fields, which identify what is affected."""
     fields = {name: str(value) for name, value in report.fields}
     why = fields.pop("why", "")
-    about = ", ".join(f"{name} {_cut(value, _VALUE_CHARACTERS_MAX)}" for name, value in fields.items())
-    detail = _cut(": ".join(filter(None, (about, why))), _DETAIL_CHARACTERS_MAX)
+    about = ", ".join(f"{name} {_truncate(value, _VALUE_CHARACTERS_MAX)}" for name, value in fields.items())
+    detail = _truncate(": ".join(filter(None, (about, why))), _DETAIL_CHARACTERS_MAX)
     return detail.encode(errors="replace").decode()  # file and chain names can contain arbitrary bytes
 
 
-def _cut(text: str, most: int) -> str:
-    return text if len(text) <= most else f"{text[:most].rpartition(' ')[0] or text[:most]} ..."
+def _truncate(text: str, limit: int) -> str:
+    return text if len(text) <= limit else f"{text[:limit].rpartition(' ')[0] or text[:limit]} ..."

@@ -75,9 +75,9 @@ class HostInspector:
         self._others = others
         self._nftables = Nftables()
         self._prober = Prober(RoutesClient(config.socket))
-        self._looking = threading.Lock()
-        self._telling = threading.Lock()
-        self._look_at = -math.inf
+        self._host_lock = threading.Lock()
+        self._log_lock = threading.Lock()
+        self._next_inspection_at = -math.inf
         self._has_tunnel = False
         self._duplicates: Sequence[Duplicate] = ()
         self._results: Sequence[ProbeResult] = ()
@@ -95,8 +95,8 @@ class HostInspector:
                 addresses = [str(address) for address in self._prober.addresses(routed.prefixes).values()]
             except Exception as error:  # noqa: BLE001 - other programs' rules must not crash this process
                 why = f"cannot inspect the network: {error!r}. If this persists, {REPORT_BUG}"
-                self._tell("host", [Report.warning("inspection-failed", why=why)])
-                self._look_at = time.monotonic() + LOOK_AGAIN_S
+                self._report("host", [Report.warning("inspection-failed", why=why)])
+                self._next_inspection_at = time.monotonic() + LOOK_AGAIN_S
         reports = [report for report in self._log.standing() if matters(report, self._config.pools, routed)]
         return {
             "findings": findings_of(reports),
@@ -110,12 +110,12 @@ class HostInspector:
             self._prober.prepare(routed.view, routed.prefixes)
         elif depth == "packets":
             self._results = self._prober.probe(routed.view, routed.prefixes, routed.mtu, targets)
-            self._tell("probes", list(judge(self._results, self._config.port)))
-        elif depth == "host" or time.monotonic() >= self._look_at:
-            with self._looking:
-                self._look(routed, afresh=depth == "host")
+            self._report("probes", list(judge(self._results, self._config.port)))
+        elif depth == "host" or time.monotonic() >= self._next_inspection_at:
+            with self._host_lock:
+                self._inspect_host(routed, afresh=depth == "host")
 
-    def _look(self, routed: Routed, *, afresh: bool) -> None:
+    def _inspect_host(self, routed: Routed, *, afresh: bool) -> None:
         facts = read_facts(self._config, routed.view, routed.prefixes, routed.mtu)
         if afresh or self._duplicates:  # a healthy node sends ARP probes only on request
             self._duplicates = find_duplicates({facts.own, *facts.nodes})
@@ -125,12 +125,12 @@ class HostInspector:
         if self._config.pod_network:
             reports += kube_proxy_findings(pod_prefixes(routed.view, routed.prefixes))
             reports += mark_findings(routed.prefixes)
-        self._has_tunnel = any(way.is_tunnelled for way in facts.ways)
-        self._look_at = time.monotonic() + (LOOK_AGAIN_S if reports else LOOK_S)
-        self._tell("host", reports)
+        self._has_tunnel = any(path.is_tunnelled for path in facts.ways)
+        self._next_inspection_at = time.monotonic() + (LOOK_AGAIN_S if reports else LOOK_S)
+        self._report("host", reports)
 
-    def _tell(self, group: str, reports: Sequence[Report]) -> None:
-        with self._telling:
+    def _report(self, group: str, reports: Sequence[Report]) -> None:
+        with self._log_lock:
             self._log.update_all(group, {str(report): report for report in reports})
 
     def _settings(self) -> list[tuple[str, str]]:

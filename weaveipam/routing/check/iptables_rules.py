@@ -57,10 +57,10 @@ class FilterTable:
 
     def _step(self, packet: Packet, words: Sequence[str]) -> Step | None:
         """Returns the verdict of a rule, or None if the rule does not match or has no verdict."""
-        is_certain, target, how = True, "", "-j"
+        is_certain, target, jump_option = True, "", "-j"
         for is_negated, option, value in _options(words):
             if option in {"-j", "-g"}:
-                how, target = option, value
+                jump_option, target = option, value
                 break
             matches = _matches(packet, option, value)
             # The rule fails if a plain option does not match or a negated one does. None is neither.
@@ -68,16 +68,20 @@ class FilterTable:
                 return None
             is_certain &= matches is not None
         if self.has(target):
-            return Step("jump" if how == "-j" else "goto", is_certain, target)
+            return Step("jump" if jump_option == "-j" else "goto", is_certain, target)
         # Assume that unknown targets, such as NFQUEUE, accept the packet.
         return None if target in _WITHOUT_VERDICT else Step(_ACTIONS.get(target, "accept"), is_certain)
 
 
 def _options(words: Sequence[str]) -> Iterator[tuple[bool, str, str]]:
     """Yields each option of a rule as: whether it is negated with `!`, its name, and the following word."""
-    for at, word in enumerate(words):
-        if word.startswith("-") and (at == 0 or words[at - 1] != "--comment"):
-            yield at > 0 and words[at - 1] == "!", word, words[at + 1] if at + 1 < len(words) else ""
+    for index, word in enumerate(words):
+        if word.startswith("-") and (index == 0 or words[index - 1] != "--comment"):
+            yield (
+                index > 0 and words[index - 1] == "!",
+                word,
+                words[index + 1] if index + 1 < len(words) else "",
+            )
 
 
 def _matches(packet: Packet, option: str, value: str) -> bool | None:  # noqa: C901 - a case for each option

@@ -73,27 +73,27 @@ def kube_proxy_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:
             continue
         if isinstance(detector, str):
             missed = [] if _is_pod_interface(detector, pods) else pods
-            sign = f"on the interface {detector.replace('+', '*')}"
+            criterion = f"on the interface {detector.replace('+', '*')}"
         else:
             missed = [prefix for prefix in pods if not _is_recognized(prefix, detector)]
-            sign = f"from {detector}"
+            criterion = f"from {detector}"
         if missed:
-            yield Report.warning("kube-proxy-masquerades-pods", why=_explain(sign, missed, pods))
+            yield Report.warning("kube-proxy-masquerades-pods", why=_explain(criterion, missed, pods))
 
 
-def _explain(sign: str, missed: Sequence[Prefix], pods: Sequence[Prefix]) -> str:
+def _explain(criterion: str, missed: Sequence[Prefix], pods: Sequence[Prefix]) -> str:
     covering = pods[0]
     while not all(prefix[0] in covering and prefix[-1] in covering for prefix in pods):
         covering = covering.supernet()
-    otherwise = ""
+    alternative = ""
     if len(pods) > 1:
-        otherwise = f" If there is no such CIDR, use InterfaceNamePrefix with the prefix {POD_DEVICES}."
+        alternative = f" If there is no such CIDR, use InterfaceNamePrefix with the prefix {POD_DEVICES}."
     return (
-        f"kube-proxy treats only traffic {sign} as pod traffic, so it masquerades connections from "
+        f"kube-proxy treats only traffic {criterion} as pod traffic, so it masquerades connections from "
         f"{listed([str(prefix) for prefix in missed])} to Services. Servers see a node as the client, and "
         "NetworkPolicies deny allowed pods. Set kube-proxy's detectLocalMode to ClusterCIDR, and its "
         f"clusterCIDR to a CIDR that contains {covering} but no node address. During a migration, it must "
-        f"also contain the old pod CIDR.{otherwise} With kubeadm: "
+        f"also contain the old pod CIDR.{alternative} With kubeadm: "
         "kubectl -n kube-system edit configmap kube-proxy && "
         "kubectl -n kube-system rollout restart daemonset kube-proxy. With K3s or RKE2, restart each node's "
         "service with --kube-proxy-arg=cluster-cidr=CIDR"
@@ -108,7 +108,11 @@ def _is_pod_interface(pattern: str, pods: Sequence[Prefix]) -> bool:
     names = dict(socket.if_nameindex())
     with Netlink() as netlink:
         own = read_all(netlink).own
-    gateways = {names.get(it.device, "") for it in own if any(it.interface.ip in prefix for prefix in pods)}
+    gateways = {
+        names.get(assigned.device, "")
+        for assigned in own
+        if any(assigned.interface.ip in prefix for prefix in pods)
+    }
     return any(name == stem or (pattern != stem and name.startswith(stem)) for name in gateways)
 
 

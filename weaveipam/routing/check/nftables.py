@@ -33,11 +33,11 @@ _HOOKS: Mapping[int, Hook] = {1: "input", 2: "forward", 3: "output"}
 _DORMANT = 1
 _SKIPPED = frozenset({"nat", "mangle", "raw", "kube-proxy"})
 """Tables that are not firewalls, and that may be large or change often."""
-_ANSWER_BYTES_MAX = 1 << 16
+_RECEIVE_BYTES_MAX = 1 << 16
 _TIMEOUT_S = 10.0
 
 
-class _Name(NamedTuple):
+class _TableId(NamedTuple):
     family: int
     table: str
 
@@ -46,9 +46,9 @@ class Nftables:
     """This host's nftables firewalls, with a cache of their base chains."""
 
     def __init__(self) -> None:
-        self._tables: Mapping[_Name, bytes] = {}
+        self._tables: Mapping[_TableId, bytes] = {}
         """The handle and object count of each table when `_bases` was read, to detect changes."""
-        self._bases: list[tuple[_Name, str]] = []
+        self._bases: list[tuple[_TableId, str]] = []
         """The table and name of each base chain, which the kernel calls from a filter hook."""
 
     def drops(self, packets: Sequence[Packet], *, afresh: bool) -> dict[Packet, tuple[str, str]]:
@@ -65,10 +65,10 @@ class Nftables:
         """
         found: dict[Packet, tuple[str, str]] = {}
         with _Connection() as connection:
-            self._list(connection, afresh=afresh)
+            self._refresh_bases(connection, afresh=afresh)
             for name, base in self._bases:
                 table = _Table(connection, name)
-                chain = table.ask(_GET_CHAIN, _name(3, base))[0]
+                chain = table.ask(_GET_CHAIN, _string_attribute(3, base))[0]
                 hook, policy_drops = _hook(chain), not number(chain.get(5, b"\1"))
                 for packet in packets:
                     if packet.hook == hook and name.family in {_INET, FAMILIES[packet.source.version]}:
@@ -79,9 +79,9 @@ class Nftables:
                             found.setdefault(packet, (f"{_FAMILY_NAMES[name.family]} {name.table}", culprit))
         return found
 
-    def _list(self, connection: _Connection, *, afresh: bool) -> None:
+    def _refresh_bases(self, connection: _Connection, *, afresh: bool) -> None:
         tables = {
-            _Name(family, text(table[1])): table.get(3, b"") + table.get(4, b"")
+            _TableId(family, text(table[1])): table.get(3, b"") + table.get(4, b"")
             for family, table in connection.ask(_GET_TABLE, 0, b"", _DUMP)
             if family in _FAMILY_NAMES and text(table[1]) not in _SKIPPED and not number(table[2]) & _DORMANT
         }
@@ -90,7 +90,7 @@ class Nftables:
                 (name, text(chain[3]))
                 for family in sorted({name.family for name in tables})
                 for _, chain in connection.ask(_GET_CHAIN, family, b"", _DUMP)
-                if _hook(chain) is not None and (name := _Name(family, text(chain[1]))) in tables
+                if _hook(chain) is not None and (name := _TableId(family, text(chain[1]))) in tables
             ]
             self._tables = tables
 
@@ -111,7 +111,7 @@ def chain_rules(version: int, table: str, chain: str) -> Sequence[Sequence[Expre
         OSError: the kernel has no nftables, or the rules changed while they were being read.
     """
     with _Connection() as connection:
-        return _Table(connection, _Name(FAMILIES[version], table)).rules(chain)
+        return _Table(connection, _TableId(FAMILIES[version], table)).rules(chain)
 
 
 def mapped_chains(version: int, table: str, name: str) -> Generator[str, None, None]:
@@ -123,7 +123,7 @@ def mapped_chains(version: int, table: str, name: str) -> Generator[str, None, N
     """
     with _Connection() as connection:
         for _, values in connection.ask(
-            _GET_ELEMENT, FAMILIES[version], _name(1, table) + _name(2, name), _DUMP
+            _GET_ELEMENT, FAMILIES[version], _string_attribute(1, table) + _string_attribute(2, name), _DUMP
         ):
             for element in _items(values.get(3, b"")):
                 verdict = attributes(attributes(element.get(2, b""), 0).get(2, b""), 0)
@@ -153,14 +153,14 @@ class _Connection(socket.socket):
         body = _GENERAL.pack(family, 0, 0) + body
         self.send(HEADER.pack(HEADER.size + len(body), _SUBSYSTEM | kind, _REQUEST | flags, 0, 0) + body)
         while True:
-            for response, answer_flags, _, _, payload in parsed(self.recv(_ANSWER_BYTES_MAX)):
-                code = -struct.unpack_from("=i", payload)[0] if response in {_ERROR, _DONE} else 0
+            for message_type, response_flags, _, _, payload in parsed(self.recv(_RECEIVE_BYTES_MAX)):
+                code = -struct.unpack_from("=i", payload)[0] if message_type in {_ERROR, _DONE} else 0
                 # Chains that kube-proxy adds during a dump do not matter, but a missed rule does.
-                if kind == _GET_RULE and answer_flags & _INTERRUPTED:
+                if kind == _GET_RULE and response_flags & _INTERRUPTED:
                     code = errno.EAGAIN
                 if code:
                     raise OSError(code, os.strerror(code))
-                if response in {_ERROR, _DONE}:
+                if message_type in {_ERROR, _DONE}:
                     return
                 yield payload[0], attributes(payload, _GENERAL.size)
             if not flags:
@@ -170,15 +170,20 @@ class _Connection(socket.socket):
 class _Table:
     """An implementation of `nftables_rules.RuleTable` that queries the kernel and caches the results."""
 
-    def __init__(self, connection: _Connection, name: _Name) -> None:
+    def __init__(self, connection: _Connection, name: _TableId) -> None:
         self._connection = connection
-        self._name = name
+        self._id = name
         self._rules: dict[str, list[list[Expression]]] = {}
         self._key_bytes: dict[str, int] = {}
         self._elements: dict[tuple[str, bytes], bytes | None] = {}
 
     def ask(self, kind: int, body: bytes, flags: int = 0) -> list[dict[int, bytes]]:
-        responses = self._connection.ask(kind, self._name.family, _name(1, self._name.table) + body, flags)
+        responses = self._connection.ask(
+            kind,
+            self._id.family,
+            _string_attribute(1, self._id.table) + body,
+            flags,
+        )
         return [values for _, values in responses]
 
     def rules(self, chain: str) -> Sequence[Sequence[Expression]]:
@@ -188,13 +193,13 @@ class _Table:
                     Expression(text(part[1]), attributes(part.get(2, b""), 0))
                     for part in _items(rule.get(4, b""))
                 ]
-                for rule in self.ask(_GET_RULE, _name(2, chain), _DUMP)
+                for rule in self.ask(_GET_RULE, _string_attribute(2, chain), _DUMP)
             ]
         return self._rules[chain]
 
     def key_bytes(self, name: str) -> int:
         if name not in self._key_bytes:
-            self._key_bytes[name] = number(self.ask(_GET_SET, _name(2, name))[0][5])
+            self._key_bytes[name] = number(self.ask(_GET_SET, _string_attribute(2, name))[0][5])
         return self._key_bytes[name]
 
     def element(self, name: str, key: bytes) -> bytes | None:
@@ -203,7 +208,7 @@ class _Table:
             for outer in (1, 1, 3):  # wrap the value in a key, an element, and a list of elements
                 elements = _attribute(_NESTED | outer, elements)
             try:
-                (element,) = _items(self.ask(_GET_ELEMENT, _name(2, name) + elements)[0][3])
+                (element,) = _items(self.ask(_GET_ELEMENT, _string_attribute(2, name) + elements)[0][3])
                 self._elements[name, key] = element.get(2, b"")
             except FileNotFoundError:
                 self._elements[name, key] = None
@@ -214,7 +219,7 @@ def _attribute(kind: int, value: bytes) -> bytes:
     return _ATTRIBUTE.pack(_ATTRIBUTE.size + len(value), kind) + value + bytes(-len(value) % 4)
 
 
-def _name(kind: int, name: str) -> bytes:
+def _string_attribute(kind: int, name: str) -> bytes:
     return _attribute(kind, name.encode(errors="surrogateescape") + b"\0")
 
 

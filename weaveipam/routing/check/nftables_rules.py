@@ -64,7 +64,7 @@ class RuleTable(Protocol):
 def steps(table: RuleTable, packet: Packet, chain: str) -> Iterator[Step]:
     """Yields the verdict of each rule in a chain that matches, or may match, a packet."""
     for rule in table.rules(chain):
-        if (step := _Run(table, packet).step(rule)) is not None:
+        if (step := _Evaluation(table, packet).step(rule)) is not None:
             yield step
 
 
@@ -83,7 +83,7 @@ def data(value: bytes) -> bytes:
     return attributes(value, 0)[1]
 
 
-class _Run:
+class _Evaluation:
     """
     The evaluation of one rule for one packet.
 
@@ -111,10 +111,10 @@ class _Run:
         }
         is_certain = True
         for name, values in rule:
-            goes_on = methods[name](values) if name in methods else self._other(name)
-            if goes_on is False:
+            continues = methods[name](values) if name in methods else self._other(name)
+            if continues is False:
                 return None
-            is_certain &= goes_on is not None
+            is_certain &= continues is not None
             if self._verdict is not None:
                 return self._verdict._replace(is_certain=is_certain)
         return None

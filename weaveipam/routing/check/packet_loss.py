@@ -50,9 +50,9 @@ def judge(results: Sequence[ProbeResult], port: int) -> Iterator[Report]:
             "all nodes"
         )
         yield Report.warning("packets-lost", why=why)
-    if through := [result for result in silent if result.device == DEVICE]:
+    if vxlan := [result for result in silent if result.device == DEVICE]:
         why = (
-            f"no packet through the tunnel is answered by {_nodes(through)}. {_OTHER_CAUSES} tcpdump -ni any "
+            f"no packet through the tunnel is answered by {_nodes(vxlan)}. {_OTHER_CAUSES} tcpdump -ni any "
             f"udp port {port}. If they do not arrive, allow UDP port {port} between the nodes in all "
             f"firewalls and security groups, and forward it if a node is behind NAT. {_PING}"
         )
@@ -66,10 +66,10 @@ def judge(results: Sequence[ProbeResult], port: int) -> Iterator[Report]:
         yield Report.warning("packets-lost", why=why)
     if large := [result for result in lost if result.small_us is not None]:
         passing = min(result.passing_bytes for result in large)
-        helps = f"Packets of {passing} bytes pass, so set mtu = {passing}" if passing else "Set a lower mtu"
+        remedy = f"Packets of {passing} bytes pass, so set mtu = {passing}" if passing else "Set a lower mtu"
         why = (
             f"small packets reach {_nodes(large)}, but those of {large[0].size_bytes} bytes are lost, so "
-            f"connections hang. {helps} in [routes] on all nodes, and create the pods again"
+            f"connections hang. {remedy} in [routes] on all nodes, and create the pods again"
         )
         yield Report.warning("large-packets-lost", why=why)
 
@@ -78,4 +78,4 @@ def _nodes(results: Sequence[ProbeResult]) -> str:
     families: dict[str, list[str]] = {}
     for result in results:
         families.setdefault(result.node, []).append(f"IPv{result.family}")
-    return ", ".join(f"{node} ({' and '.join(some)})" for node, some in families.items())
+    return ", ".join(f"{node} ({' and '.join(versions)})" for node, versions in families.items())

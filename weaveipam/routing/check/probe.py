@@ -44,17 +44,19 @@ class Prober:
 
     def __init__(self, client: RoutesClient) -> None:
         self._client = client
-        self._short: dict[int, tuple[Address, float]] = {}
+        self._temporary: dict[int, tuple[Address, float]] = {}
         """The temporary address of each IP version, and the time until which a probe may start using it."""
-        self._troubles: dict[int, str] = {}
+        self._errors: dict[int, str] = {}
         """Why the last attempt to get a temporary address failed, by IP version."""
 
     def addresses(self, prefixes: Sequence[Prefix]) -> dict[int, Address]:
         """Returns the addresses that this node currently has in the routed pools, by IP version."""
         now = time.monotonic()
-        short = {version: address for version, (address, until) in self._short.copy().items() if now < until}
+        temporary = {
+            version: address for version, (address, until) in self._temporary.copy().items() if now < until
+        }
         with Netlink() as netlink:
-            return {**short, **_in_tunnel(netlink, prefixes)}
+            return {**temporary, **_pool_addresses_in_tunnel(netlink, prefixes)}
 
     def prepare(self, view: View, prefixes: Sequence[Prefix]) -> None:
         """Allocates or renews a temporary address for each IP version in which the tunnel has no address."""
@@ -65,18 +67,20 @@ class Prober:
             if prefix in prefixes
         }
         with Netlink() as netlink:
-            for version in pools.keys() - _in_tunnel(netlink, prefixes).keys():
+            for version in pools.keys() - _pool_addresses_in_tunnel(netlink, prefixes).keys():
                 try:
                     address = self._allocate(view.name, version, pools[version])
-                    netlink.demand(_assignment(address))
-                    self._short[version] = address, time.monotonic() + LIFETIME_S / 2
+                    netlink.demand(_add_to_loopback(address))
+                    self._temporary[version] = address, time.monotonic() + LIFETIME_S / 2
                 except (DaemonError, OSError) as error:
-                    self._troubles[version] = str(error)
+                    self._errors[version] = str(error)
 
     def _allocate(self, node: str, version: int, pool: str) -> Address:
         key = node_key(node, f"probe-ipv{version}")
-        given = self._client.allocate(key, family=version, pool=pool, ttl=2 * LIFETIME_S, wait=_ALLOCATE_S)
-        return given.addresses[0].address
+        allocation = self._client.allocate(
+            key, family=version, pool=pool, ttl=2 * LIFETIME_S, wait=_ALLOCATE_S
+        )
+        return allocation.addresses[0].address
 
     def probe(
         self, view: View, prefixes: Sequence[Prefix], mtu: int, targets: Sequence[Any]
@@ -93,10 +97,14 @@ class Prober:
         for target in targets:
             name, addresses = str(target["node"]), map(ip_address, target["addresses"])
             routed = {
-                int(found.version): found for found in addresses if any(found in some for some in prefixes)
+                int(address.version): address
+                for address in addresses
+                if any(address in network for network in prefixes)
             }
             for version in sorted({prefix.version for prefix in prefixes}):
-                skipped = str(target["skipped"]) or self._obstacle(view.name, name, version, sources, routed)
+                skipped = str(target["skipped"]) or self._why_skipped(
+                    view.name, name, version, sources, routed
+                )
                 results.append(ProbeResult(name, version, mtu, skipped=skipped))
                 if not skipped:
                     echoes[name, version] = Echo(sources[version], routed[version], mtu)
@@ -108,15 +116,22 @@ class Prober:
             return [result._replace(skipped=result.skipped or why) for result in results]
         return [measured.get((result.node, result.family), result) for result in results]
 
-    def _obstacle(
-        self, me: str, node: str, version: int, sources: Mapping[int, Address], targets: Mapping[int, Address]
+    def _why_skipped(
+        self,
+        own_name: str,
+        node: str,
+        version: int,
+        sources: Mapping[int, Address],
+        targets: Mapping[int, Address],
     ) -> str:
         """Returns why `node` cannot be probed in an IP version, or an empty string if it can."""
         if version not in sources:
-            why = self._troubles.get(version, "its daemon was too slow")
-            return f"{me} has got no IPv{version} address for the probe: {why}"
+            why = self._errors.get(version, "its daemon was too slow")
+            return f"{own_name} has got no IPv{version} address for the probe: {why}"
         return (
-            "" if version in targets else f"{node} has no IPv{version} address of the pools that {me} routes"
+            ""
+            if version in targets
+            else f"{node} has no IPv{version} address of the pools that {own_name} routes"
         )
 
 
@@ -157,12 +172,12 @@ def _measure(
     }
 
 
-def _in_tunnel(netlink: Netlink, prefixes: Sequence[Prefix]) -> dict[int, Address]:
+def _pool_addresses_in_tunnel(netlink: Netlink, prefixes: Sequence[Prefix]) -> dict[int, Address]:
     present = tunnel_addresses(netlink, find_device(netlink))
     return {found.version: found for found in present if any(found in prefix for prefix in prefixes)}
 
 
-def _assignment(address: Address) -> Request:
+def _add_to_loopback(address: Address) -> Request:
     """
     Returns the request that adds a temporary address to `lo`.
 

@@ -46,15 +46,15 @@ def serve(api: str, handler: Handler) -> None:
     """
     path = Path(api).with_name(ROUTES_SOCKET_NAME)
     path.unlink(missing_ok=True)
-    listening = socket.socket(socket.AF_UNIX)
+    listener = socket.socket(socket.AF_UNIX)
     try:
-        listening.bind(os.fsencode(path))
-        listening.listen()
+        listener.bind(os.fsencode(path))
+        listener.listen()
         path.chmod(0o666)  # the daemon may run as another user
     except OSError:
-        listening.close()
+        listener.close()
         raise
-    threading.Thread(target=_accept, args=(listening, api, handler), name="server", daemon=True).start()
+    threading.Thread(target=_accept, args=(listener, api, handler), name="server", daemon=True).start()
 
 
 def remove_socket(api: str) -> None:
@@ -62,9 +62,9 @@ def remove_socket(api: str) -> None:
     Path(api).with_name(ROUTES_SOCKET_NAME).unlink(missing_ok=True)
 
 
-def _accept(listening: socket.socket, api: str, handler: Handler) -> None:
+def _accept(listener: socket.socket, api: str, handler: Handler) -> None:
     while True:
-        connection, _ = listening.accept()
+        connection, _ = listener.accept()
         if _is_allowed(connection, api):
             threading.Thread(target=_answer, args=(connection, handler), name="answer", daemon=True).start()
         else:

@@ -65,13 +65,13 @@ class _ChainResult(NamedTuple):
 
 def dropping_chain(steps: Steps, base: str, *, policy_drops: bool) -> str | None:
     """Returns the name of the chain that drops a packet entering `base`, or None if the packet may pass."""
-    result = _result(steps, base, {}, 0)
+    result = _trace_chain(steps, base, {}, 0)
     if result.may_pass or (result.may_return and not policy_drops):
         return None
     return base if result.may_return else result.dropped_in
 
 
-def _result(steps: Steps, chain: str, known: dict[str, _ChainResult], depth: int) -> _ChainResult:
+def _trace_chain(steps: Steps, chain: str, known: dict[str, _ChainResult], depth: int) -> _ChainResult:
     """Returns the possible outcomes of a chain. `known` caches the outcomes of the chains that it calls."""
     if depth > _DEPTH_MAX:
         return _ChainResult(may_pass=True)
@@ -79,7 +79,7 @@ def _result(steps: Steps, chain: str, known: dict[str, _ChainResult], depth: int
     for step in steps(chain):
         if step.chain:
             if step.chain not in known:
-                known[step.chain] = _result(steps, step.chain, known, depth + 1)
+                known[step.chain] = _trace_chain(steps, step.chain, known, depth + 1)
             result = known[step.chain]
         else:
             result = _ChainResult(step.action == "accept", step.action == "return", chain)
@@ -87,8 +87,8 @@ def _result(steps: Steps, chain: str, known: dict[str, _ChainResult], depth: int
             return result
         # After a `jump`, a return from the target continues in this chain. After a `goto`, it leaves this
         # chain.
-        goes_on = step.action == "jump" and result.may_return
-        may_return |= result.may_return and not goes_on
-        if step.is_certain and not goes_on:
+        continues = step.action == "jump" and result.may_return
+        may_return |= result.may_return and not continues
+        if step.is_certain and not continues:
             return _ChainResult(may_return=may_return, dropped_in=result.dropped_in)
     return _ChainResult(may_return=True)

@@ -48,7 +48,7 @@ Seconds before an address that no node announces is reported.
 Daemons need a moment to start or to fail over. The previous node can also briefly look like a foreign host,
 if its bond responds with the MAC address of one of its ports.
 """
-_KUBELET = (
+_TAKEN_BY_KUBELET = (
     "the kubelet has taken it for the node's own address. Give the kubelet --node-ip, or on Talos set "
     "machine.kubelet.nodeIP.validSubnets without the pool. Then restart the weaveipam pod of this node"
 )
@@ -71,7 +71,7 @@ class AddressHolder:
         """The indexes of the dummy devices that hold remote addresses."""
         self._inherited = frozenset(read_all(netlink).held)
         """The Service addresses that the host already had when this process started."""
-        self._refused: dict[Address, Choice] = {}
+        self._declined: dict[Address, Choice] = {}
         """
         The choices that this node has declined because Calico could take the address for the node's own.
         """
@@ -136,16 +136,16 @@ class AddressHolder:
         }
         for address in held - self.own:
             if address in by_address and by_address[address].is_own:
-                self._failures[address] = math.inf, _KUBELET
-        places = self._places(self._choose_devices(choices, calico), now)
-        steps = self._claim(places, by_address, now)
+                self._failures[address] = math.inf, _TAKEN_BY_KUBELET
+        places = self._place_addresses(self._choose_devices(choices, calico), now)
+        steps = self._probe(places, by_address, now)
         wanted = {
             place: choice
             for place, choice in places.items()
             if choice.is_remote or choice.address in steps.hold
         }
         self._withdraw(wanted, steps.leaving, by_address)
-        self._step_back(wanted)
+        self._remove_misordered(wanted)
         self._announced &= {assigned for assigned in self._present.held if assigned in wanted}
         self._hold(wanted, now)
         for assigned in self._announced:
@@ -169,16 +169,16 @@ class AddressHolder:
         # leftovers.
         detections = [detection for detection in calico if detection.method or not self._config.pod_network]
         guard = CalicoGuard(detections, self._present, self.interfaces.indices, self._inherited)
-        refused, self._refused = self._refused, {}
+        declined, self._declined = self._declined, {}
         devices, reports = {}, {}
         for current in choices:
             # Once this node declines an address, the daemon stops electing it, so recheck the declined
             # choice.
             address, choice = current.address, current
-            if address in refused:
+            if address in declined:
                 del self._failures[address]
-                if not current.device and current.is_remote == refused[address].is_remote:
-                    choice = refused[address]
+                if not current.device and current.is_remote == declined[address].is_remote:
+                    choice = declined[address]
             if not (choice.here or choice.device):
                 continue
             names = (
@@ -186,7 +186,7 @@ class AddressHolder:
             )
             device = next((name for name in names if guard.allows(choice, name)), None)
             if device is None:
-                self._refused[address] = choice
+                self._declined[address] = choice
                 self._failures[address] = math.inf, refusal(address)
             elif choice is current:
                 devices[choice] = device
@@ -196,7 +196,7 @@ class AddressHolder:
         self._log.update_all("calico", reports)
         return devices
 
-    def _places(self, devices: Mapping[Choice, str], now: float) -> dict[DeviceAddress, Choice]:
+    def _place_addresses(self, devices: Mapping[Choice, str], now: float) -> dict[DeviceAddress, Choice]:
         """Returns the choices by the address and device to configure. Records failures for the rest."""
         why, dummies = "another program has put it on this node", {}
         for name in sorted({name for choice, name in devices.items() if choice.is_remote}):
@@ -226,11 +226,11 @@ class AddressHolder:
             return None
         # With the same prefix length as the host's own address, Linux makes an IPv4 address a secondary
         # address.
-        lengths = self._lengths_around(choice.address, device)
+        lengths = self._subnet_lengths(choice.address, device)
         length = choice.length or max(lengths) if lengths else choice.address.max_prefixlen
         return DeviceAddress(ip_interface((choice.address, length)), device)
 
-    def _lengths_around(self, address: Address, device: int) -> list[int]:
+    def _subnet_lengths(self, address: Address, device: int) -> list[int]:
         """Returns the prefix lengths of the host's subnets on `device` that contain `address`."""
         link = self.interfaces.links.get(device)
         return [network.prefixlen for network in (link.networks if link else ()) if address in network]
@@ -243,26 +243,28 @@ class AddressHolder:
             interface = ip_interface(choice.address)
         return DeviceAddress(interface, device)
 
-    def _claim(self, places: Iterable[DeviceAddress], choices: Mapping[Address, Choice], now: float) -> Steps:
+    def _probe(self, places: Iterable[DeviceAddress], choices: Mapping[Address, Choice], now: float) -> Steps:
         """Probes for local addresses that are arriving or leaving, and returns what the host may hold now."""
         links = self.interfaces.links
         used = [place for place, held in self._present.held.items() if held.is_usable]
-        at = {place.interface.ip: links.get(place.device) for place in (*used, *places)}
-        local = [choices[address] for address in at if address in choices and not choices[address].is_remote]
+        link_of = {place.interface.ip: links.get(place.device) for place in (*used, *places)}
+        local = [
+            choices[address] for address in link_of if address in choices and not choices[address].is_remote
+        ]
         devices = {
             choice.address: link.name
             for choice in local
-            if (link := at[choice.address]) and link.hardware and link.state != "down"
-            # Always probe for an address that is leaving anyway, because a proxy ARP reply cannot harm it.
+            if (link := link_of[choice.address]) and link.hardware and link.state != "down"
+            # A leaving address is always probed, because a proxy ARP reply cannot harm it.
             if choice.device is None or (self._config.probe and not choice.skips_dad)
         }
         held, report = {place.interface.ip for place in used}, None
         try:
             responses = self._prober.answers(devices, {link.hardware for link in links.values()} - {""})
-            steps = self._claims.step(local, held, at.keys() - devices.keys(), responses, now)
+            steps = self._claims.step(local, held, link_of.keys() - devices.keys(), responses, now)
             self._prober.ask(steps.ask, {address: devices[address] for address in self._claims.awaited}, held)
         except OSError as error:  # an unchecked Service address is better than none
-            steps, report = self._claims.step(local, held, at, {}, now), unsent_report(error)
+            steps, report = self._claims.step(local, held, link_of, {}, now), unsent_report(error)
             self._prober.ask((), {}, ())
         if steps.ask or report:
             self._log.update("probes", report)
@@ -298,9 +300,9 @@ class AddressHolder:
         The host's address would otherwise come back as a secondary address of the Service address.
         """
         is_single = assigned.interface.network.num_addresses == 1
-        return is_single or bool(self._lengths_around(assigned.interface.ip, assigned.device))
+        return is_single or bool(self._subnet_lengths(assigned.interface.ip, assigned.device))
 
-    def _step_back(self, wanted: Mapping[DeviceAddress, Choice]) -> None:
+    def _remove_misordered(self, wanted: Mapping[DeviceAddress, Choice]) -> None:
         """
         Removes local addresses that precede the host's own address, so that `_hold` adds them again after it.
 
@@ -339,11 +341,11 @@ class AddressHolder:
         self._unannounced = {
             choice.address: self._unannounced.get(choice.address, now + SETTLING_S) for choice in lost
         }
-        whys = {choice.address: choice.why for choice in lost if now >= self._unannounced[choice.address]}
-        whys |= {address: why for address, (_, why) in self._failures.items()}
+        reasons = {choice.address: choice.why for choice in lost if now >= self._unannounced[choice.address]}
+        reasons |= {address: why for address, (_, why) in self._failures.items()}
         reports = {
             str(address): Report.warning("address-not-announced", address=str(address), why=why)
-            for address, why in whys.items()
+            for address, why in reasons.items()
         }
         self._log.update_all("address", reports)
 

@@ -86,11 +86,11 @@ def read_all(netlink: Netlink) -> HostAddresses:
         if isinstance(own.interface, IPv4Interface):
             by_device.setdefault(own.device, []).append((position, own.interface.network))
     for assigned, (left_s, is_usable, position) in states.items():
-        beside = by_device.get(assigned.device, []) if isinstance(assigned.interface, IPv4Interface) else []
-        own_beside = [entry for entry in beside if assigned.interface.ip in entry[1]] or beside
-        found.held[assigned] = HeldAddress(
-            left_s, is_usable, bool(own_beside) and own_beside[0][0] >= position
+        on_device = (
+            by_device.get(assigned.device, []) if isinstance(assigned.interface, IPv4Interface) else []
         )
+        rivals = [entry for entry in on_device if assigned.interface.ip in entry[1]] or on_device
+        found.held[assigned] = HeldAddress(left_s, is_usable, bool(rivals) and rivals[0][0] >= position)
     return found
 
 
@@ -124,11 +124,11 @@ def keep_dummy(netlink: Netlink, name: str) -> int:
     link = netlink.get(read)
     if link is None:
         try:
-            netlink.demand(_creation(name, "dummy"))
+            netlink.demand(_create_request(name, "dummy"))
         except OSError as error:
             if error.errno != errno.EOPNOTSUPP:
                 raise
-            netlink.demand(_creation(name, "bridge"))  # a bridge without ports also drops all packets
+            netlink.demand(_create_request(name, "bridge"))  # a bridge without ports also drops all packets
         link = netlink.get(read)
         if link is None:
             raise OSError(errno.ENODEV, f"another program has deleted the device {name}")
@@ -138,7 +138,7 @@ def keep_dummy(netlink: Netlink, name: str) -> int:
     return int(link["index"])
 
 
-def _creation(name: str, kind: str) -> Request:
+def _create_request(name: str, kind: str) -> Request:
     values = [("IFLA_IFNAME", name), ("IFLA_LINKINFO", {"attrs": [["IFLA_INFO_KIND", kind]]})]
     return Request(RTM_NEWLINK, {"flags": _NO_ARP, "change": _NO_ARP}, values, NLM_F_CREATE | NLM_F_EXCL)
 

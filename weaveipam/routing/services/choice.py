@@ -46,7 +46,7 @@ class Choice(NamedTuple):
 
 def choices_in(response: Any) -> list[Choice]:
     """Returns the choice for each Service address in a response."""
-    return [_choice(entry, response["name"]) for entry in response["addresses"]]
+    return [_parse_choice(entry, response["name"]) for entry in response["addresses"]]
 
 
 def targets_in(response: Any) -> list[Target]:
@@ -62,21 +62,21 @@ def targets_in(response: Any) -> list[Target]:
     ]
 
 
-def _port(text: str) -> Port:
+def _parse_port(text: str) -> Port:
     number, _, protocol = text.partition("/")
     return Port(protocol.lower(), int(number))
 
 
-def _choice(entry: Any, me: str) -> Choice:
+def _parse_choice(entry: Any, own_name: str) -> Choice:
     ports = entry["ports"]
     return Choice(
-        ports=None if ports is None else frozenset(map(_port, ports)),
+        ports=None if ports is None else frozenset(map(_parse_port, ports)),
         address=ip_address(entry["address"]),
         services=" ".join(entry["services"]),
         is_remote=entry["mode"] == "remote",
-        device=entry["device"] if entry["chosen"] == me and entry["reason"] != "NoNode" else None,
+        device=entry["device"] if entry["chosen"] == own_name and entry["reason"] != "NoNode" else None,
         previous=ip_address(entry["previous"]) if entry["previous"] else None,
-        is_own=entry["owner"] == me,
+        is_own=entry["owner"] == own_name,
         is_fast=entry.get("is_fast", False),
         rechecks=entry.get("rechecks", False),
         **{field: entry[field] for field in ("here", "node", "why", "length", "skips_dad", "reason")},

@@ -98,7 +98,11 @@ class Claims:
         reported = set(self.conflicts)
         moving = (choice.address for choice in choices if choice.node and not choice.here)
         self._leaving = {key: self._leaving.get(key, now + OVERLAP_S) for key in moving if key in held}
-        probed = [choice for choice in choices if choice.address not in unprobed and self._asks(choice, held)]
+        probed = [
+            choice
+            for choice in choices
+            if choice.address not in unprobed and self._needs_probing(choice, held)
+        ]
         self._probes = {choice.address: self._probe_of(choice.address, held, now) for choice in probed}
         self.conflicts = {key: found for key, found in self.conflicts.items() if key in self._probes}
         ask = [
@@ -107,20 +111,19 @@ class Claims:
         # Add an address only once the probes show that it is free. The exception is a conflict that was
         # already reported: if the daemon still sets `here`, the other host is a node that has to remove the
         # address.
-        unclear = {key for key, probe in self._probes.items() if not (probe.is_free or probe.is_held)}
-        hold = {choice.address for choice in choices if choice.here} - (unclear - reported)
-        untaken = self._probes.keys() - self.conflicts.keys()
+        unverified = {key for key, probe in self._probes.items() if not (probe.is_free or probe.is_held)}
+        hold = {choice.address for choice in choices if choice.here} - (unverified - reported)
+        uncontested = self._probes.keys() - self.conflicts.keys()
         overlaps = {key: until for key, until in self._leaving.items() if now < until}
         return Steps(
             ask,
             hold,
-            leaving=overlaps.keys() | (self._leaving.keys() & untaken),
-            retell=hold.intersection(held, reported, untaken),
+            leaving=overlaps.keys() | (self._leaving.keys() & uncontested),
+            retell=hold.intersection(held, reported, uncontested),
             due_at=min([math.inf, *overlaps.values(), *(probe.due_at for probe in self._probes.values())]),
         )
 
-    def _asks(self, choice: Choice, held: Collection[Address]) -> bool:
-        """Returns whether the address needs probing."""
+    def _needs_probing(self, choice: Choice, held: Collection[Address]) -> bool:
         if choice.address in held:
             return choice.rechecks or choice.address in self.conflicts or choice.address in self._leaving
         return choice.device is not None
@@ -144,15 +147,15 @@ class Claims:
             probe.sent, probe.due_at = probe.sent + 1, now + GAP_S
             probe.unanswered_at = min(probe.unanswered_at, now)
             return True
-        elif not _waits(choice, probe) or now >= probe.unanswered_at + PATIENCE_S:
+        elif not _waits_for_holder(choice, probe) or now >= probe.unanswered_at + PATIENCE_S:
             self.conflicts.pop(choice.address, None)
             probe.is_free = True
-        is_calm = probe.is_free and probe.is_held and choice.here
-        pause_s = AGAIN_S[1] if is_calm else min(max(AGAIN_S[0], (now - probe.began_at) / 100), AGAIN_S[1])
+        is_settled = probe.is_free and probe.is_held and choice.here
+        pause_s = AGAIN_S[1] if is_settled else min(max(AGAIN_S[0], (now - probe.began_at) / 100), AGAIN_S[1])
         probe.sent, probe.due_at = 0, now + pause_s
         return False
 
 
-def _waits(choice: Choice, probe: _Probe) -> bool:
+def _waits_for_holder(choice: Choice, probe: _Probe) -> bool:
     """Returns whether to allow the current holder `PATIENCE_S`, so that a short outage moves no address."""
     return bool(choice.node) and not (choice.here or choice.is_fast or probe.is_held)

@@ -28,7 +28,7 @@ IPVS_DEVICE = "kube-ipvs0"
 SKIPPED_DEVICE = "dummy-lb0"
 """The device that replaces `service_device` for addresses that Calico could choose. Calico skips its name."""
 
-_OF_PODS = (POD_DEVICES, "cali", "lxc")
+_POD_INTERFACE_PREFIXES = (POD_DEVICES, "cali", "lxc")
 """The name prefixes of pod interfaces: ours, Calico's and Cilium's."""
 _IFINFO = struct.Struct("=2xHiI4x")
 """The hardware type, index and flags in an `ifinfomsg`."""
@@ -60,7 +60,7 @@ class Interfaces:
         """
         The device index of the best default route. It is kept while there is none, as during a link outage.
         """
-        self._routes_at = -math.inf
+        self._routes_read_at = -math.inf
         self._recovered_at: dict[int, float] = {}
         """When each link that has come back up stops being `recovering`."""
         self._down_at: dict[int, float] = {}
@@ -78,7 +78,7 @@ class Interfaces:
 
     def forget_routes(self) -> None:
         """Makes the next `read` reload the default routes."""
-        self._routes_at = -math.inf
+        self._routes_read_at = -math.inf
 
     def read(self, own: Iterable[DeviceAddress], now: float) -> None:
         """
@@ -87,8 +87,8 @@ class Interfaces:
         Raises:
             OSError: the kernel rejects a request.
         """
-        if now >= self._routes_at + ROUTES_S:
-            hops, self._routes_at = list(_default_hops(self._netlink)), now
+        if now >= self._routes_read_at + ROUTES_S:
+            hops, self._routes_read_at = list(_default_hops(self._netlink)), now
             self.gateways = tuple(dict.fromkeys(gateway for _, gateway in hops if gateway is not None))
             self._default = hops[0][0] if hops else self._default
         addresses: dict[int, list[Interface]] = {}
@@ -102,9 +102,9 @@ class Interfaces:
             indices[name] = index
             hardware = values[_HARDWARE].hex(":") if kind == ETHERNET and not flags & _NO_ARP else ""
             link = Link(name, tuple(addresses.get(index, ())), hardware, is_default=index == self._default)
-            is_part = _MASTER in values or name.startswith(_OF_PODS)
+            is_port_or_pod = _MASTER in values or name.startswith(_POD_INTERFACE_PREFIXES)
             is_ours = name in {TUNNEL_DEVICE, IPVS_DEVICE, SKIPPED_DEVICE, self._config.service_device}
-            if not is_ours and (link.networks or (not is_part and (hardware or link.addresses))):
+            if not is_ours and (link.networks or (not is_port_or_pod and (hardware or link.addresses))):
                 links[index] = self._with_state(link, index, flags, now)
         self.indices, self.links = indices, links
         self._recovered_at = {

@@ -41,7 +41,7 @@ _PAUSE_S = 0.5
 """Seconds to wait before retrying while the daemon is unreachable."""
 _REFUSED_S = 2.0
 """Seconds to wait before retrying after the daemon or the kernel has rejected a request."""
-_RULES_S = 0.02
+_RULES_POLL_S = 0.02
 """Seconds between iterations while an address is waiting for its firewall rules."""
 
 
@@ -68,17 +68,17 @@ class Announcer:
         self._config = config
         self._client = client
         self._log = log
-        self._wake = wake
-        self._rule = rule
+        self._update_routes = wake
+        self._update_rules = rule
         self._answer: Any = {"version": None, "members": "", "addresses": [], "watched": []}
         self._choices: list[Choice] = []
         self._due_at = 0.0
-        self._bell, self._wires = socket.socketpair()
+        self._wake_reader, self._wake_writer = socket.socketpair()
         """A socket pair that wakes the loop when the daemon's response or the probe results have changed."""
-        self._wires.setblocking(False)
+        self._wake_writer.setblocking(False)
         self._nodes = NodeProbes(open_prober, log)
-        self._watched: list[Target] = []
-        self._watched_anew = threading.Event()
+        self._targets: list[Target] = []
+        self._targets_changed = threading.Event()
         self.exported: frozenset[Prefix] = frozenset()
         """The prefixes of this node's `remote` (BGP) addresses. Empty unless `export_table` is set."""
         self.ports: ServicePorts | None = None
@@ -91,7 +91,7 @@ class Announcer:
         """
         The last `ports` that the firewall thread applied or tried to apply. A new address waits for this.
         """
-        self._moves = Handovers()
+        self._handovers = Handovers()
         self.moved: Mapping[Address, Address] = {}
         """The previous node's IP for each address whose open connections must be forwarded to that node."""
         self.passed: Mapping[Address, Address] = {}
@@ -108,13 +108,13 @@ class Announcer:
         """
         holder = AddressHolder(self._config, Netlink(), self._log)
         # Set `exported` before the first route reconciliation, which would otherwise delete exported routes.
-        self._look(holder)
+        self._read_profile(holder)
         arguments = (holder, LinkEvents())
-        threading.Thread(target=self._keep_on, args=arguments, name="announcer", daemon=True).start()
-        threading.Thread(target=self._listen, name="announcements", daemon=True).start()
-        threading.Thread(target=self._watch, name="node probes", daemon=True).start()
+        threading.Thread(target=self._run, args=arguments, name="announcer", daemon=True).start()
+        threading.Thread(target=self._poll_daemon, name="announcements", daemon=True).start()
+        threading.Thread(target=self._probe_nodes, name="node probes", daemon=True).start()
 
-    def _listen(self) -> None:
+    def _poll_daemon(self) -> None:
         """Long-polls the daemon on behalf of the loop, so that the loop can also wait for kernel events."""
         version = None
         while True:
@@ -124,13 +124,13 @@ class Announcer:
                 version = None
                 time.sleep(_PAUSE_S)
             else:
-                self._ring()
+                self._wake_loop()
 
-    def _ring(self) -> None:
+    def _wake_loop(self) -> None:
         with suppress(BlockingIOError):  # the buffer is full, so a wakeup is already pending
-            self._wires.send(b"!")
+            self._wake_writer.send(b"!")
 
-    def _watch(self) -> None:
+    def _probe_nodes(self) -> None:
         """
         Probes other nodes.
 
@@ -138,26 +138,26 @@ class Announcer:
         expensive to do for every probe.
         """
         while True:
-            self._watched_anew.clear()
+            self._targets_changed.clear()
             probe_results = self._nodes.probe_results
-            due_at = self._nodes.keep(self._watched, time.monotonic())
+            due_at = self._nodes.keep(self._targets, time.monotonic())
             if probe_results != self._nodes.probe_results:
-                self._ring()
-            self._watched_anew.wait(None if due_at == math.inf else due_at - time.monotonic())
+                self._wake_loop()
+            self._targets_changed.wait(None if due_at == math.inf else due_at - time.monotonic())
 
-    def _note_watched(self, holder: AddressHolder) -> None:
+    def _update_targets(self, holder: AddressHolder) -> None:
         """Passes the latest probe targets to the probing thread, except those on links that are down."""
         up = {link.name for link in holder.interfaces.links.values() if link.state != "down"}
-        watched = [target for target in targets_in(self._answer) if target.device in up]
-        if watched != self._watched:
-            self._watched = watched
-            self._watched_anew.set()
+        targets = [target for target in targets_in(self._answer) if target.device in up]
+        if targets != self._targets:
+            self._targets = targets
+            self._targets_changed.set()
 
-    def _keep_on(self, holder: AddressHolder, changes: LinkEvents) -> None:
+    def _run(self, holder: AddressHolder, changes: LinkEvents) -> None:
         while True:
             try:
                 self._wait(holder, changes)
-                self._turn(holder)
+                self._reconcile(holder)
             except UnreachableError:  # the `OwnersWatch` reports this
                 time.sleep(_PAUSE_S)
             except RefusedError:  # the daemon is overloaded, or not ready
@@ -174,21 +174,24 @@ class Announcer:
     def _wait(self, holder: AddressHolder, changes: LinkEvents) -> None:
         """Waits for a change in the daemon's response, the probe results or a link, or for a timer."""
         until = min(self._due_at, time.monotonic() + (WAIT_S if self._choices else IDLE_S))
-        while ready := select.select([self._bell, changes], [], [], max(0.0, until - time.monotonic()))[0]:
+        while ready := select.select(
+            [self._wake_reader, changes], [], [], max(0.0, until - time.monotonic())
+        )[0]:
             is_relevant = changes.take(holder.interfaces.links)
-            if self._bell in ready:
-                self._bell.recv(4096)
-            if is_relevant or self._bell in ready:
+            if self._wake_reader in ready:
+                self._wake_reader.recv(4096)
+            if is_relevant or self._wake_reader in ready:
                 holder.interfaces.forget_routes()
                 return
             if time.monotonic() >= until:
                 return
 
-    def _turn(self, holder: AddressHolder) -> None:
+    def _reconcile(self, holder: AddressHolder) -> None:
         """Reports the node profile to the daemon, and applies its response."""
-        report = self._look(holder)
-        response = self._client.report_profile(document_of(report))
-        if self._look(holder) != report:  # the profile has changed meanwhile, so the response is stale
+        profile = self._read_profile(holder)
+        response = self._client.report_profile(document_of(profile))
+        # If the profile has changed meanwhile, the response is stale.
+        if self._read_profile(holder) != profile:
             self._due_at = 0.0
             return
         if response["version"] != self._answer["version"]:
@@ -196,44 +199,44 @@ class Announcer:
         if response["members"] != self._answer["members"]:
             holder.repeat_arp(time.monotonic())
         self._answer = response
-        self._note_watched(holder)
-        self._due_at = self._keep(holder) if response["known"] else math.inf
+        self._update_targets(holder)
+        self._due_at = self._apply_choices(holder) if response["known"] else math.inf
 
-    def _keep(self, holder: AddressHolder) -> float:
+    def _apply_choices(self, holder: AddressHolder) -> float:
         """Applies the choices to the kernel. Returns the time at which to call it again."""
         ports = {choice.address: choice.ports for choice in self._choices if choice.ports is not None}
         now, held = time.monotonic(), holder.held()
-        if (moved := self._moves.previous(self._choices, held, now)) != self.moved:
+        if (moved := self._handovers.previous(self._choices, held, now)) != self.moved:
             self.moved = moved
-            self._rule()
+            self._update_rules()
         # Hold back new addresses until the firewall thread has installed their rules.
-        unruled = self._publish(ports, holder).keys() - self.ruled.keys()
-        early = (unruled | (moved.keys() - self.passed.keys())) - held
+        without_rules = self._publish_ports(ports, holder).keys() - self.ruled.keys()
+        held_back = (without_rules | (moved.keys() - self.passed.keys())) - held
         choices = [
-            choice._replace(here=False, node=None) if choice.address in early else choice
+            choice._replace(here=False, node=None) if choice.address in held_back else choice
             for choice in self._choices
         ]
         due_at = holder.keep(choices, now, detections_in(self._answer))
-        return min(due_at, now + _RULES_S) if early else due_at
+        return min(due_at, now + _RULES_POLL_S) if held_back else due_at
 
-    def _publish(self, ports: ServicePorts, holder: AddressHolder) -> ServicePorts:
+    def _publish_ports(self, ports: ServicePorts, holder: AddressHolder) -> ServicePorts:
         """Passes `ports` to the firewall thread without the host's own addresses, and returns the rest."""
-        ports = {address: some for address, some in ports.items() if address not in holder.own}
+        ports = {address: open_ports for address, open_ports in ports.items() if address not in holder.own}
         if ports != self.ports:
             self.ports = ports
-            self._rule()
+            self._update_rules()
         return ports
 
-    def _look(self, holder: AddressHolder) -> NodeProfile:
+    def _read_profile(self, holder: AddressHolder) -> NodeProfile:
         """Reads the kernel's addresses, and returns the node profile to report to the daemon."""
-        report = holder.look(time.monotonic())
+        profile = holder.look(time.monotonic())
         if self.ports:  # the host can acquire a Service address as its own while the daemon is down
-            self._publish(self.ports, holder)
+            self._publish_ports(self.ports, holder)
         if self._config.export_table is not None and self.exported != holder.remote_prefixes():
             self.exported = holder.remote_prefixes()
-            self._wake()
+            self._update_routes()
         probe_results = self._nodes.probe_results
-        return report._replace(
+        return profile._replace(
             probe_results=probe_results._replace(
                 isolated=probe_results.isolated + holder.interfaces.unplugged
             )

@@ -63,7 +63,7 @@ class NodeProbes:
         self._open_prober = open_prober
         self._log = log
         self._channels: dict[Channel, tuple[SegmentWatch, Prober]] = {}
-        self._answering: Collection[Address] = ()
+        self._responding: Collection[Address] = ()
         self.probe_results = ProbeResults()
         """The latest results. Safe to read from other threads."""
 
@@ -79,15 +79,15 @@ class NodeProbes:
         due_at, report = math.inf, None
         for channel, neighbours in wanted.items():
             try:
-                due_at = min(due_at, self._keep_channel(channel, neighbours, now))
+                due_at = min(due_at, self._run_channel(channel, neighbours, now))
             except OSError as error:  # gossip still detects a failed node, only later
                 due_at, report = min(due_at, now + RETRY_S), unsent_report(error)
                 self._close(channel)
         self._log.update("node probes", report)
-        self._conclude({target.address: target.node for target in targets})
+        self._update_results({target.address: target.node for target in targets})
         return due_at
 
-    def _keep_channel(self, channel: Channel, targets: Mapping[Address, Target], now: float) -> float:
+    def _run_channel(self, channel: Channel, targets: Mapping[Address, Target], now: float) -> float:
         if channel not in self._channels:
             self._channels[channel] = SegmentWatch(), self._open_prober(channel)
         watch, prober = self._channels[channel]
@@ -100,7 +100,7 @@ class NodeProbes:
                 prober.ask_host(address, targets[address].hardware, targets[address].source)
         return watch.due_at
 
-    def _conclude(self, names: Mapping[Address, str]) -> None:
+    def _update_results(self, names: Mapping[Address, str]) -> None:
         """Updates `probe_results`, and logs the changes. `names` maps addresses to node names."""
         links = {key.device: watch for key, (watch, _) in self._channels.items() if not key.is_ping}
         pings = [watch for key, (watch, _) in self._channels.items() if key.is_ping]
@@ -119,19 +119,19 @@ class NodeProbes:
         lost = {*after.quiet, *after.silent}.difference(before.quiet, before.silent)
         answering = [address for address in answering if address not in after.quiet]
 
-        def about(addresses: Iterable[Address]) -> list[dict[str, str]]:
+        def log_fields(addresses: Iterable[Address]) -> list[dict[str, str]]:
             return [{"node": names.get(address, ""), "address": str(address)} for address in addresses]
 
-        for fields in about({*answering}.difference(self._answering)):
+        for fields in log_fields({*answering}.difference(self._responding)):
             self._log(Report.info("node-answers", **fields))
-        for fields in about(lost):
+        for fields in log_fields(lost):
             self._log(Report.info("node-silent", **fields))
-        for fields in about({*after.deaf}.difference(before.deaf)):
+        for fields in log_fields({*after.deaf}.difference(before.deaf)):
             self._log(Report.info("node-drops-packets", **fields))
         for device in {*after.isolated}.difference(before.isolated):
             self._log(Report.info("segment-silent", device=device))
         silences = before.silences + len(lost) + len({*after.silent}.intersection(before.quiet))
-        self._answering, self.probe_results = answering, after._replace(silences=silences)
+        self._responding, self.probe_results = answering, after._replace(silences=silences)
 
     def _close(self, channel: Channel) -> None:
         if channel in self._channels:

@@ -56,7 +56,7 @@ class LinkProber:
     """
 
     def __init__(self, device: str, version: int) -> None:
-        self._answers_pings: dict[Address, bool] = {}
+        self._responds_to_pings: dict[Address, bool] = {}
         """Whether each gateway has ever responded to a ping."""
         with ExitStack() as stack:
             self._link = stack.enter_context(closing(ProbeSockets(device, version, only_replies=True)))
@@ -65,17 +65,17 @@ class LinkProber:
 
     def ask_host(self, address: Address, hardware: str, source: Address) -> None:
         """Sends an ARP or NDP probe to a node. A gateway gets a ping, and both until it responds to pings."""
-        if hardware or not self._answers_pings.setdefault(address, False):
+        if hardware or not self._responds_to_pings.setdefault(address, False):
             self._link.ask_host(address, hardware, source)
         if not hardware:
             self._pings.ask_host(address, hardware, source)
 
     def answers(self) -> list[tuple[Address, str]]:
         """Returns the IP address and the MAC address (empty for a ping reply) in each response."""
-        replies = [reply for reply in self._pings.answers() if reply[0] in self._answers_pings]
-        self._answers_pings.update((address, True) for address, _ in replies)
+        replies = [reply for reply in self._pings.answers() if reply[0] in self._responds_to_pings]
+        self._responds_to_pings.update((address, True) for address, _ in replies)
         return replies + [
-            response for response in self._link.answers() if not self._answers_pings.get(response[0])
+            response for response in self._link.answers() if not self._responds_to_pings.get(response[0])
         ]
 
 
@@ -175,8 +175,8 @@ class ProbeSockets:
             )
             if only_replies and self._is_arp:
                 program = array("B", b"".join(struct.pack("HBBI", *step) for step in _ONLY_REPLIES))
-                where = struct.pack("HP", len(_ONLY_REPLIES), program.buffer_info()[0])
-                self._link.setsockopt(socket.SOL_SOCKET, _ATTACH_FILTER, where)
+                descriptor = struct.pack("HP", len(_ONLY_REPLIES), program.buffer_info()[0])
+                self._link.setsockopt(socket.SOL_SOCKET, _ATTACH_FILTER, descriptor)
             self._link.bind((self._name, ARP if self._is_arp else 0))
             self._hardware: bytes = self._link.getsockname()[4]
             if not self._is_arp:
@@ -210,7 +210,7 @@ class ProbeSockets:
         If `hardware` is empty, this sends an ordinary broadcast or multicast request from `source`.
         """
         if self._is_arp:
-            sender, everybody = bytes(4) if hardware else source.packed, BROADCAST
+            sender, broadcast = bytes(4) if hardware else source.packed, BROADCAST
             packet = ARP_PACKET.pack(
                 ETHERNET, IP, 6, 4, REQUEST, self._hardware, sender, bytes(6), address.packed
             )
@@ -218,9 +218,9 @@ class ProbeSockets:
             group = _SOLICITED + address.packed[13:]
             body = address.packed + (b"" if source.is_unspecified else _SOURCE_OPTION + self._hardware)
             packet = _solicitation(source.packed, address.packed if hardware else group, body)
-            everybody = b"\x33\x33" + group[12:]
+            broadcast = b"\x33\x33" + group[12:]
         with suppress(ValueError):  # a malformed MAC address from a damaged profile: that node never responds
-            self._send(packet, bytes.fromhex(hardware.replace(":", "")) or everybody)
+            self._send(packet, bytes.fromhex(hardware.replace(":", "")) or broadcast)
 
     def _send(self, packet: bytes, receiver: bytes) -> None:
         try:
@@ -245,9 +245,9 @@ class ProbeSockets:
 def _solicitation(source: bytes, receiver: bytes, body: bytes) -> bytes:
     """Builds a neighbour solicitation with its IPv6 header, because the kernel never sends from `::`."""
     rest = bytes(4) + body
-    length, ends = 4 + len(rest), source + receiver
-    summed = ends + struct.pack("!IIBx", length, socket.IPPROTO_ICMPV6, _SOLICITATION) + rest
-    header = struct.pack("!IHBB", 6 << 28, length, socket.IPPROTO_ICMPV6, HOPS) + ends
+    length, addresses = 4 + len(rest), source + receiver
+    summed = addresses + struct.pack("!IIBx", length, socket.IPPROTO_ICMPV6, _SOLICITATION) + rest
+    header = struct.pack("!IHBB", 6 << 28, length, socket.IPPROTO_ICMPV6, HOPS) + addresses
     return header + struct.pack("!BxH", _SOLICITATION, checksum(summed)) + rest
 
 

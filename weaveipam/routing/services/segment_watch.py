@@ -81,7 +81,7 @@ class SegmentWatch:
     def __init__(self) -> None:
         self._neighbours: dict[Address, _Neighbour] = {}
         self._watched: list[Address] = []
-        self._asked: list[Address] = []
+        self._probed: list[Address] = []
         self._pace = STEADY
         self._pause_ms = self._isolated_ms = self._alone_ms = 0
         self.gateway: Address | None = None
@@ -139,27 +139,27 @@ class SegmentWatch:
         self._pace, last_ms = pace, pace.marks_ms[-1]
         self._neighbours = {address: self._neighbours.get(address) or _Neighbour() for address in targets}
         self._watched = [address for address in targets if targets[address]]
-        is_counted = self._note(targets.keys() & answered)
+        is_counted = self._record_responses(targets.keys() & answered)
         is_alone = not any(address in answered for address in self._watched)
         # Before a takeover, the gateway shows which side of a partition this host is on.
-        asks_gateway = self.has_lost_gateway or bool(self._waited_for(last_ms // 2, last_ms))
-        self._asked = [
+        probes_gateway = self.has_lost_gateway or bool(self._waited_for(last_ms // 2, last_ms))
+        self._probed = [
             address
             for address, state in self._neighbours.items()
             if targets[address]
             or is_alone
-            or (asks_gateway and address == self.gateway and not pace.may_be_filtered)
+            or (probes_gateway and address == self.gateway and not pace.may_be_filtered)
             or 0 < state.waited_ms < last_ms
             or now >= state.asked_at + WITNESS_S
         ]
-        for address in self._asked:
+        for address in self._probed:
             self._neighbours[address].asked_at = now
         waits = [self._neighbours[address].waited_ms for address in self.answering if is_counted]
         self._pause_ms = min(mark - wait for wait in (0, *waits) for mark in pace.marks_ms if mark > wait)
         self.due_at = now + self._pause_ms / 1000
-        return self._asked
+        return self._probed
 
-    def _note(self, answered: Collection[Address]) -> bool:
+    def _record_responses(self, answered: Collection[Address]) -> bool:
         """
         Adds the last pause to the waiting times of the neighbours that did not respond.
 
@@ -172,19 +172,21 @@ class SegmentWatch:
             for address, state in neighbours.items()
             if state.was_heard and state.waited_ms < pace.marks_ms[-1]
         }
-        hears_nobody = not answered and expected.issubset(self._asked)
-        self._alone_ms = self._alone_ms + self._pause_ms if hears_nobody else 0
-        is_left = self._alone_ms > ALONE_MS and self.gateway not in expected and not pace.may_be_filtered
-        if hears_nobody and not is_left and len(neighbours if self.is_isolated else expected) > 1:
+        none_responded = not answered and expected.issubset(self._probed)
+        self._alone_ms = self._alone_ms + self._pause_ms if none_responded else 0
+        is_sole_survivor = (
+            self._alone_ms > ALONE_MS and self.gateway not in expected and not pace.may_be_filtered
+        )
+        if none_responded and not is_sole_survivor and len(neighbours if self.is_isolated else expected) > 1:
             self._isolated_ms = min(self._isolated_ms + self._pause_ms, RETURN_MS)
             return False
         self._isolated_ms = max(self._isolated_ms - self._pause_ms, 0)
-        if hears_nobody and pace.may_be_filtered:
+        if none_responded and pace.may_be_filtered:
             return False
         for address, state in neighbours.items():
             if address in answered:
                 state.waited_ms, state.was_heard = 0, True
-            elif address in self._asked:
+            elif address in self._probed:
                 state.waited_ms += self._pause_ms
                 state.was_heard &= not pace.may_be_filtered or state.waited_ms < FILTERED_MS
         return True

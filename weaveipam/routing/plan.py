@@ -65,9 +65,14 @@ def _plan_family(view: View, before: Iterable[NodeRoute], family: Family) -> Ite
 def _member_hops(view: View) -> dict[str, _Hop]:
     """Returns the next hop for each member, by name. Members with this node's address count as this node."""
     own = view.nodes.get(view.name)
-    hops: dict[str, _Hop] = {
-        name: _UNKNOWN if node is None else None if node == own else node for name, node in view.nodes.items()
-    }
+    hops: dict[str, _Hop] = {}
+    for name, node in view.nodes.items():
+        if node is None:
+            hops[name] = _UNKNOWN
+        elif node == own:
+            hops[name] = None
+        else:
+            hops[name] = node
     return {**hops, view.name: None}
 
 

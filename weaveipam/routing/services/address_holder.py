@@ -227,7 +227,7 @@ class AddressHolder:
         # With the same prefix length as the host's own address, Linux makes an IPv4 address a secondary
         # address.
         lengths = self._subnet_lengths(choice.address, device)
-        length = choice.length or max(lengths) if lengths else choice.address.max_prefixlen
+        length = (choice.length or max(lengths)) if lengths else choice.address.max_prefixlen
         return DeviceAddress(ip_interface((choice.address, length)), device)
 
     def _subnet_lengths(self, address: Address, device: int) -> list[int]:

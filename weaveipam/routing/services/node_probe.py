@@ -93,7 +93,12 @@ class NodeProbes:
         watch, prober = self._channels[channel]
         if now >= watch.due_at:
             is_fast = any(target.is_fast for target in targets.values())
-            pace = PINGS if channel.is_ping else FAST if is_fast else STEADY
+            if channel.is_ping:
+                pace = PINGS
+            elif is_fast:
+                pace = FAST
+            else:
+                pace = STEADY
             watched = {address: target.is_needed for address, target in targets.items()}
             watch.gateway = next((address for address, target in targets.items() if not target.node), None)
             for address in watch.round(watched, pace, dict(prober.answers()), now):

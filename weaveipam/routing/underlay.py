@@ -180,7 +180,7 @@ def why_unroutable(
     prefixes: Iterable[Prefix],
     underlay: Underlay,
     nodes: Iterable[Address],
-    cure: str = "Take the pool out of routes.pools, or give it ranges that are in no network of the hosts",
+    remedy: str = "Take the pool out of routes.pools, or give it ranges that are in no network of the hosts",
 ) -> str | None:
     """
     Returns why routing a pool would make hosts unreachable and how to fix that, or None if it is safe.
@@ -189,7 +189,7 @@ def why_unroutable(
         prefixes: The prefixes of the pool.
         underlay: This host's subnets and gateways.
         nodes: The addresses of all nodes.
-        cure: The remedy to suggest if the pool overlaps the hosts' networks.
+        remedy: What to suggest if the pool overlaps the hosts' networks.
     """
     known, service = list(nodes), api_service()
     for prefix in prefixes:
@@ -209,7 +209,7 @@ def why_unroutable(
         }
         overlaps |= {f"{node}, the address of a node": node in prefix for node in known}
         for overlap in (text for text, applies in overlaps.items() if applies):
-            return f"its range {prefix} contains {overlap}, so routes would cut hosts off. {cure}"
+            return f"its range {prefix} contains {overlap}, so routes would cut hosts off. {remedy}"
     return None
 
 

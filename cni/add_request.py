@@ -1,4 +1,4 @@
-"""The request of an ADD: what the network configuration asks for, changed by the annotations of the pod."""
+"""Builds the allocation request for a CNI ADD from the network configuration and the pod's annotations."""
 
 from __future__ import annotations
 
@@ -16,19 +16,23 @@ from weaveipam.core.protocol.requests.allocation import Gateways, Want
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 CONFIGURATIONS_MAX = 16
-"""Configurations in the cache. Each can have up to a MiB, and a node has one or two."""
+"""
+The number of parsed configurations to cache. Each can be up to 1 MiB, and a node usually has one or two.
+"""
 
 
 class AddRequest(NamedTuple):
-    """The request in a configuration, which is the same for most pods of a node."""
+    """What a network configuration requests in an ADD. It is the same for most pods on a node."""
 
     network: Network
     ipam: Ipam
     wants: tuple[Want, ...]
+    """The addresses to allocate, one `Want` for each."""
     gateways: Gateways
     other_families: bool
-    """As in `Allocate`, and the next one too."""
+    """Whether to also allocate an address of each family that `wants` lacks."""
     other_pools: tuple[str, ...] | None = None
+    """The pools for those other families. None means the pools that `wants` specifies."""
     address_space: str = DEFAULT_NETWORK
     """The daemon's network to allocate in, as opposed to the CNI network."""
 
@@ -41,11 +45,11 @@ class AddRequest(NamedTuple):
 @lru_cache(CONFIGURATIONS_MAX)
 def read_request(stdin: bytes, ips: tuple[str, ...]) -> AddRequest:
     """
-    Reads a configuration.
+    Parses the network configuration of an ADD. The result is cached.
 
     Args:
-        stdin: The configuration.
-        ips: The addresses that `CNI_ARGS` request.
+        stdin: The network configuration, as JSON.
+        ips: The static IPs that `CNI_ARGS` requests.
 
     Raises:
         CniError: the configuration is invalid.
@@ -59,13 +63,16 @@ def read_request(stdin: bytes, ips: tuple[str, ...]) -> AddRequest:
 
 def for_interface(request: AddRequest, ifname: str) -> AddRequest:
     """
-    The request for one interface. Only the first gets other families beside the addresses that it asks for.
+    Adapts a request to the interface that it is for.
 
-    Those come from the pools of ordinary pods. On a second interface, they would hide routes of the first.
+    Only the primary interface implicitly gets addresses of the families that it did not request. Those
+    addresses come from the pools of ordinary pods, so on a secondary interface their routes would hide the
+    primary interface's routes.
     """
     if ifname == FIRST:
         return request
-    # All nodes use the same NetworkAttachmentDefinition, so its part of a subnet is not this node's own.
+    # All nodes use the same NetworkAttachmentDefinition, so a range that covers only part of a subnet is
+    # shared, rather than this node's own.
     if any(span.is_bounded for range_set in request.ipam.range_sets for span in range_set):
         request = request._replace(wants=tuple(replace(want, shared=want.ranged) for want in request.wants))
     if request.ipam.all_families:
@@ -75,10 +82,10 @@ def for_interface(request: AddRequest, ifname: str) -> AddRequest:
 
 def annotated(request: AddRequest, choice: Choice) -> AddRequest:
     """
-    The request with the pools and addresses that annotations choose. They count before the configuration.
+    Applies the pools and addresses that annotations choose, which override the network configuration.
 
     Raises:
-        CniError: code 7; an annotation asks for something that this network cannot give.
+        CniError: code 7; an annotation requests something that this network cannot provide.
     """
     if choice.addresses is not None:
         return _with_addresses(request, choice)
@@ -88,6 +95,7 @@ def annotated(request: AddRequest, choice: Choice) -> AddRequest:
 
 
 def _with_addresses(request: AddRequest, choice: Choice) -> AddRequest:
+    """Replaces the request's addresses with the static IPs in an annotation."""
     assert choice.addresses is not None
     wants: list[Want] = []
     for address in addresses_of(choice.addresses):
@@ -100,16 +108,20 @@ def _with_addresses(request: AddRequest, choice: Choice) -> AddRequest:
 
 
 def _with_families(request: AddRequest, names: tuple[str, ...]) -> AddRequest:
+    """Limits the request to the named families, unless the configuration determines its addresses."""
     ipam = request.ipam
-    if ipam.range_sets or ipam.fixed or ipam.requested:  # each of them gives one address
+    # Each of these already determines an address and its family.
+    if ipam.range_sets or ipam.fixed or ipam.requested:
         return request
     ipam = replace(ipam, families=tuple(family for family in Family if f"IPv{int(family)}" in names))
     return request._replace(ipam=ipam, wants=ipam.wants(), other_families=False)
 
 
 def _with_pools(request: AddRequest, choice: Choice) -> AddRequest:
+    """Redirects the request to the pools that annotations choose."""
     ipam = request.ipam
-    # Pools for one family must have it. Those for both give what they have.
+    # Pools that are chosen for one family must provide an address of that family. Pools that are chosen for
+    # both provide whichever families they have.
     strict = {
         family: setting.values for family, setting in choice.pools.items() if len(setting.families) == 1
     }
@@ -124,7 +136,7 @@ def _with_pools(request: AddRequest, choice: Choice) -> AddRequest:
         return Want(want.family, names, want.within if is_requested else ())
 
     wants = [moved(want) for want in request.wants if want.family is not None]
-    # The gateway in the configuration is that of other pools.
+    # The configured gateway belongs to the pools that the annotation has replaced.
     plain = replace(ipam, gateway=None) if ipam.gateway and ipam.gateway[0] in choice.pools else ipam
     request = request._replace(ipam=plain)
     if ipam.families or ipam.range_sets or ipam.fixed:

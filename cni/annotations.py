@@ -1,11 +1,12 @@
 """
-Reads the annotations of pods and namespaces that choose addresses.
+Reads the pod and namespace annotations that choose a pod's addresses.
 
-Other network plugins have annotations with the same meaning, so they work here too. `ANNOTATIONS` lists all.
-Those of a pod count before those of its namespace, and earlier ones in the list before later ones.
+The equivalent annotations of other network plugins are supported too, and `ANNOTATIONS` lists them all. A
+pod's annotations override its namespace's, and earlier entries in the list override later ones.
 
-Source of the others: cni-plugin/pkg/k8s/k8s.go of Calico 3.30, pkg/ipam/metadata/manager.go of Cilium 1.18,
-docs/antrea-ipam.md of Antrea, docs/reference/annotation.md of Spiderpool.
+Sources for the other plugins' annotations: cni-plugin/pkg/k8s/k8s.go in Calico 3.30,
+pkg/ipam/metadata/manager.go in Cilium 1.18, docs/antrea-ipam.md in Antrea, and docs/reference/annotation.md
+in Spiderpool.
 """
 
 from __future__ import annotations
@@ -22,24 +23,24 @@ from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.daemon.kubernetes.pod_cache import Found, Pod
 
 OWN = "weaveipam.io/"
-"""Prefix of our own annotations. For another interface than `FIRST`, its name and a dot come before it."""
+"""The prefix of weaveipam's annotations. For a secondary interface, it becomes `INTERFACE.weaveipam.io/`."""
 FIRST = "eth0"
-"""The interface that the kubelet asks for."""
+"""The name of a pod's primary interface, which the kubelet requests."""
 TIED = "statefulset"
-"""The value of `sticky` for addresses that end with their StatefulSet."""
+"""The value of the `sticky` annotation for addresses that are released together with their StatefulSet."""
 SHOWN_MAX = 200
-"""Characters of a value in an error message."""
+"""The maximum number of characters of a value that an error message quotes."""
 ADDRESSES_MAX = 16
-"""The allocator has the same limit."""
+"""The maximum number of addresses in an annotation. The allocator has the same limit."""
 
 
 class Syntax(NamedTuple):
-    """How the value of an annotation is written."""
+    """The syntax of an annotation's value."""
 
     read: Callable[[str], object]
-    """Returns a list of strings. Anything else, or a ValueError, means that the value is wrong."""
+    """Parses a value into a list of strings. Any other result, or a ValueError, means that it is invalid."""
     expected: str
-    """The end of a sentence that begins with "write"."""
+    """A description of the syntax for error messages. It completes a sentence that begins with "write"."""
 
 
 def _separated(text: str) -> list[str]:
@@ -56,6 +57,8 @@ def _families(text: str) -> object:
 
 
 def _member(name: str) -> Callable[[str], object]:
+    """Returns a parser that extracts the member `name` from a JSON object."""
+
     def read(text: str) -> object:
         value = json.loads(text)
         return value.get(name) or [] if isinstance(value, dict) else None
@@ -78,14 +81,15 @@ V4, V6 = (Family.V4,), (Family.V6,)
 
 @dataclass(frozen=True, slots=True)
 class Annotation:
-    """An annotation that chooses addresses."""
+    """The definition of an annotation that chooses addresses."""
 
     key: str
     chooses: Literal["pools", "addresses", "families", "sticky"]
     form: Syntax
     families: tuple[Family, ...] = BOTH
-    """The families for which it names pools."""
+    """The address families for which the annotation chooses pools."""
     on: tuple[str, ...] = ("pod", "namespace")
+    """The kinds of objects on which the annotation has an effect."""
 
 
 ANNOTATIONS = (
@@ -115,18 +119,18 @@ _OWN_NAMES = tuple(each.key.removeprefix(OWN) for each in ANNOTATIONS if each.ke
 
 @dataclass(frozen=True, slots=True)
 class AnnotationValue:
-    """An annotation with a value, on a pod or namespace."""
+    """The parsed value of an annotation on a pod or namespace."""
 
     text: str
-    """For messages: its key, its value, and the pod or namespace."""
+    """A description for messages, with the key, the value, and the pod or namespace."""
     values: tuple[str, ...]
-    """Not empty."""
+    """The items of the value. Never empty."""
     owner: str
-    """`pod` or `namespace`."""
+    """The kind of the annotated object: `pod` or `namespace`."""
     families: tuple[Family, ...] = BOTH
 
     def wrong(self, problem: str, remedy: str = "correct the annotation") -> CniError:
-        """The error for a wrong value."""
+        """Returns the error that rejects this value."""
         return CniError(Code.BAD_CONFIG, f"{self.text}: {problem}", remedy)
 
 
@@ -135,16 +139,16 @@ class Choice:
     """The annotations of a pod and its namespace that apply to one interface."""
 
     pools: Mapping[Family, AnnotationValue] = field(default_factory=dict)
-    """For each family whose pools are chosen. One setting can choose them for both."""
+    """The annotation that chooses the pools for each family. One annotation can apply to both families."""
     addresses: AnnotationValue | None = None
     families: AnnotationValue | None = None
     sticky: AnnotationValue | None = None
 
     def explain(self, error: CniError) -> CniError:
         """
-        Adds the annotations to an error that they may have caused.
+        Returns the error with a description of the annotations that may have caused it.
 
-        Advice about the network configuration is left out. The daemon's sentence says what to do.
+        Advice about the network configuration is dropped, because the daemon's message explains what to do.
         """
         settings = (*self.pools.values(), self.addresses, self.families, self.sticky)
         texts = dict.fromkeys(setting.text for setting in settings if setting is not None)
@@ -159,17 +163,18 @@ NOTHING = Choice()
 
 def read_annotations(found: Found, interface: str) -> Choice:
     """
-    Reads the annotations that apply to an interface.
+    Reads the annotations of a pod and its namespace that apply to one interface.
 
     Raises:
-        CniError: code 7; an annotation is wrong. The message names it, its value, and what to write.
+        CniError: code 7; an annotation is invalid. The message gives its key, its value and the expected
+            syntax.
     """
     pools: dict[Family, AnnotationValue] = {}
     others: dict[str, AnnotationValue] = {}
     for annotation, setting in _settings(found, interface):
         if annotation.chooses == "pools":
             if setting.owner == "namespace" and "addresses" in others:
-                continue  # the pod's addresses can be in any pool
+                continue  # the pod's static IPs can be in any pool
             for family in annotation.families:
                 pools.setdefault(family, setting)
         else:
@@ -182,14 +187,18 @@ def read_annotations(found: Found, interface: str) -> Choice:
 
 
 def _applies(sticky: AnnotationValue, pod: Pod | None) -> bool:
-    """False if no later pod has this name, or if the pod has no StatefulSet to be tied to."""
+    """
+    Returns whether a `sticky` annotation can apply to a pod.
+
+    It cannot if no later pod will have the same name, or if it requires a StatefulSet and the pod has none.
+    """
     if sticky.values == (TIED,):
         return pod is not None and pod.is_stateful
     return sticky.values == ("false",) or pod is None or pod.name_returns
 
 
 def _settings(found: Found, interface: str) -> Iterator[tuple[Annotation, AnnotationValue]]:
-    """All annotations for an interface that have a value, the most important first."""
+    """Yields the non-empty annotations for an interface with their values, in order of precedence."""
     prefix = "" if interface == FIRST else f"{interface}."
     owners: list[tuple[str, str, Mapping[str, str]]] = []
     if found.pod is not None:
@@ -225,7 +234,7 @@ def _read(form: Syntax, value: str, text: str) -> tuple[str, ...]:
 
 
 def _refuse_unknown(annotations: Mapping[str, str], prefix: str, owner: str) -> None:
-    """Refuses misspelled annotations, without which the pod would get wrong addresses."""
+    """Rejects misspelled annotations, because ignoring them would give the pod the wrong addresses."""
     start = f"{prefix}{OWN}"
     for key in annotations:
         name = key.removeprefix(start)
@@ -235,10 +244,10 @@ def _refuse_unknown(annotations: Mapping[str, str], prefix: str, owner: str) -> 
 
 def addresses_of(setting: AnnotationValue) -> tuple[tuple[Family, int], ...]:
     """
-    The addresses in a setting, without repeats.
+    Parses the addresses in an annotation, and drops duplicates.
 
     Raises:
-        CniError: code 7; one is no address, or there are too many.
+        CniError: code 7; an item is not an IP address, or there are too many.
     """
     if len(setting.values) > ADDRESSES_MAX:
         raise setting.wrong(f"at most {ADDRESSES_MAX} addresses can be requested")
@@ -249,16 +258,16 @@ def addresses_of(setting: AnnotationValue) -> tuple[tuple[Family, int], ...]:
 
 
 def has_cidrs(choice: Choice) -> bool:
-    """Whether pools are named by their ranges, as Calico allows. Then use `with_names`."""
+    """Returns whether any pool is specified by CIDR, as Calico allows. `with_names` resolves such pools."""
     return any("/" in value for setting in choice.pools.values() for value in setting.values)
 
 
 def with_names(choice: Choice, pools: tuple[Pool, ...]) -> Choice:
     """
-    The choice with the names of pools instead of CIDRs.
+    Returns the choice with each CIDR replaced by the name of the pool that has that range.
 
     Raises:
-        CniError: code 7; no pool has such a range.
+        CniError: code 7; a CIDR is invalid, or no pool has that range.
     """
 
     def name_of(setting: AnnotationValue, value: str) -> str:

@@ -1,4 +1,4 @@
-"""Lists the pods on a host that have addresses from weaveipam, from the files of the container runtime."""
+"""Lists the pods on a host that have addresses from weaveipam, using the runtime's cached CNI results."""
 
 from __future__ import annotations
 
@@ -16,19 +16,22 @@ from cni.install import WHEREABOUTS
 from cni.traces import RESULTS
 
 MULTUS_RESULTS = Path("/var/lib/cni/multus/results")
-"""Where Multus caches the results of the plugins that it calls."""
+"""The directory in which Multus caches the results of the plugins that it calls."""
 
 
 def attached_pods(
     root: Path = Path("/"), bin_dirs: Iterable[Path] = (), *, with_multus: bool = True
 ) -> list[str]:
     """
-    Names of pods as `NAMESPACE/NAME`, sorted. Containers without a pod are listed by id.
+    Returns the sorted names of the pods that have addresses from weaveipam, as `NAMESPACE/NAME`.
+
+    A container that belongs to no pod is listed by its ID.
 
     Args:
-        root: Where the host's files are.
-        bin_dirs: Plugin directories. If our binary replaces whereabouts in one, pods of that type count too.
-        with_multus: Whether interfaces that Multus has added count.
+        root: The directory at which the host's file system is visible.
+        bin_dirs: The CNI plugin directories. If our binary replaces whereabouts in one of them, pods that use
+            the type `whereabouts` are included.
+        with_multus: Whether to include the interfaces that Multus has added.
     """
     plugins = [PROGRAM, WHEREABOUTS] if any(map(_replaces_whereabouts, bin_dirs)) else [PROGRAM]
     caches = [RESULTS, MULTUS_RESULTS] if with_multus else [RESULTS]
@@ -44,7 +47,7 @@ def _replaces_whereabouts(bin_dir: Path) -> bool:
 
 
 def _pod_of(path: Path, root: Path, uses_us: re.Pattern[bytes]) -> str | None:
-    """The pod of a cached result; None if it has no address from weaveipam, or does not exist any more."""
+    """Returns the pod of a cached result, or None if it does not use weaveipam or no longer exists."""
     try:
         cached: Any = json.loads(path.read_bytes())
         if not uses_us.search(base64.b64decode(cached["config"])):
@@ -58,7 +61,7 @@ def _pod_of(path: Path, root: Path, uses_us: re.Pattern[bytes]) -> str | None:
         container = str(cached["containerId"])
     except (OSError, ValueError, LookupError, TypeError, AttributeError, binascii.Error):
         return None
-    # If a runtime loses its state, the result stays, but the network namespace is gone.
+    # If a runtime loses its state, the cached result remains although the network namespace is gone.
     if places and not any(_host_path(place, root).exists() for place in places):
         return None
     name = arguments.get("K8S_POD_NAME")
@@ -66,5 +69,5 @@ def _pod_of(path: Path, root: Path, uses_us: re.Pattern[bytes]) -> str | None:
 
 
 def _host_path(path: str, root: Path) -> Path:
-    """A path of the host below `root`. There, the host's link /var/run leads elsewhere."""
+    """Translates a host path to a path under `root`, where the /var/run symlink would lead elsewhere."""
     return root / re.sub(r"^/(var/run/)?", lambda match: "run/" if match[1] else "", path)

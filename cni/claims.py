@@ -1,8 +1,9 @@
 """
-Finds the IPAMClaim of a pod's interface. Its addresses stay with a virtual machine while the claim exists.
+Finds the IPAMClaim of a pod's interface. A virtual machine keeps its addresses while its claim exists.
 
-A claim is an object of the Network Plumbing Working Group. An annotation of the pod names it, as the
-multi-network specification 1.3 says in 4.1.2.1.11. Multus does not pass it to plugins.
+IPAMClaim is a custom resource that the Network Plumbing Working Group defines. A pod annotation refers to the
+claim, as described in section 4.1.2.1.11 of the multi-network specification 1.3. Multus does not pass this
+reference to plugins, so it is read from the pod.
 """
 
 from __future__ import annotations
@@ -23,10 +24,10 @@ from weaveipam.daemon.kubernetes.pod_cache import Pod
 from weaveipam.kube.pod_addresses import NETWORKS
 
 FIRST_NETWORK = "v1.multus-cni.io/default-network"
-"""The annotation with the network of the interface `FIRST`."""
+"""The annotation that selects the network of a pod's primary interface."""
 
 MACHINE = "kubevirt.io/domain"
-"""The annotation with the virtual machine that runs in a pod."""
+"""The annotation with the name of the virtual machine that runs in a pod."""
 
 
 class IpamClaim(NamedTuple):
@@ -35,22 +36,22 @@ class IpamClaim(NamedTuple):
     namespace: str
     name: str
     shared: bool = False
-    """Whether two pods can use its addresses at the same time, as for a machine that migrates."""
+    """Whether two pods can use the claim's addresses at the same time, as during a VM's live migration."""
 
 
 def claim_of(pod: Pod, interface: str) -> IpamClaim | None:
     """
-    The claim for an interface of a pod. None: it has none.
+    Returns the claim for one of a pod's interfaces, or None if the interface has none.
 
     Raises:
-        CniError: code 7; no claim can have this name.
+        CniError: code 7; the annotation contains an invalid claim name.
     """
     is_first = interface == FIRST
     key = FIRST_NETWORK if is_first else NETWORKS
     try:
         elements = json.loads(pod.annotations.get(key, ""))
     except (ValueError, RecursionError):
-        return None  # names of networks, separated by commas
+        return None  # the annotation is missing, or is a comma-separated list of networks
     if not isinstance(elements, list):
         return None
     for number, element in enumerate(elements, 1):
@@ -74,15 +75,15 @@ def wants_again(
     request: AddRequest, allocation: Allocation, shown: Iterable[tuple[Family, int]]
 ) -> tuple[Want, ...]:
     """
-    Requests for the addresses that a claim shows, if its pod has got others.
+    Returns the requests that restore a claim's addresses, if its pod has been allocated different ones.
 
     Args:
-        request: Of the pod.
-        allocation: What it has got.
-        shown: The addresses of the claim.
+        request: The pod's original request.
+        allocation: The allocation that the pod has received.
+        shown: The addresses in the claim's status.
 
     Returns:
-        One request for each family. Empty: there is nothing to correct.
+        One request for each family, or an empty tuple if there is nothing to restore.
     """
     before = dict(shown)
     given = {assigned.family: assigned for assigned in allocation.given}

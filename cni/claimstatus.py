@@ -1,4 +1,4 @@
-"""Writes into IPAMClaims which addresses they have. The pods do not wait for this."""
+"""Writes allocated addresses into the status of IPAMClaims, in the background so that no pod waits."""
 
 from __future__ import annotations
 
@@ -20,61 +20,62 @@ from weaveipam.kube.objects import Condition, with_conditions, write_status
 from weaveipam.system.clock import Backoff
 
 FIRST_S, LONGEST_S = 1.0, 60.0
-"""Seconds until a status is written again after a failure: the first time, and at most."""
+"""The initial and the maximum delay before a failed status write is retried, in seconds."""
 ATTEMPTS = 15
-"""Then it is given up, after ten minutes. KubeVirt may create a claim after its pod."""
+"""The maximum number of attempts, which take about ten minutes. KubeVirt may create a claim after its pod."""
 REASONS = {
     Code.EXHAUSTED: "SubnetExhausted",
     Code.IN_USE: "IPAddressConflict",
     Code.CONFLICT: "IPAddressConflict",
 }
-"""Reasons why a claim has no addresses, with the names that OVN-Kubernetes uses too."""
+"""The condition's reason for each error that leaves a claim without addresses, named as in OVN-Kubernetes."""
 
 
 class ClaimStatus(NamedTuple):
-    """The result of an ADD with a claim."""
+    """The outcome of an ADD, to be written into a claim's status."""
 
     pod: str
-    """Its name, without the namespace."""
+    """The name of the pod, without its namespace."""
     addresses: tuple[str, ...] = ()
-    """With the prefix length of the subnet. Empty: the ADD has failed."""
+    """The addresses, each with its subnet's prefix length. Empty if the ADD failed."""
     condition: Condition = Condition(
         "IPsAllocated", is_true=True, reason="SuccessfulAllocation", message="the pod has these addresses"
     )
 
 
 class ClaimStatuses:
-    """The claims of this node's pods. Use it while an event loop runs."""
+    """Reads and writes the status of the claims that this node's pods use. It needs a running event loop."""
 
     def __init__(self, client: Client, ask: Ask, report: Callable[[Report], None]) -> None:
         self._client = client
         self._ask = ask
         self._report = report
         self._tasks: dict[Key, asyncio.Task[None]] = {}
+        """The status write in progress for each claim."""
 
     async def shown(self, claim: Key, within_s: float) -> tuple[tuple[Family, int], ...]:
-        """The addresses in a claim. Empty: it has none, or the API server does not answer in time."""
+        """Returns the addresses in a claim's status. Empty if it has none or cannot be read in time."""
         try:
             async with asyncio.timeout(max(0.0, within_s)):
                 item = await self._client.get(IPAM_CLAIMS, claim[1], claim[0])
             texts = (item.get("status") or {}).get("ips") or ()
             return tuple(parse_address(text.partition("/")[0]) for text in texts)
-        except (TimeoutError, ApiError, ConfigError, ValueError):  # other programs can write the status too
+        except (TimeoutError, ApiError, ConfigError, ValueError):  # other clients can write the status too
             return ()
 
     def allocated(self, claim: Key, pod: str, allocation: Allocation) -> None:
-        """A pod has got the addresses of a claim."""
+        """Starts to record in a claim's status that a pod has received its addresses."""
         self._begin(claim, ClaimStatus(pod, _addresses(allocation)))
 
     def failed(self, claim: Key, pod: str, error: CniError) -> None:
-        """A pod has got no addresses. Only reasons that need an operator are written."""
+        """Starts to record in a claim's status that an ADD has failed, if an operator needs to act."""
         reason = REASONS.get(error.code)
         if reason and claim not in self._tasks:
             condition = Condition("IPsAllocated", is_true=False, reason=reason, message=error.message)
             self._begin(claim, ClaimStatus(pod, (), condition))
 
     async def resume(self) -> None:
-        """Writes what an earlier process of this daemon may not have written."""
+        """Starts to write the statuses that a previous process of this daemon may have left unwritten."""
         names = await self._ask(GetAllocations())
         if not isinstance(names, Allocations):
             return
@@ -85,11 +86,12 @@ class ClaimStatuses:
                 self._begin(claim, ClaimStatus(pod, _addresses(allocation)), resumes=True)
 
     def close(self) -> None:
-        """Stops writing."""
+        """Cancels all status writes in progress."""
         for task in self._tasks.values():
             task.cancel()
 
     def _begin(self, claim: Key, outcome: ClaimStatus, *, resumes: bool = False) -> None:
+        """Starts a status write in the background, and cancels any earlier write for the same claim."""
         if before := self._tasks.pop(claim, None):
             before.cancel()
         task = asyncio.get_running_loop().create_task(self._write(claim, outcome, resumes=resumes))
@@ -97,6 +99,7 @@ class ClaimStatuses:
         task.add_done_callback(lambda _: self._tasks.get(claim) is task and self._tasks.pop(claim))
 
     async def _write(self, claim: Key, outcome: ClaimStatus, *, resumes: bool) -> None:
+        """Writes a claim's status, and logs a warning if all `ATTEMPTS` fail."""
         namespace, name = claim
         backoff = Backoff(FIRST_S, LONGEST_S)
         problem = ""
@@ -104,7 +107,8 @@ class ClaimStatuses:
             try:
                 item = await self._client.get(IPAM_CLAIMS, name, namespace)
                 written = (item.get("status") or {}).get("ips")
-                # Another pod may have the addresses: on another node since then, or instead of this one.
+                # Another pod may be using the addresses: either it has taken them over on another node since
+                # this daemon's ADD, or it has them instead of the pod that failed.
                 if written and (not outcome.addresses or (resumes and written == list(outcome.addresses))):
                     return
                 await write_status(self._client, IPAM_CLAIMS, item, _status(item, outcome))
@@ -125,7 +129,7 @@ def _addresses(allocation: Allocation) -> tuple[str, ...]:
 
 
 def _status(item: Object, outcome: ClaimStatus) -> Mapping[str, Any]:
-    """The status of a claim after an ADD."""
+    """Returns a claim's status, updated with the outcome of an ADD."""
     return {
         **(item.get("status") or {}),
         "ips": list(outcome.addresses),

@@ -1,23 +1,24 @@
 """
-The error codes of CNI, the exception with them, and the code for each refusal of the allocator.
+Defines the CNI error codes, and translates the allocator's refusals into CNI errors.
 
-| code | when | source |
+| code | meaning | defined by |
 | --- | --- | --- |
-| 1 | the version is not supported, or lacks the command | specification, section 5 |
-| 4 | variables are missing or wrong; all are named at once | as above |
-| 5 | the CNI program cannot read its standard input | as above |
-| 6 | standard input is not JSON | as above |
-| 7 | the configuration is wrong, or names something that no pool has | as above |
+| 1 | the CNI version is not supported, or lacks the command | specification, section 5 |
+| 4 | variables are missing or invalid; the message lists all of them | specification, section 5 |
+| 5 | the CNI binary cannot read its standard input | specification, section 5 |
+| 6 | standard input is not JSON | specification, section 5 |
+| 7 | the configuration is invalid, or requests something that no pool has | specification, section 5 |
 | 8 | ADD into the host's own network namespace | libcni's skel |
-| 11 | try again: no daemon, not ready, too busy, or no addresses yet | specification, section 5 |
-| 50 | STATUS: the plugin is not available | as above |
-| 100 | no free address | ours, from here on |
-| 101 | the requested address is in use | |
-| 102 | another daemon owns the address | |
-| 103 | the container already has another address, or two daemons claim the address | |
-| 104 | CHECK: the container has no address | |
-| 105 | CHECK: the container's addresses, interface or routes differ from the result | |
-| 106 | the main plugin cannot connect the container: the kernel or `portmap` refuses | |
+| 11 | try again: the daemon is down, not ready, too busy, or has no addresses yet | specification, section 5
+|
+| 50 | STATUS: the plugin is not available | specification, section 5 |
+| 100 | no address is free | weaveipam |
+| 101 | the requested address is in use | weaveipam |
+| 102 | another daemon owns the address | weaveipam |
+| 103 | the container already has another address, or two daemons claim the address | weaveipam |
+| 104 | CHECK: the container has no address | weaveipam |
+| 105 | CHECK: the container's addresses, interface or routes differ from the result | weaveipam |
+| 106 | the main plugin cannot connect the container, because the kernel or `portmap` failed | weaveipam |
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from weaveipam.errors import WeaveipamError
 
 
 class Code(IntEnum):
-    """The codes in the module's table."""
+    """The error codes that the daemon returns. The module's docstring explains them."""
 
     INCOMPATIBLE_VERSION = 1
     BAD_ENVIRONMENT = 4
@@ -48,18 +49,19 @@ class Code(IntEnum):
 
 
 class CniError(WeaveipamError):
-    """A failed call. The code says whether the runtime, the operator or the cluster can correct it."""
+    """A failed CNI call. The code indicates whether the runtime, the operator or the cluster can fix it."""
 
     def __init__(self, code: Code, message: str, details: str = "") -> None:
         super().__init__(message)
         self.code = code
         self.message = message
-        """Describes the problem."""
+        """A description of the problem."""
         self.details = details
-        """Advice for the operator; may be empty."""
+        """Advice for the operator. It may be empty."""
 
 
-_REFUSALS: Mapping[Reason, tuple[Code, str]] = {  # "": the daemon's sentence says what to do
+# The code and the advice for each refusal. The advice is empty if the daemon's message already contains some.
+_REFUSALS: Mapping[Reason, tuple[Code, str]] = {
     Reason.EXHAUSTED: (Code.EXHAUSTED, "`weaveipam pools` shows how full each pool is"),
     Reason.IN_USE: (Code.IN_USE, ""),
     Reason.NOT_OWNER: (Code.NOT_OWNER, ""),
@@ -81,16 +83,17 @@ _REFUSALS: Mapping[Reason, tuple[Code, str]] = {  # "": the daemon's sentence sa
 }
 
 CONFIGURATION_REMEDIES = frozenset(_REFUSALS[reason][1] for reason in (Reason.NO_SUCH_POOL, Reason.INVALID))
-"""The advice for a wrong network configuration."""
+"""The advice texts that blame the network configuration."""
 
 
 def refused(refusal: Refusal, *, named: bool = False) -> CniError:
     """
-    The error for a refusal of the allocator.
+    Returns the CNI error for a refusal from the allocator.
 
     Args:
-        refusal: The refusal.
-        named: Whether the call requested certain addresses. If no pool has them, the configuration is wrong.
+        refusal: The allocator's response.
+        named: Whether the call requested specific addresses. If no pool contains them, the error blames the
+            configuration.
     """
     reason = Reason.INVALID if named and refusal.reason is Reason.NOT_FOUND else refusal.reason
     code, details = _REFUSALS[reason]

@@ -1,9 +1,13 @@
 """
-The example configurations that `weaveipam cni install` writes, and how they are recognised.
+Generates the example network configurations that `weaveipam cni install` writes, and recognizes them.
 
-`bridge` connects the pods of one node on a layer 2 segment.  `routed` connects the pods of all nodes if a
-program keeps the nodes' routes, such as `weaveipam routes`.  `veth` is the same network, and our program
-connects the pods in place of the standard plugins.
+There are three kinds:
+
+- `bridge` connects the pods on one node through a layer 2 segment.
+- `routed` connects the pods on all nodes, provided that a process such as `weaveipam routes` maintains the
+  routes between nodes.
+- `veth` is the same network as `routed`, but our own binary connects the pods instead of the standard
+  plugins.
 """
 
 from __future__ import annotations
@@ -17,18 +21,20 @@ from typing import Any, NamedTuple
 from weaveipam.system import files
 
 PROGRAM = "weaveipam"
-"""The type of the plugin, which is also the name of its program."""
+"""The `type` of the IPAM plugin, which is also the name of its binary."""
 
 MAIN_PROGRAM = "weaveipam-veth"
 """
-The type of the main plugin, and the name of a second copy of the program.
+The `type` of the main plugin, and the name of a second copy of the binary.
 
-After a rollback, `weaveipam` is a program that cannot connect pods. The copy stays, and works with
-daemons of all releases.
+A rollback can replace `weaveipam` with a binary that cannot connect pods. This copy survives the rollback,
+and works with the daemons of all releases.
 """
 
 STATUS_GRACE_S = 300
-"""Seconds for which STATUS succeeds without the daemon: enough to pull an image and restart."""
+"""
+Seconds for which STATUS succeeds while the daemon is down, which is enough to pull an image and restart.
+"""
 
 
 class NetworkKind(StrEnum):
@@ -40,11 +46,11 @@ class NetworkKind(StrEnum):
 
 
 STANDARD_PLUGINS: Mapping[NetworkKind, Sequence[str]] = {
-    # The released command installs none for the bridge, and its users have them already.
+    # Released versions of the command install no plugins for the bridge, whose users already have them.
     NetworkKind.BRIDGE: (),
-    # Runtimes call `loopback` for every pod, with any configuration.
+    # Runtimes call `loopback` for every pod, whatever the configuration.
     NetworkKind.ROUTED: ("loopback", "portmap", "ptp"),
-    # A configuration that was changed by hand is kept, and may still need `ptp`.
+    # A manually edited configuration is kept, and may still need `ptp`.
     NetworkKind.VETH: ("loopback", "portmap", "ptp"),
 }
 """The standard plugins that `install` provides for each kind."""
@@ -53,24 +59,24 @@ _DEFAULT_ROUTES = ({"dst": "0.0.0.0/0"}, {"dst": "::/0"})
 
 
 class Example(NamedTuple):
-    """An example configuration with addresses from this daemon."""
+    """The parameters of an example network configuration that gets its addresses from this daemon."""
 
     socket: Path
-    """The daemon's socket for CNI."""
+    """The path of the daemon's CNI socket."""
     pools: Sequence[str] = ()
-    """Tried in this order; empty: any."""
+    """The pools to try, in order. If it is empty, any pool can be used."""
     network: NetworkKind = NetworkKind.BRIDGE
     mtu: int | None = None
-    """MTU of the pods' interfaces, in bytes. None: the plugin's default."""
+    """The MTU of the pods' interfaces in bytes, or None for the plugin's default."""
     offers_1_1: bool = False
     """
-    Whether runtimes may call `veth` in CNI 1.1.0, which has GC and STATUS.
+    Whether runtimes may use CNI 1.1.0, which adds GC and STATUS, with a `veth` network.
 
-    While STATUS fails, the node is not ready, and Kubernetes evicts its running pods.
+    The risk is that a node is not ready while STATUS fails, and Kubernetes then evicts its running pods.
     """
 
     def document(self) -> dict[str, Any]:
-        """The configuration as JSON."""
+        """Returns the configuration as a JSON object."""
         ipam: dict[str, Any] = {"type": PROGRAM, "socket": str(self.socket)}
         if self.pools:
             ipam["pools"] = list(self.pools)
@@ -78,36 +84,38 @@ class Example(NamedTuple):
         if self.network is NetworkKind.BRIDGE:
             options = {"bridge": "cni0", "isGateway": False, "ipMasq": False}
             return _document("1.0.0", {"type": "bridge", **options, **interface, "ipam": ipam})
-        # A single rule of the node masquerades what leaves the cluster. With ipMasq each pod would have a
-        # rule, and pods of other pools would not see the source address.
-        if self.pools:  # otherwise a pool with both families would only give an IPv4 address
+        # A single rule on the node masquerades the traffic that leaves the cluster. With ipMasq, each pod
+        # would have its own rule, and pods in other pools would not see the real source address.
+        if self.pools:  # otherwise a dual-stack pool would provide only an IPv4 address
             ipam["family"] = "all"
         ipam["routes"] = list(_DEFAULT_ROUTES)
         if self.network is NetworkKind.VETH:
             grace = {"statusGraceSeconds": STATUS_GRACE_S} if self.offers_1_1 else {}
             main = {"type": MAIN_PROGRAM, **interface, **grace}
             main |= {"capabilities": {"portMappings": True}, "ipam": ipam}
-            # Runtimes take the latest version that they know. Those before 2024 read only `cniVersion`.
+            # Runtimes use the latest version that they support. Those from before 2024 read only
+            # `cniVersion`.
             later = {"cniVersions": ["0.4.0", "1.0.0", "1.1.0"]} if self.offers_1_1 else {}
             return {"cniVersion": "0.4.0", **later, "name": PROGRAM, "plugins": [main]}
         # Only the pod and its node are on this link, so no other host can have the same IPv6 address.
         ipam["skipDad"] = True
         ptp = {"type": "ptp", "ipMasq": False, **interface, "ipam": ipam}
         portmap = {"type": "portmap", "snat": True, "capabilities": {"portMappings": True}}
-        # Existing plugins on a node are kept, and releases before 2022 refuse version 1.0.0.
+        # The plugins that a node already has are kept, and their releases before 2022 reject version 1.0.0.
         return _document("0.4.0", ptp, portmap, {"type": PROGRAM})
 
     def content(self) -> bytes:
-        """The content of the file."""
+        """Returns the content of the configuration file."""
         return _encoded(self.document())
 
 
 def read_example(content: bytes) -> Example | None:
     """
-    The example in a file. None if no release has written it so, or it was changed.
+    Returns the example that a file contains, or None if no release writes exactly this content.
 
-    COMPAT(0.2.0, stored): that release offered CNI 1.1.0 by default. Its file counts as one without the
-    offer, so an upgrade withdraws it. Only the order of the keys distinguishes it from a requested offer.
+    COMPAT(0.2.0, stored): that release offered CNI 1.1.0 by default. Its file is treated as not offering
+    1.1.0, so that an upgrade withdraws the offer. Only the order of the keys distinguishes that file from one
+    in which the operator requested the offer.
     """
     try:
         main = json.loads(content)["plugins"][0]
@@ -125,9 +133,9 @@ def read_example(content: bytes) -> Example | None:
 
 def is_example(content: bytes) -> bool:
     """
-    Whether a release has written a file like this, for any socket, pools and MTU.
+    Returns whether a file is an unmodified example from any release, with any socket, pools and MTU.
 
-    This includes files that a power cut has emptied.
+    A file that a power failure has emptied counts as an example too.
     """
     return files.is_blank(content) or read_example(content) is not None
 

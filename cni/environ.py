@@ -1,7 +1,8 @@
 """
-Reads and checks the CNI variables of a call.
+Parses and validates the `CNI_` environment variables of a call.
 
-Source: the CNI specification 1.1.0, sections 2 and 5; for `CNI_ARGS`, CONVENTIONS.md and libcni's `LoadArgs`.
+Sources: sections 2 and 5 of the CNI specification 1.1.0, and for `CNI_ARGS`, CONVENTIONS.md and libcni's
+`LoadArgs`.
 """
 
 from __future__ import annotations
@@ -14,16 +15,20 @@ from enum import StrEnum
 from cni.codes import CniError, Code
 
 IFNAME_BYTES_MAX = 15
-"""The kernel's IFNAMSIZ, less the final zero."""
+"""The maximum length of an interface name: the kernel's IFNAMSIZ, minus the terminating NUL."""
 
 CONTAINER_ID_MAX = 256
-"""Most characters. Runtimes use 64.  With the longest network name, a key still has at most 512."""
+"""
+The maximum length of a container ID. Runtimes use 64 characters.
+
+Even with the longest network name, an allocation key then has at most 512 characters.
+"""
 
 LABEL_BYTES_MAX = 253
-"""The longest name that Kubernetes allows (a DNS subdomain)."""
+"""The maximum length of a Kubernetes name (a DNS subdomain)."""
 
 IDENTIFIER = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*", re.ASCII)
-"""The format of container ids and network names."""
+"""The format of container IDs and network names."""
 
 _IFNAME = re.compile(r"[^/:\s\0]+")
 _LABELS: Mapping[str, str] = {
@@ -36,7 +41,7 @@ _TRUTHS = {"1": True, "true": True, "0": False, "false": False}
 
 
 class Verb(StrEnum):
-    """The command of a runtime."""
+    """A CNI command, as the runtime passes it in `CNI_COMMAND`."""
 
     ADD = "ADD"
     DEL = "DEL"
@@ -51,34 +56,34 @@ _VERBS: Mapping[str, Verb] = {verb.value: verb for verb in Verb}
 
 @dataclass(frozen=True, slots=True)
 class Arguments:
-    """The parts of `CNI_ARGS` that matter for addresses."""
+    """The parts of `CNI_ARGS` that affect address allocation."""
 
     ips: tuple[str, ...] = ()
-    """Requested addresses as text, in any order and not checked."""
+    """The requested static IPs as text, unsorted and not yet validated."""
     labels: tuple[tuple[str, str], ...] = ()
-    """Properties of the pod from the runtimes of Kubernetes, sorted by name."""
+    """The `namespace`, `pod` and `uid` that Kubernetes runtimes pass, as pairs sorted by key."""
 
 
 @dataclass(frozen=True, slots=True)
 class Environment:
-    """The variables that the command needs."""
+    """The validated variables of a call."""
 
     verb: Verb
     container_id: str
-    """Empty for GC, STATUS and VERSION."""
+    """The container's ID. Empty for GC, STATUS and VERSION."""
     ifname: str
-    """As above."""
+    """The name of the interface in the container. Empty for GC, STATUS and VERSION."""
     args: Arguments
-    """Empty unless the command is ADD."""
+    """The content of `CNI_ARGS`. Empty unless the command is ADD."""
 
 
 def parse_environment(environ: Mapping[str, str]) -> Environment:
     """
-    Reads the variables of a call.
+    Parses and validates the variables of a call.
 
     Raises:
-        CniError: variables are missing or wrong (code 4, names them all), or ADD has the host's own network
-            namespace (code 8).
+        CniError: variables are missing or invalid (code 4, with a list of all of them), or an ADD targets the
+            host's own network namespace (code 8).
     """
     command = environ.get("CNI_COMMAND", "")
     verb = _VERBS.get(command)
@@ -103,7 +108,7 @@ def parse_environment(environ: Mapping[str, str]) -> Environment:
 
 
 def _problems(verb: Verb, environ: Mapping[str, str]) -> list[str]:
-    """A phrase for each variable that is missing or wrong."""
+    """Returns a message for each variable that is missing or invalid."""
     problems: list[str] = []
     if verb in (Verb.ADD, Verb.DEL, Verb.CHECK):
         container_id, ifname = environ.get("CNI_CONTAINERID", ""), environ.get("CNI_IFNAME", "")
@@ -123,17 +128,18 @@ def _problems(verb: Verb, environ: Mapping[str, str]) -> list[str]:
 
 
 def is_ifname(text: str) -> bool:
-    """Whether the kernel would accept this as the name of an interface."""
+    """Returns whether the kernel would accept `text` as an interface name."""
     size = len(text.encode("utf-8", "surrogateescape"))
     return size <= IFNAME_BYTES_MAX and text not in (".", "..") and _IFNAME.fullmatch(text) is not None
 
 
 def _refuse_own_namespace(verb: Verb, environ: Mapping[str, str]) -> None:
     """
-    Refuses an ADD that would put addresses on the host, as libcni's skel does.
+    Rejects an ADD that would put addresses on the host itself, as libcni's skel does.
 
-    The CNI program compares the namespaces, because their paths only exist where the runtime runs. It passes
-    the result in `WEAVEIPAM_NETNS`. Variables of the runtime only get here if they start with `CNI_`.
+    The CNI binary compares the namespaces, because their paths exist only where the runtime runs, and passes
+    the result in `WEAVEIPAM_NETNS`. The runtime cannot set that variable, because the binary forwards only
+    variables that start with `CNI_`.
     """
     if (
         verb is Verb.ADD
@@ -148,16 +154,16 @@ def _refuse_own_namespace(verb: Verb, environ: Mapping[str, str]) -> None:
 
 
 def _is_override(value: str) -> bool:
-    """Whether `CNI_NETNS_OVERRIDE` allows the host's namespace. The values are those of libcni's skel."""
+    """Returns whether a `CNI_NETNS_OVERRIDE` value allows the host's namespace, as in libcni's skel."""
     return value == "1" or value.upper() == "TRUE"
 
 
 def parse_args(text: str) -> Arguments:
     """
-    Parses `K=V;K=V`, with keys in any order.
+    Parses `CNI_ARGS`, which has the format `KEY=VALUE;KEY=VALUE` with the keys in any order.
 
     Raises:
-        ValueError: a part is not KEY=VALUE, or a key is not known and `IgnoreUnknown` is not set.
+        ValueError: a part is malformed, or a key is unknown and `IgnoreUnknown` is not set.
     """
     if not text:
         return Arguments((), ())

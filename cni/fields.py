@@ -1,8 +1,8 @@
 """
-Reads values from a network configuration. Errors have the place in the document.
+Reads typed values from a network configuration, with errors that give the path of the invalid value.
 
-As in Go's decoder, for which the configurations of other plugins are written, letter case in keys does not
-matter. A key counts as absent if its value is null, or an empty string or list.
+Keys are case-insensitive, because the configurations of other plugins are written for Go's JSON decoder. A
+key counts as absent if its value is null, an empty string or an empty list.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from weaveipam.config.range_drafts import link_of
 from weaveipam.config.tables import Table
 
 _LENGTHS = tuple(map(str, range(Family.V6.bits + 1)))
-"""All prefix lengths as text."""
+"""All valid prefix lengths, as text."""
 
 Document = Mapping[str, Any]
 """A JSON object with any content."""
@@ -24,16 +24,16 @@ Document = Mapping[str, Any]
 
 def wrong(where: str, expected: str) -> NoReturn:
     """
-    Always raises.
+    Rejects an invalid value in the network configuration.
 
     Raises:
-        CniError: code 7, with the place in the configuration, and what was expected.
+        CniError: always, with code 7. The message gives the value's path and what was expected.
     """
     raise CniError(Code.BAD_CONFIG, f"{where}: {expected}", "correct the network configuration")
 
 
 class Block(Table):
-    """An object in a network configuration. Its methods raise a CniError with code 7 for a wrong value."""
+    """A JSON object in a network configuration. Its methods raise CniError (code 7) for an invalid value."""
 
     noun = "object"
     takes_single = False
@@ -43,9 +43,9 @@ class Block(Table):
 
     def get(self, key: str) -> Any:
         """
-        The value of a key in any letter case; None if it is absent.
+        Returns the value of a key, ignoring case, or None if the key is absent.
 
-        If there are several, the last one counts.
+        If several keys match, the last one wins.
         """
         folded = key.lower()
         found = None
@@ -55,32 +55,32 @@ class Block(Table):
         return found
 
     def wrong(self, key: str, sentence: str) -> NoReturn:
-        """Refuses the value of a key."""
+        """Rejects the value of a key, with `sentence` as the explanation."""
         wrong(f"{self.place}{key}", sentence)
 
     def texts(self, key: str) -> list[str]:
-        """A list of strings, none of them empty."""
+        """Returns the value of a key as a list of non-empty strings."""
         texts = super().texts(key)
         if "" in texts:
             self.wrong(key, "expected a list of strings, none of them empty")
         return texts
 
     def inner(self, values: Document, _keys: object, place: str) -> Self:
-        """An object in this one."""
+        """Wraps an object that is nested in this one."""
         return type(self)(values, place)
 
     def address(self, key: str) -> tuple[Family, int] | None:
-        """The address of a key; None if it is absent."""
+        """Parses the value of a key as an IP address. Returns None if the key is absent."""
         text = self.text(key)
         return address_of(text, f"{self.place}{key}") if text else None
 
     def interface(self, key: str) -> tuple[Family, int, int]:
-        """As `interface_of`, for the text of a key."""
+        """Parses the value of a key as `ADDRESS/LENGTH` (see `interface_of`)."""
         return interface_of(self.text(key), f"{self.place}{key}")
 
 
 def address_of(text: str, where: str) -> tuple[Family, int]:
-    """Parses an address."""
+    """Parses an IP address. `where` is the value's path, for the error message."""
     try:
         return parse_address(text)
     except ValueError as error:
@@ -88,7 +88,11 @@ def address_of(text: str, where: str) -> tuple[Family, int]:
 
 
 def interface_of(text: str, where: str, *, needs_length: bool = True) -> tuple[Family, int, int]:
-    """Parses `ADDRESS/LENGTH`. Host bits may be set. An optional length is that of a single address."""
+    """
+    Parses `ADDRESS/LENGTH` into the family, the address and the prefix length. Host bits may be set.
+
+    If `needs_length` is false, a missing length defaults to that of a single address.
+    """
     head, slash, length = text.partition("/")
     family, address = address_of(head, where)
     if not slash and not needs_length:
@@ -99,7 +103,7 @@ def interface_of(text: str, where: str, *, needs_length: bool = True) -> tuple[F
 
 
 def subnet_of(text: str, where: str) -> tuple[Family, Range, int]:
-    """Parses a CIDR without host bits: its family, addresses and prefix length."""
+    """Parses a CIDR, which must have no host bits set, into its family, its range and its prefix length."""
     family, address, length = interface_of(text, where)
     subnet = link_of(family, address, length)
     if address != subnet.start:

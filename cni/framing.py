@@ -1,9 +1,11 @@
 """
-Encodes and decodes CNI calls and replies, for the unix socket and the spool.
+Encodes and decodes CNI calls and replies, for the Unix socket and the spool.
 
-A request is `wip1`, u32 bytes of environment, u32 bytes of input, the environment as `K=V` strings that end
-with NUL, and the input. A reply is `wip1`, u32 status, u32 bytes of text, and the text.  Integers are
-big-endian. If you change this, change `native/request.c` and `native/daemon.c` too.
+A request consists of the magic `wip1`, the size of the environment, the size of the input, the environment as
+NUL-terminated `KEY=VALUE` strings, and the input. A reply consists of `wip1`, the status, the size of the
+text, and the text. Sizes are in bytes, and all integers are unsigned, 32 bits wide and big-endian.
+
+If you change this format, change `native/request.c` and `native/daemon.c` too.
 """
 
 from __future__ import annotations
@@ -20,57 +22,57 @@ if TYPE_CHECKING:
 
 MAGIC = b"wip1"
 HEAD = struct.Struct(">4sII")
-"""The head of requests and replies: `wip1`, and two integers."""
+"""The header of requests and replies: the magic and two integers."""
 
 ENVIRON_BYTES_MAX = 64 << 10
-"""Most bytes of all CNI variables. Those of containerd have about 300."""
+"""The maximum total size of the CNI variables. containerd sends about 300 bytes."""
 
 INPUT_BYTES_MAX = 1 << 20
-"""Most bytes of a network configuration. With a previous result, some kilobytes are usual."""
+"""The maximum size of a network configuration. With a previous result, a few kilobytes are typical."""
 
 REQUEST_BYTES_MAX = HEAD.size + ENVIRON_BYTES_MAX + INPUT_BYTES_MAX
 
 AGAIN = 256
 """
-A status in a reply that means: nothing was done, and the call may be tried again.
+The reply status which means that nothing was done, and that the call may be retried.
 
-It is above all exit statuses.  The CNI program handles it as if the daemon could not be reached: it records a
-deletion in the spool, and repeats other calls until its time is over.
+It is greater than any exit status. The CNI binary handles it like an unreachable daemon: it writes a DEL to
+the spool, and retries other calls until its timeout.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """The call of a container runtime."""
+    """One invocation of the plugin by a container runtime."""
 
     environ: Mapping[str, str]
-    """The variables that start with `CNI_`. Bytes that are not UTF-8 become lone surrogates."""
+    """The variables that start with `CNI_`. Bytes that are not valid UTF-8 become lone surrogates."""
     stdin: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class CniReply:
-    """Output and exit status for the CNI program."""
+    """The output and the exit status for the CNI binary."""
 
     status: int
-    """0, or 1 for an error."""
+    """The exit status: 0 for success, or 1 for an error."""
     stdout: bytes
     again: bool = False
-    """Whether the same call may succeed later without any correction."""
+    """Whether the same call may succeed later without anyone fixing anything."""
     error: CniError | None = None
     """The error that `stdout` describes, if the call failed."""
 
 
 class FramingError(WeaveipamError):
-    """Bytes that our CNI program never sends or spools."""
+    """The data is not a request that our CNI binary would send or spool."""
 
 
 def request_size(head: bytes) -> int:
     """
-    The size of a whole request, from its first `HEAD.size` bytes.
+    Returns the size of a whole request, given its first `HEAD.size` bytes.
 
     Raises:
-        FramingError: this is not the start of a request, or the request is too large.
+        FramingError: the bytes are not a request header, or the request is too large.
     """
     magic, environ_bytes, input_bytes = HEAD.unpack_from(head)
     if magic != MAGIC:
@@ -82,10 +84,10 @@ def request_size(head: bytes) -> int:
 
 def decode_request(request: bytes) -> Call:
     """
-    Decodes a whole request.
+    Decodes a complete request.
 
     Raises:
-        FramingError: the bytes are not one request.
+        FramingError: the bytes are not exactly one valid request.
     """
     if len(request) < HEAD.size or len(request) != request_size(request):
         raise FramingError(f"{len(request)} bytes are no whole request")
@@ -109,5 +111,5 @@ def encode_request(call: Call) -> bytes:
 
 
 def encode_reply(status: int, stdout: bytes) -> bytes:
-    """Encodes an exit status, or `AGAIN`, and the text to print."""
+    """Encodes a reply. `status` is an exit status or `AGAIN`, and `stdout` is the text to print."""
     return HEAD.pack(MAGIC, status, len(stdout)) + stdout

@@ -1,4 +1,9 @@
-"""Chooses the gateway in a result, and finds the addresses that a network uses as gateways."""
+"""
+Chooses the gateway for each address in a CNI result, and finds the addresses that serve as gateways.
+
+A gateway can come from the network configuration or from the pool. A pool that specifies none can have a
+*default gateway*, which is the first address of its subnet.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +19,10 @@ from weaveipam.core.protocol.values import Allocation, Assigned, Pool, is_defaul
 
 def link_settings(ipam: Ipam, given: Assigned) -> tuple[int, int | None]:
     """
-    Prefix length and gateway for an address in the result; None for no gateway.
+    Returns the prefix length and the gateway for an address in the result. The gateway may be None.
 
-    The configuration overrides the pool. Without both, the gateway is the first address of the subnet.
+    The network configuration overrides the pool. If neither has a gateway and the main plugin needs one, the
+    first address of the subnet is used.
     """
     address = given.range.start
     prefix_length, gateway = given.prefix_length, given.gateway
@@ -34,7 +40,7 @@ def link_settings(ipam: Ipam, given: Assigned) -> tuple[int, int | None]:
 
 
 def may_have_default_gateway(ipam: Ipam, given: Assigned) -> bool:
-    """Whether the configuration names an address without a gateway, and its pool may add a default one."""
+    """Returns whether a gateway may be just the pool's default, while the configured range has none."""
     if ipam.needs_gateways or given.gateway is None:
         return False
     configured = ipam.link_settings(given.family, given.range.start)
@@ -43,7 +49,11 @@ def may_have_default_gateway(ipam: Ipam, given: Assigned) -> bool:
 
 
 def without_default_gateways(ipam: Ipam, allocation: Allocation, pools: Iterable[Pool]) -> Allocation:
-    """The allocation without its pools' default gateways, as the plugins whereabouts and static give none."""
+    """
+    Removes the pools' default gateways from addresses whose configured range has no gateway.
+
+    This matches the whereabouts and static plugins, which return no gateway in that case.
+    """
     names = {given.pool for given in allocation.given}
     defaults = {
         (pool.name, part.family, part.gateway)
@@ -63,10 +73,10 @@ def without_default_gateways(ipam: Ipam, allocation: Allocation, pools: Iterable
 
 def used_gateways(network: str, ipam: Ipam) -> Gateways:
     """
-    The addresses that a network uses as gateways, and that therefore must not be allocated.
+    Returns the addresses that a CNI network uses as gateways, which therefore must not be allocated.
 
     Raises:
-        CniError: code 7; one of them is requested.
+        CniError: code 7; the call requests one of the gateways as a static IP.
     """
     named = tuple(dict.fromkeys(_named(ipam)))
     requested = (*ipam.requested, *((fixed.family, fixed.addresses.start) for fixed in ipam.fixed))
@@ -77,6 +87,7 @@ def used_gateways(network: str, ipam: Ipam) -> Gateways:
 
 
 def _named(ipam: Ipam) -> Iterator[tuple[Family, int]]:
+    """Yields the gateways that the configuration specifies or implies."""
     if ipam.gateway is not None:
         yield ipam.gateway
     for span in ipam.spans:
@@ -89,13 +100,13 @@ def _named(ipam: Ipam) -> Iterator[tuple[Family, int]]:
 
 def refuse_without_gateway(ipam: Ipam, allocation: Allocation) -> None:
     """
-    Checks that the main plugin gets the gateways that it needs, and that the container does not get one.
+    Rejects an allocation that contains a gateway address, or lacks a gateway that the main plugin needs.
 
     Raises:
-        CniError: code 7, with an address that is the pool's gateway, or one that lacks a gateway.
+        CniError: code 7; the message identifies the address.
     """
     for assigned in allocation.given:
-        # The pool only reserves it, so that a router can request it.
+        # A pool only reserves its gateway, so that a router can request it. So a static IP can match it.
         if assigned.gateway == assigned.range.start:
             text = format_address(assigned.family, assigned.range.start)
             raise CniError(

@@ -1,4 +1,4 @@
-"""Installs and removes the CNI program, standard plugins and an example configuration."""
+"""Installs and removes the CNI binary, the standard plugins and an example network configuration."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from weaveipam.system import files
 CONFLIST = "10-weaveipam.conflist"
 FIRST_CONFLIST = "00-weaveipam.conflist"
 """
-Its name on nodes that were switched from another pod network, also after the migration.
+The name of our conflist on nodes that were switched from another pod network, even after the migration.
 
-It sorts before the conflists of other networks, but after `00-multus.conf`, which delegates to the next one.
+It sorts before the conflists of other networks, but after `00-multus.conf`, which delegates to the next file.
 """
 WHEREABOUTS = "whereabouts"
 SUFFIXES = (".conf", ".conflist", ".json")
-"""Suffixes of the files that containerd and CRI-O read as network configurations."""
+"""The suffixes of the files that containerd and CRI-O read as network configurations."""
 
 _PROGRAMS = Path(__file__).parent / "bin"
 _ARCHITECTURES: Mapping[str, str] = {
@@ -34,17 +34,19 @@ _ARCHITECTURES: Mapping[str, str] = {
     "aarch64": "aarch64",
     "arm64": "aarch64",
 }
-"""Names of machines in kernels, and in the names of our programs."""
+"""The architecture in the names of our binaries, by the machine name that a kernel reports."""
 _MARK = str(Path(DEFAULT_SOCKET).with_name(CNI_SOCKET_NAME)).encode()
-"""A text that the CNI program of every release contains."""
+"""A string that the CNI binary of every release contains, and that identifies a file as ours."""
 
 
 def program_path(machine: str | None = None) -> Path:
     """
-    The program for a machine, named as `uname -m` does. None: this one.
+    Returns the path of the bundled CNI binary for a machine.
+
+    `machine` is an architecture as `uname -m` prints it, or None for this host's.
 
     Raises:
-        ConfigError: there is none for it, or it has not been built.
+        ConfigError: there is no binary for that architecture, or it has not been built.
     """
     machine = machine or platform.machine()
     architecture = _ARCHITECTURES.get(machine.lower(), machine)
@@ -61,18 +63,20 @@ def install_programs(
     bin_dir: Path, network: NetworkKind = NetworkKind.BRIDGE, *, replace_whereabouts: bool = False
 ) -> list[Path]:
     """
-    Installs the CNI program, and the standard plugins that a kind of network needs and the node lacks.
+    Installs the CNI binary, and any standard plugins that the network needs and the node lacks.
 
     Args:
-        bin_dir: Where the runtime looks for plugins. Created if missing.
-        network: The kind.
-        replace_whereabouts: Also install a copy named `whereabouts`. An earlier copy is always upgraded.
+        bin_dir: The directory in which the runtime looks for plugins. It is created if necessary.
+        network: The kind of network, which determines the plugins.
+        replace_whereabouts: Whether to also install a copy named `whereabouts`. An existing copy is always
+            upgraded.
 
     Returns:
-        The paths of our files: the CNI program under its names first, then the copied standard plugins.
+        The paths of our files: first the CNI binary under each of its names, then the copied standard
+            plugins.
 
     Raises:
-        ConfigError: a program cannot be found. Nothing was written.
+        ConfigError: a binary cannot be found. Nothing has been written.
         OSError: a file cannot be written.
     """
     program, plugins = program_path().read_bytes(), find_plugins(bin_dir, STANDARD_PLUGINS[network])
@@ -105,22 +109,22 @@ def _is_ours(binary: Path) -> bool:
 
 
 def conflist_path(conf_dir: Path) -> Path:
-    """The path of our conflist, whether it exists or not."""
+    """Returns the path of our conflist, whether or not the file exists."""
     first = conf_dir / FIRST_CONFLIST
     return first if first.exists() else conf_dir / CONFLIST
 
 
 def install_conflist(conf_dir: Path, example: Example, *, force: bool = False) -> Path | None:
     """
-    Writes the example configuration. From then on the runtime can start pods.
+    Writes the example configuration, after which the runtime can start pods.
 
     Args:
-        conf_dir: Where the runtime looks for configurations. Created if missing.
-        example: The configuration. Without an MTU, routed pods get the largest that fits into vxlan.
-        force: Replace a configuration that was changed by hand. Otherwise it is kept.
+        conf_dir: The directory in which the runtime looks for configurations. It is created if necessary.
+        example: The configuration. If it has no MTU, routed pods get the largest MTU that fits into VXLAN.
+        force: Whether to replace a configuration that was edited manually.
 
     Returns:
-        Its path; None if it was changed by hand, and kept.
+        The path of the file, or None if a manually edited configuration was kept.
 
     Raises:
         OSError: a file cannot be written.
@@ -137,9 +141,9 @@ def install_conflist(conf_dir: Path, example: Example, *, force: bool = False) -
 
 def put_back_conflist(bin_dir: Path, conf_dir: Path, socket: Path) -> bool:
     """
-    Writes the configuration for routed pods if the program is there without any.
+    Writes the `routed` example if our binary is installed, but the node has no network configuration.
 
-    Returns whether it did.
+    Returns whether the file was written.
     """
     if not (bin_dir / PROGRAM).exists() or config_files(conf_dir):
         return False
@@ -149,9 +153,9 @@ def put_back_conflist(bin_dir: Path, conf_dir: Path, socket: Path) -> bool:
 
 def withdraw_1_1(conf_dir: Path) -> bool:
     """
-    Takes CNI 1.1.0 out of the example configuration, so that runtimes do not call STATUS.
+    Removes CNI 1.1.0 from the installed example configuration, so that runtimes do not call STATUS.
 
-    Returns whether it did.
+    Returns whether the file was changed.
     """
     present = installed_example(conf_dir)
     if present is None or b'"cniVersions"' not in conflist_path(conf_dir).read_bytes():
@@ -161,24 +165,26 @@ def withdraw_1_1(conf_dir: Path) -> bool:
 
 
 def installed_example(conf_dir: Path) -> Example | None:
-    """The present example configuration; None if it is missing, or was changed by hand."""
+    """Returns the installed example configuration, or None if it is missing or was edited manually."""
     config = conflist_path(conf_dir)
     return read_example(config.read_bytes()) if config.is_file() else None
 
 
 def uninstall(bin_dir: Path, conf_dir: Path, *, force: bool = False) -> tuple[list[Path], dict[Path, str]]:
     """
-    Removes what any release has installed. The configuration goes first, because runtimes use it.
+    Removes the files that any release has installed.
+
+    The configuration is removed first, because runtimes call the binaries for as long as it exists.
 
     Args:
-        bin_dir: As in `install_programs`.
-        conf_dir: As in `install_conflist`.
-        force: Also remove a configuration that was changed by hand, programs that another configuration uses,
-            and another program with the name of ours. Standard plugins that `install` did not copy always
-            stay, and so does the real whereabouts binary.
+        bin_dir: The directory in which the runtime looks for plugins.
+        conf_dir: The directory in which the runtime looks for configurations.
+        force: Whether to also remove a manually edited configuration, binaries that another configuration
+            uses, and a foreign binary that has our name. Standard plugins that we did not copy are always
+            kept, and so is the real whereabouts binary.
 
     Returns:
-        The removed files, and the kept ones with the reason.  Missing files are in neither.
+        The removed files, and the reason for each file that was kept. Missing files appear in neither.
 
     Raises:
         OSError: a file cannot be removed.
@@ -210,7 +216,7 @@ def uninstall(bin_dir: Path, conf_dir: Path, *, force: bool = False) -> tuple[li
 
 
 def config_files(conf_dir: Path) -> list[Path]:
-    """The network configurations in a directory, in the order of runtimes, which use the first one."""
+    """Returns the network configurations in a directory, sorted as by runtimes, which use the first one."""
     if not conf_dir.is_dir():
         return []
     return sorted(
@@ -220,7 +226,7 @@ def config_files(conf_dir: Path) -> list[Path]:
 
 
 def _uses(config: Path, plugin: str) -> bool:
-    """Whether a network configuration names a plugin. Runtimes call `loopback` with any configuration."""
+    """Returns whether a network configuration needs a plugin. Runtimes always call `loopback`."""
     text = decode_text(config.read_bytes(), lenient=True)
     return plugin == "loopback" or re.search(rf'"type"\s*:\s*"{plugin}"', text, re.IGNORECASE) is not None
 
@@ -232,21 +238,22 @@ def _remove(path: Path, removed: list[Path]) -> None:
 
 
 VXLAN_BYTES = 50
-"""Bytes that vxlan adds to a packet over IPv4."""
+"""The overhead of VXLAN over IPv4, in bytes per packet."""
 VXLAN_V6_BYTES = 70
-"""The same over IPv6."""
+"""The overhead of VXLAN over IPv6, in bytes per packet."""
 
 _ETHERNET_MTU = 1500
 
 
 def overlay_mtu(proc: Path = Path("/proc/net"), interfaces: Path = Path("/sys/class/net")) -> int:
     """
-    The MTU for pods on this host, in bytes.
+    Returns the MTU for pods on this host, in bytes.
 
-    This is the MTU of the interface with the default route, less what vxlan adds. Without a default route it
-    is calculated from Ethernet's MTU.
+    This is the MTU of the interface with the default route, minus the VXLAN overhead. Without a default
+    route, the standard Ethernet MTU is assumed.
     """
-    # The columns of the destination and of its mask or prefix length, which are zero in a default route.
+    # `zeros` are the columns of the destination and of its mask or prefix length, which are zero in a default
+    # route.
     for table, zeros, added_bytes in (
         ("route", (1, 7), VXLAN_BYTES),
         ("ipv6_route", (0, 1), VXLAN_V6_BYTES),
@@ -260,5 +267,5 @@ def overlay_mtu(proc: Path = Path("/proc/net"), interfaces: Path = Path("/sys/cl
 
 
 def _rows(table: Path) -> list[list[str]]:
-    """The rows of a routing table, split into columns. Empty if the kernel has no such table."""
+    """Returns the rows of a routing table, split into columns. Empty if the kernel has no such table."""
     return [line.split() for line in table.read_text().splitlines()] if table.is_file() else []

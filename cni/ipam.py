@@ -1,8 +1,10 @@
 """
-Reads the `ipam` block of a network configuration: requested addresses, and settings for the result.
+Parses the `ipam` block of a network configuration: the requested addresses, and settings for the result.
 
-Source: the CNI specification 1.1.0, CONVENTIONS.md, and the documentation of host-local,
-static and whereabouts.
+Besides weaveipam's own keys, the block accepts those of the host-local, static and whereabouts plugins. The
+parsed block is translated into one `Want` for each address that the allocator must provide.
+
+Sources: the CNI specification 1.1.0, CONVENTIONS.md, and the documentation of those three plugins.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from weaveipam.core.protocol.requests.allocation import Want
 from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes
 
 IPS_MAX = 16
-"""Most addresses for one interface. The allocator has the same limit."""
+"""The maximum number of addresses for one interface. The allocator has the same limit."""
 
 _FAMILIES: Mapping[str, tuple[Family, ...]] = {
     "": (),
@@ -41,63 +43,65 @@ class Route:
 
     dst: str
     gw: str
-    """Empty: the gateway of the address, as the main plugin decides."""
+    """The next hop. If it is empty, the main plugin decides, and normally uses the address's gateway."""
     numbers: tuple[tuple[str, int], ...]
-    """Attributes such as `mtu`, in the order of the CNI library."""
+    """Numeric attributes such as `mtu`, as pairs of name and value, in the CNI library's order."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ipam:
-    """The addresses that an ADD requests, and the other parts of its result."""
+    """The addresses that an ADD requests, and the settings for the rest of its result."""
 
     pools: tuple[str, ...]
-    """Tried in this order; empty: any."""
+    """The pools to try, in order. If it is empty, any pool can be used."""
     range_sets: tuple[RangeSet, ...]
-    """One address from each set; empty: from anywhere in the pools."""
+    """
+    The range sets, each of which provides one address. If it is empty, the pools' whole ranges are used.
+    """
     fixed: tuple[Span, ...]
-    """Single addresses, as for the static plugin. These too, and without range sets only these."""
+    """The static plugin's `addresses`. Without range sets, no other address is chosen from the pools."""
     requested: tuple[tuple[Family, int], ...]
-    """Exactly these addresses, in the given order, without repeats."""
+    """The static IPs that the runtime requests, in the given order and without duplicates."""
     families: tuple[Family, ...]
-    """One address of each family; empty: see `all_families`."""
+    """The families that each get one address. If it is empty, `all_families` decides."""
     gateway: tuple[Family, int] | None
-    """Replaces the gateway of the pool. Ranges have their own."""
+    """The gateway that replaces the pool's. None if there are range sets, which have their own gateways."""
     routes: tuple[Route, ...]
     dns: Attributes | None
-    """None: read from `resolv_conf`."""
+    """The DNS settings, or None to read them from `resolv_conf`."""
     resolv_conf: str
-    """Path of a file, or empty."""
+    """The path of a resolv.conf file on the host, or "" if there is none."""
     sticky: tuple[str, ...] = ()
-    """Patterns for the `NAMESPACE/NAME` of pods that keep their addresses when they are created again."""
+    """Glob patterns for the `NAMESPACE/NAME` of pods that keep their addresses when they are recreated."""
     needs_gateways: bool = False
     """Whether the main plugin needs a gateway for every address."""
     all_families: bool = False
-    """Whether pools give one address of each of their families. Otherwise they give IPv4 if they can."""
+    """Whether to allocate an address of each family that the pools have. Otherwise IPv4 is preferred."""
     network: str = ""
-    """The network (address space) to allocate in. Empty: see `network_name`."""
+    """The weaveipam network (address space) to allocate in. If it is empty, `network_name` decides."""
     network_name: str = ""
-    """The equivalent key of whereabouts. Unless such a network exists, the default network is used."""
+    """whereabouts' equivalent of `network`. If no network has this name, the default network is used."""
     shared_ranges: bool = False
     """Whether all nodes use the ranges, as with whereabouts. With host-local, each node has its own."""
 
     @property
     def other_families(self) -> bool:
-        """Whether to also request the families that no `Want` has."""
+        """Whether to also request an address of each family that `wants` does not cover."""
         if self.all_families and self.pools:
             return True
         return bool(self.requested) and not (self.pools or self.range_sets or self.fixed or self.families)
 
     @property
     def spans(self) -> tuple[Span, ...]:
-        """All addresses and ranges in the configuration."""
+        """All static addresses and ranges in the configuration."""
         return (*self.fixed, *(span for range_set in self.range_sets for span in range_set))
 
     def sticks_to(self, name: str) -> bool:
-        """Whether a pod with this name keeps its addresses."""
+        """Returns whether the pod with this `NAMESPACE/NAME` keeps its addresses when it is recreated."""
         return any(fnmatchcase(name, pattern) for pattern in self.sticky)
 
     def link_settings(self, family: Family, address: int) -> tuple[int, int | None] | None:
-        """Prefix length and gateway of an address in the configuration; None if it has none."""
+        """Returns the configured prefix length and gateway for an address, or None if no span contains it."""
         for span in self.spans:
             if span.gives(family, address):
                 return span.prefix_length, span.gateway
@@ -105,10 +109,12 @@ class Ipam:
 
     def wants(self) -> tuple[Want, ...]:
         """
-        The requests for the allocator. Empty: one address of each family that its pools have.
+        Returns the requests for the allocator, one for each address.
+
+        An empty result requests one address of each family that the pools have.
 
         Raises:
-            CniError: code 7; a requested address is in no range, or its family was not requested.
+            CniError: code 7; a static IP is in no range, or its family was not requested.
         """
         left = list(self.requested)
         if self.range_sets:
@@ -127,6 +133,7 @@ class Ipam:
         return tuple(replace(want, local_first=len(self.pools) > 1) for want in wants)
 
     def _wants_of_ranges(self, left: list[tuple[Family, int]]) -> list[Want]:
+        """Returns one request for each range set, and removes the static IPs that it uses from `left`."""
         wants: list[Want] = []
         for range_set in self.range_sets:
             family = range_set[0].family
@@ -140,6 +147,7 @@ class Ipam:
         return wants
 
     def _wants_of_families(self, left: list[tuple[Family, int]]) -> list[Want]:
+        """Returns the requests for each family, and removes the static IPs that it uses from `left`."""
         wants: list[Want] = []
         for family in self.families or Family:
             requested = [address for address in left if address[0] is family]
@@ -153,10 +161,10 @@ class Ipam:
 
 def refuse_surplus(network: Network, wants: tuple[Want, ...]) -> None:
     """
-    Checks that the result can have all addresses: until 0.2.0 it has room for one of each family.
+    Rejects more addresses than the result can hold. Up to CNI 0.2.0, it holds only one per family.
 
     Raises:
-        CniError: code 7; there are too many.
+        CniError: code 7; too many addresses are requested.
     """
     if network.version not in ONE_OF_EACH_FAMILY:
         return
@@ -166,20 +174,20 @@ def refuse_surplus(network: Network, wants: tuple[Want, ...]) -> None:
 
 
 def exactly(requested: tuple[Family, int], pools: tuple[str, ...]) -> Want:
-    """The request for one particular address. Without pools, any pool can have it."""
+    """Returns the request for one specific address. If `pools` is empty, the address can be in any pool."""
     family, address = requested
     return Want(family, pools, (Range(address, address + 1),))
 
 
 def read_ipam(network: Network, args: Arguments) -> Ipam:
     """
-    Reads what an ADD requests.
+    Parses the `ipam` block of an ADD, together with the runtime's requests.
 
-    Requested addresses are those of `runtimeConfig.ips` together with `args.cni.ips`, or else with `IP` of
-    `CNI_ARGS`. Their prefix length is ignored, because the range or pool has one.
+    The static IPs are those in `runtimeConfig.ips`, plus those in `args.cni.ips` or, failing that, those in
+    the `IP` key of `CNI_ARGS`. Their prefix lengths are ignored, because the range or the pool has its own.
 
     Raises:
-        CniError: code 7, with the place and the problem.
+        CniError: code 7; the message gives the path of the invalid value and the problem.
     """
     document = network.document
     ipam = document.table("ipam")
@@ -191,7 +199,7 @@ def read_ipam(network: Network, args: Arguments) -> Ipam:
     needs = needs_gateways(document)
     if ipam.get("exclude") and not any(ipam.get(key) for key in ("subnet", "range", "ipRanges")):
         ipam.wrong("exclude", "has no meaning without ipam.range or ipam.subnet; in ranges it stands in each")
-    ipam.switch("skipDad")  # used by the CNI program
+    ipam.switch("skipDad")  # only validated here, because the CNI binary uses it
     requested = (*runtime.texts("ips"), *inner.texts("ips"))
     fixed = () if requested else _fixed(ipam)
     return Ipam(
@@ -234,7 +242,7 @@ def _families(ipam: Block, *, alone: bool) -> tuple[Family, ...]:
 
 
 def _fixed(ipam: Block) -> tuple[Span, ...]:
-    """The `addresses` of the static plugin."""
+    """Parses `addresses`, in the format of the static plugin."""
     found: list[Span] = []
     for entry in ipam.tables("addresses"):
         refuse_unknown(entry, ADDRESS)
@@ -278,7 +286,7 @@ def _routes(ipam: Block) -> tuple[Route, ...]:
 
 
 def _dns(ipam: Block, runtime: Block) -> Attributes | None:
-    """DNS settings: those of the runtime, or else those of the configuration."""
+    """Returns the runtime's DNS settings, or else those in the `ipam` block, or None if neither has any."""
     settings = runtime.table("dns")
     requested = Attributes(
         tuple(settings.texts("servers")),

@@ -1,4 +1,4 @@
-"""The keys of containers' interfaces, for code that has no call of a runtime."""
+"""Builds the allocation key of a container's interface outside a CNI call, for example in an import."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from cni.fields import Block
 from cni.netconf import NAME_CHARACTERS_MAX, VERSIONS, Network
 
 SHOWN_CHARACTERS_MAX = 80
-"""Most characters of a wrong name in a message."""
+"""The maximum number of characters of an invalid name that an error message quotes."""
 
 
 def attachment_key(network: str, container_id: str, ifname: str) -> str:
     """
-    The key that the plugin uses for an attachment.
+    Returns the allocation key that the plugin uses for an interface of a container in a CNI network.
 
     Raises:
-        ValueError: the plugin would refuse one of these names in a call.
+        ValueError: the plugin would reject one of the names in a call.
     """
     if not IDENTIFIER.fullmatch(network) or len(network) > NAME_CHARACTERS_MAX:
         raise ValueError(f"{_short(network)} is not the name of a CNI network")

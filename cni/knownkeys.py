@@ -1,11 +1,12 @@
 """
-The known keys of the objects in an `ipam` block, and the check for unknown ones.
+Lists the known keys of the objects in an `ipam` block, and rejects unknown keys that look like mistakes.
 
-Unknown keys are ignored, as Go programs do. But if the name suggests that the key should change which
-addresses are allocated, or the settings that come with them, the network configuration is refused: otherwise
-pods would get wrong addresses, which is noticed much later.
-Source of other plugins' keys: host-local, static and dhcp (containernetworking/plugins 1.9), whereabouts 0.9,
-calico-ipam 3.30, and `IPAMRange` of nerdctl 2.
+Unknown keys are normally ignored, as in plugins written in Go. But if a key's name suggests that it should
+affect the allocated addresses or their settings, the network configuration is rejected. Otherwise pods would
+get the wrong addresses, which would be noticed only much later.
+
+Sources for other plugins' keys: host-local, static and dhcp (containernetworking/plugins 1.9), whereabouts
+0.9, calico-ipam 3.30, and `IPAMRange` in nerdctl 2.
 """
 
 from __future__ import annotations
@@ -19,13 +20,13 @@ from functools import lru_cache
 from cni.fields import Block
 
 ALIKE = 0.8
-"""Similarity, from 0 to 1, from which on a key counts as a misspelling of another."""
+"""The minimum similarity, from 0 to 1, at which a key counts as a misspelling of a known key."""
 
 NAME_CHARACTERS_MAX = 64
-"""Most characters of a key that is compared with known ones, because comparing takes time."""
+"""The maximum length of a key that is compared with the known keys, because the comparison is slow."""
 
 NAMES_MAX = 256
-"""Names in the cache. Runtimes send the same ones for each container."""
+"""The number of key names whose result is cached. Runtimes send the same keys for every container."""
 
 _WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])|[0-9]+")
 
@@ -35,11 +36,15 @@ class KnownKeys:
     """The keys of one kind of object. Compared by identity, because there is one instance for each kind."""
 
     known: tuple[str, ...]
-    """Keys that have an effect."""
+    """The keys that have an effect."""
     harmless: frozenset[str] = frozenset()
-    """Keys of other plugins, in lower case, that make no difference here."""
+    """Keys of other plugins that can safely be ignored, in lower case."""
     words: Mapping[str, str] | None = None
-    """Words that no other key may contain, in lower case and singular, each with the known key for it."""
+    """
+    The suspicious words that an unknown key must not contain, each with the known key to suggest.
+
+    The words are in lower case and singular.
+    """
 
 
 IPAM = KnownKeys(
@@ -58,7 +63,7 @@ IPAM = KnownKeys(
             *("leader_lease_duration", "leader_renew_deadline", "leader_retry_period"),
             *("reconciler_cron_expression", "sleep_for_race"),
             *("enable_overlapping_ranges", "node_slice_size"),
-            # Keys of the main plugin, one level too deep. The main plugin does not read them here either.
+            # Keys of the main plugin, nested one level too deep. The main plugin ignores them here too.
             *("isgateway", "isdefaultgateway", "forceaddress"),
         )
     ),
@@ -81,13 +86,13 @@ IPAM = KnownKeys(
 )
 
 RANGE = KnownKeys(("subnet", "rangeStart", "rangeEnd", "gateway", "exclude"), words=IPAM.words)
-"""Keys in `ranges`."""
+"""The keys of an entry in `ranges`."""
 BOUNDED_RANGE = replace(RANGE, harmless=frozenset(("iprange",)))
-"""Keys of ranges with `rangeStart` and `rangeEnd`. nerdctl adds the CIDR from which it calculates both."""
+"""The keys of a range with `rangeStart` and `rangeEnd`. nerdctl adds the CIDR from which it derives both."""
 WHEREABOUTS_RANGE = KnownKeys(("range", "range_start", "range_end", "exclude"), words=IPAM.words)
-"""Keys in `ipRanges`."""
+"""The keys of an entry in `ipRanges`."""
 ADDRESS = KnownKeys(("address", "gateway"), frozenset(("version",)), IPAM.words)
-"""Keys in `addresses`."""
+"""The keys of an entry in `addresses`."""
 ROUTE = KnownKeys(
     ("dst", "gw", "mtu", "advmss", "priority", "table", "scope"),
     words={
@@ -104,10 +109,10 @@ DNS = KnownKeys(
 
 def refuse_unknown(block: Block, keys: KnownKeys) -> None:
     """
-    Refuses unknown keys that seem to change the meaning of an object.
+    Rejects any unknown key in `block` that seems intended to have an effect.
 
     Raises:
-        CniError: code 7, with the key and the nearest known one.
+        CniError: code 7; the message gives the key and the closest known key.
     """
     for name, value in block.values.items():
         if value is not None and name not in keys.known and (meant := _meant(name, keys)):
@@ -116,7 +121,7 @@ def refuse_unknown(block: Block, keys: KnownKeys) -> None:
 
 @lru_cache(NAMES_MAX)
 def _meant(name: str, keys: KnownKeys) -> str:
-    """The known key that was probably meant; empty if the key is known, harmless or unrelated."""
+    """Returns the known key that was probably meant, or "" if `name` is known, harmless or unrelated."""
     known, words, folded = {key.lower(): key for key in keys.known}, keys.words or {}, name.lower()
     if len(name) > NAME_CHARACTERS_MAX or not name[:1].isalnum():
         return ""
@@ -127,7 +132,7 @@ def _meant(name: str, keys: KnownKeys) -> str:
         return known[alike]
     if folded.removesuffix("s") == "ip" and "addresses" in known:
         return "addresses"
-    for word in reversed(_WORD.findall(name)):  # the last word says what a key is about
+    for word in reversed(_WORD.findall(name)):  # the last word is the most significant
         found = words.get(word.lower()) or words.get(word.lower().removesuffix("s"))
         if found:
             return found if found.lower() in known else known[alike]

@@ -1,8 +1,8 @@
 """
-Keeps on disk which addresses `weaveipam routes` routed when it was last ready.
+Stores on disk which prefixes `weaveipam routes` was routing when it was last ready.
 
-Pods also start while that process restarts, and before it is ready after a reboot.  The process cannot keep
-this itself, because it writes only to `/run`.
+Pods also start while that process restarts, and before it is ready after a reboot. The process cannot store
+this state itself, because it writes only to `/run`.
 """
 
 from __future__ import annotations
@@ -16,27 +16,27 @@ from weaveipam.routing.state import State, parse_state, read_state, was_removed
 from weaveipam.system import files
 
 NAME = "routed.json"
-"""Name of the file, in the data directory."""
+"""The file in the data directory that stores the state."""
 
 
 class LastRoutes:
-    """The last known state. It may be outdated, so it only says which pools to prefer."""
+    """The last known state of `weaveipam routes`. It may be outdated, so it only steers pool selection."""
 
     def __init__(self, socket: Path, data_dir: Path) -> None:
-        """`socket` is the path of one of the daemon's sockets."""
+        """Loads the stored state. `socket` is the path of either of the daemon's sockets."""
         self._socket = str(socket)
         self._path = data_dir / NAME
         self._stored = _load(self._path)
         self.state = self._stored
-        """None if the process was never ready, or its routes were removed."""
+        """The last known state. None if the process was never ready, or if its routes have been removed."""
 
     @property
     def prefixes(self) -> tuple[str, ...]:
-        """Those of `state`."""
+        """The routed prefixes in `state`."""
         return self.state.prefixes if self.state else ()
 
     def refresh(self) -> None:
-        """Reads the state of the process, and stores a change. If that fails, the next call tries again."""
+        """Reads the process's state, and stores any change. If the write fails, the next call retries."""
         if (state := read_state(self._socket)).prefixes:
             self.state = state
         elif self.state and was_removed(self._socket):
@@ -48,7 +48,7 @@ class LastRoutes:
 
 
 def _load(path: Path) -> State | None:
-    """The content of the file; None if there is none, or it is damaged."""
+    """Returns the stored state, or None if the file is missing, damaged or contains no prefixes."""
     try:
         document = json.loads(path.read_bytes())
         if isinstance(document, list):  # COMPAT(0.3.0, stored)

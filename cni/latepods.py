@@ -1,7 +1,8 @@
 """
-Warns in the events of pods that got other addresses than they should.
+Writes warning events for pods that received different addresses than they should have.
 
-Either the API server was late, or a sticky name could not keep its addresses.
+This happens if the API server did not describe the pod in time for its ADD (a *late* pod), so that its labels
+and annotations were ignored, or if a sticky name could not keep its previous addresses.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from weaveipam.kube.watch import FIRST_S, LONGEST_S
 from weaveipam.system.clock import Backoff
 
 WAITING_MAX = 1024
-"""Interfaces that wait for the API server. Further ones are only in the log."""
+"""The maximum number of warnings that wait for the API server. Any further ones appear only in the log."""
 
 
 class LatePod(NamedTuple):
@@ -32,11 +33,15 @@ class LatePod(NamedTuple):
     uid: str
     event: Event
     is_wrong: Callable[[Found], Awaitable[bool]] | None = None
-    """Whether it would have got other addresses with this description. None: it needs the warning anyway."""
+    """
+    Returns whether the pod would have received other addresses, given the result of a successful lookup.
+
+    If it is None, the warning is written unconditionally.
+    """
 
 
 def chosen_without_pod(ifname: str) -> Event:
-    """The warning for an interface that got its addresses before its pod was known."""
+    """Returns the warning for an interface that received its addresses before its pod was known."""
     return Event(
         "AddressesChosenWithoutPod",
         f"{ifname} got its addresses while the API server did not answer, so labels and annotations "
@@ -45,7 +50,7 @@ def chosen_without_pod(ifname: str) -> Event:
 
 
 def sticky_address_lost(ifname: str, response: Allocated) -> Event:
-    """The warning for an interface whose sticky name had other addresses before."""
+    """Returns the warning for an interface whose sticky name previously had other addresses."""
     had, has = (
         ", ".join(format_range(assigned.family, assigned.range) for assigned in addresses)
         for addresses in (response.lost, response.allocation.given)
@@ -58,26 +63,26 @@ def sticky_address_lost(ifname: str, response: Allocated) -> Event:
 
 
 class LatePods:
-    """Looks at such pods again when the API server answers."""
+    """A queue of pod warnings, which are verified and written once the API server responds."""
 
     def __init__(self, directory: PodCache) -> None:
         self._directory = directory
         self._waiting: asyncio.Queue[LatePod] = asyncio.Queue(WAITING_MAX)
 
     def note(self, pod: LatePod) -> None:
-        """Queues a pod for `run`."""
+        """Queues a warning for `run`, or drops it if the queue is full."""
         with suppress(asyncio.QueueFull):
             self._waiting.put_nowait(pod)
 
     async def run(self) -> None:
-        """Runs until it is cancelled."""
+        """Processes the queued warnings in order until cancelled, retrying with backoff."""
         while True:
             pod, pauses = await self._waiting.get(), Backoff(FIRST_S, LONGEST_S)
-            while not await self._settle(pod):  # noqa: ASYNC110 - only a request shows that the server is back
+            while not await self._settle(pod):  # noqa: ASYNC110  # only a request detects the recovery
                 await asyncio.sleep(pauses.next_s())
 
     async def _settle(self, late: LatePod) -> bool:
-        """Writes the event if it is needed. False: the API server does not answer yet."""
+        """Writes a pod's warning event if it is needed. Returns False if the attempt must be retried."""
         found = await self._directory.look_up(late.namespace, late.name, late.uid)
         if found is None:
             return False

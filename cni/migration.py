@@ -22,18 +22,18 @@ from weaveipam.system import files
 from weaveipam.system.log import PlainLog
 
 POLL_S = 1.0
-"""Seconds between two reads of the labels."""
+"""Seconds between two reads of the labels file."""
 
 
 class NetworkSwitch:
     """
-    Installs our conflist while the Node has the label, and removes it otherwise.
+    Installs our conflist while the Node has the migration label, and removes it otherwise.
 
     Args:
-        conf_dir: Where the runtime looks for conflists.
-        labels_file: Contains the labels of the Node as a JSON object.
-        install: Writes or updates our conflist for an MTU.
-        log: Gets each switch, and errors.
+        conf_dir: The directory in which the runtime looks for conflists.
+        labels_file: The file that contains the Node's labels as a JSON object.
+        install: Writes or updates our conflist, given the MTU.
+        log: Logs each switch, and any errors.
     """
 
     def __init__(
@@ -45,14 +45,14 @@ class NetworkSwitch:
         self._log = log
         self._lock = threading.Lock()
         self._mtu: int | None = None
-        """None until pods can start."""
+        """The MTU for pods. None until pods can start."""
 
     def start(self) -> None:
-        """Follows the label in a thread, so that a rollback also works while the routes are not ready."""
+        """Polls the label in a thread, so that a rollback works even while the routes are not ready."""
         threading.Thread(target=self._poll, name="migration", daemon=True).start()
 
     def set_ready(self, mtu: int) -> None:
-        """Notes that pods can start, with this MTU."""
+        """Records that pods can start with this MTU, and switches the node if it has the label."""
         self._mtu = mtu
         self.apply()
 
@@ -75,7 +75,7 @@ class NetworkSwitch:
                 self._log.update("migration", None)
 
     def findings(self) -> list[Report]:
-        """A finding if the old network has no conflist here, which suggests a wrong directory."""
+        """Returns a finding if the old network's conflist is missing, which suggests a wrong directory."""
         try:
             names = {path.name for path in config_files(self._conf_dir)}
         except OSError:

@@ -33,15 +33,18 @@ class NadIpam:
     """The `name` of the CNI configuration, which is part of each allocation's key."""
     type: str
     network: str = ""
-    """As in `Ipam`, like the next two."""
+    """The weaveipam network (address space) to allocate in. If it is empty, `network_name` decides."""
     network_name: str = ""
+    """whereabouts' equivalent of `network`."""
     pools: tuple[str, ...] = ()
     addresses: tuple[tuple[Family, Range], ...] = ()
-    """All addresses that pods can get from its ranges, without gateways and exclusions."""
+    """All addresses that pods can get from the block's ranges, without gateways and exclusions."""
     error: str = ""
     """Why every ADD would be rejected. If set, only `cni_network` and `type` are known."""
     gateways: tuple[tuple[Family, int], ...] = ()
-    """Its `gateway` and the next hops of its routes, which hint at the subnet of a NAD without ranges."""
+    """
+    The block's `gateway` and the next hops of its routes, which hint at the subnet of a NAD without ranges.
+    """
 
     @property
     def fingerprint(self) -> str:

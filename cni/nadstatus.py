@@ -1,8 +1,9 @@
 """
-Explains a rejected ADD for a secondary interface by the state of its NetworkAttachmentDefinition (NAD).
+Explains why an ADD for a secondary interface failed, using the state of its NetworkAttachmentDefinition.
 
-The node only knows that no pool contains an address. The controller knows whether it is about to create that
-pool or why it cannot, and publishes this in a ConfigMap. Only rejected calls read the ConfigMap.
+The daemon knows only that no pool contains an address. The controller knows whether it is about to create a
+pool for the NetworkAttachmentDefinition (NAD), or why it cannot, and publishes this in a ConfigMap. Only
+rejected calls read the ConfigMap.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ _WAIT = (
 
 
 class _Missing(Enum):
-    """Why the problems of NADs are not available."""
+    """Why the controller's list of NAD problems is not available."""
 
     DISABLED = auto()
     UNKNOWN = auto()

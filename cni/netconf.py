@@ -1,9 +1,10 @@
 """
-Reads the parts of a network configuration that matter for addresses.
+Parses the top-level keys of a network configuration that affect address allocation.
 
-As in Go programs, letter case in keys does not matter, and unknown keys are ignored, because those of the
-main plugin are there too.  `cni.ipam` reads the `ipam` block.
-Source: the CNI specification 1.1.0 and CONVENTIONS.md.
+As in plugins written in Go, keys are case-insensitive. Unknown keys are ignored, because the configuration
+also contains the main plugin's keys. `cni.ipam` parses the `ipam` block.
+
+Sources: the CNI specification 1.1.0 and CONVENTIONS.md.
 """
 
 from __future__ import annotations
@@ -21,19 +22,23 @@ from weaveipam.core.protocol.text import decode_text
 
 VERSIONS = ("0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0")
 """
-Versions of the specification, oldest first. If you change this, change `native/shim.c` too.
+The supported versions of the CNI specification, oldest first. Keep `native/shim.c` in sync with this list.
 
-A configuration without a version has the first one, as in libcni.
+A configuration without a version is treated as the oldest one, as in libcni.
 """
 
 ONE_OF_EACH_FAMILY = ("0.1.0", "0.2.0")
-"""Versions whose results can only have one IPv4 and one IPv6 address."""
+"""The versions whose results can contain only one IPv4 and one IPv6 address."""
 
 FALLBACK_VERSION = "1.0.0"
-"""The version of error messages for callers that name none."""
+"""The version in error output if the caller has specified no valid version."""
 
 NAME_CHARACTERS_MAX = 200
-"""Most characters of a network name. With the longest container id, a key still has at most 512."""
+"""
+The maximum length of a network name.
+
+Even with the longest container ID, an allocation key then has at most 512 characters.
+"""
 
 _SINCE: Mapping[Verb, str] = {Verb.CHECK: "0.4.0", Verb.GC: "1.1.0", Verb.STATUS: "1.1.0"}
 _LIKELY_VERSION = re.compile(r"[0-9A-Za-z.+-]{1,32}", re.ASCII)
@@ -41,29 +46,29 @@ _LIKELY_VERSION = re.compile(r"[0-9A-Za-z.+-]{1,32}", re.ASCII)
 
 @dataclass(frozen=True, slots=True)
 class Network:
-    """The parts that every command needs."""
+    """A network configuration, with the fields that every command needs."""
 
     name: str
     version: str
-    """Of the specification. DEL and VERSION accept any version, even an unknown one."""
+    """The version of the CNI specification. DEL and VERSION accept any version, even an unknown one."""
     document: Block
 
     def key(self, container_id: str, ifname: str) -> str:
-        """The key of an attachment for the allocator."""
+        """Returns the allocation key for an interface of a container in this network."""
         return f"{self.prefix}{container_id}/{ifname}"
 
     @property
     def prefix(self) -> str:
-        """Prefix of all keys of this network. No other network has it, because names contain no slash."""
+        """The prefix of all this network's allocation keys. It is unique, because names contain no slash."""
         return f"cni/{self.name}/"
 
 
 def read_document(stdin: bytes) -> Block:
     """
-    Decodes a JSON object.
+    Decodes a network configuration from JSON.
 
     Raises:
-        CniError: code 6; the bytes are not one JSON object.
+        CniError: code 6; the input is not a single JSON object.
     """
     try:
         document = json.loads(decode_text(stdin))
@@ -77,7 +82,7 @@ def read_document(stdin: bytes) -> Block:
 
 
 def version_of(stdin: bytes, fallback: str = FALLBACK_VERSION) -> str:
-    """The version of a call if it looks valid. Never raises."""
+    """Returns the `cniVersion` of a call if it looks valid, and otherwise `fallback`. Never raises."""
     try:
         version = read_document(stdin).get("cniVersion")
     except CniError:
@@ -89,12 +94,13 @@ def version_of(stdin: bytes, fallback: str = FALLBACK_VERSION) -> str:
 
 def read_network(verb: Verb, stdin: bytes) -> Network:
     """
-    Reads the parts that every command needs.
+    Parses a network configuration, and validates its name and version.
 
-    DEL is accepted in any version: it prints nothing, and otherwise addresses would never be released.
+    A DEL is accepted in any version, because it prints no result, and rejecting it would leak the addresses.
 
     Raises:
-        CniError: not JSON (6), a version that is not supported or lacks the command (1), or no name (7).
+        CniError: the input is not JSON (code 6), the version is unsupported or lacks the command (code 1), or
+            the name is missing or invalid (code 7).
     """
     document = read_document(stdin)
     version = document.get("cniVersion")
@@ -124,10 +130,10 @@ def _check_version(verb: Verb, version: object) -> None:
 
 def read_previous(network: Network) -> frozenset[tuple[Family, int]]:
     """
-    The addresses in `prevResult`, with which CHECK compares.
+    Returns the addresses in `prevResult`, which CHECK compares with the allocation.
 
     Raises:
-        CniError: code 7; it is missing, or not a result.
+        CniError: code 7; `prevResult` is missing or malformed.
     """
     if not isinstance(network.document.get("prevResult"), dict):
         wrong("prevResult", "expected the result of the ADD")
@@ -137,14 +143,13 @@ def read_previous(network: Network) -> frozenset[tuple[Family, int]]:
 
 def read_valid(network: Network) -> tuple[str, ...]:
     """
-    The keys of this network's attachments that GC must keep, sorted.
+    Returns the sorted allocation keys of the attachments that GC must keep in this network.
 
-    libcni has used both names for the list.  An empty list means that all addresses are released, and so does
-    null, which is an empty list in Go.  If the list is missing, or has an invalid entry, the call is refused
-    and nothing is released.
+    libcni has used two names for this list, and both are accepted. An empty list releases all addresses, and
+    so does null, which is how Go encodes an empty list.
 
     Raises:
-        CniError: code 7; see above.
+        CniError: code 7; the list is missing or has an invalid entry, so nothing may be released.
     """
     names = ("cni.dev/valid-attachments", "cni.dev/attachments")
     name = next((name for name in names if network.document.get(name) is not None), "")

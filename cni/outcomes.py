@@ -31,7 +31,7 @@ def record_add(refusals: RefusalTracker, call: Call, error: CniError | None) -> 
 
 
 def _identify(call: Call) -> tuple[str, str]:
-    """The client and the place of a call, as far as the call can be parsed."""
+    """Returns descriptions of a call's client and of where it allocates from, as far as it can be parsed."""
     client, place = f"container {call.environ.get('CNI_CONTAINERID', '')}", "an invalid CNI configuration"
     with suppress(Exception):  # the call may have failed because parsing it raises an unexpected exception
         environment = parse_environment(call.environ)

@@ -132,17 +132,17 @@ class Plugin:
         nad_status: NadStatus | None = None,
     ) -> None:
         """
-        Create the plugin.
+        Creates the plugin.
 
         Args:
             ask: Sends a request to the daemon's node.
             find: Looks up a pod in the Kubernetes API. None outside Kubernetes.
-            waits_for_api: Whether an ADD fails with "try again later" if `find` times out. Otherwise the
-                pod gets addresses regardless of its labels and annotations.
+            waits_for_api: Whether an ADD fails with "try again later" if `find` times out. Otherwise the pod
+                gets addresses regardless of its labels and annotations.
             claims: Records the result of an ADD in the pod's IPAMClaim. None outside Kubernetes.
             pod_warnings: Writes warning events for pods that got unexpected addresses. None outside
                 Kubernetes.
-            last_routes: Tells which pools to prefer while `weaveipam routes` is not ready.
+            last_routes: Determines which pools to prefer while `weaveipam routes` is not ready.
             on_add: Called at the start of each ADD, with the container ID and its network namespace.
             nad_status: Explains why a secondary interface gets no address. None outside Kubernetes.
         """
@@ -156,13 +156,13 @@ class Plugin:
         self._nad_status = nad_status or NadStatus()
 
     def refresh_routes(self) -> None:
-        """Save the state of `weaveipam routes`. Call it periodically, because routes change between calls."""
+        """Saves the state of `weaveipam routes`. Call it periodically, as routes change between calls."""
         if self._last_routes is not None:
             self._last_routes.refresh()
 
     async def answer(self, call: Call) -> CniReply:
         """
-        Handle a call, and return its output and exit status. A failed call returns an error reply.
+        Handles a call, and returns its output and exit status. A failed call returns an error reply.
 
         Raises:
             Exception: only if `ask` raises it.
@@ -177,7 +177,7 @@ class Plugin:
             return CniReply(1, result.failed(version_of(call.stdin), error), again, error)
 
     async def _dispatch(self, environment: Environment, call: Call) -> bytes:
-        """Run the call's command, and return what the binary prints. Only ADD and VERSION have output."""
+        """Runs the call's command, and returns what the binary prints. Only ADD and VERSION have output."""
         verb, stdin = environment.verb, call.stdin
         if verb is Verb.VERSION:
             return result.versions(version_of(stdin, VERSIONS[-1]))
@@ -198,11 +198,11 @@ class Plugin:
     # ADD
 
     async def _add(self, environment: Environment, call: Call) -> bytes:
-        """Allocate the addresses of an attachment, and return the CNI result."""
+        """Allocates the addresses of an attachment, and returns the CNI result."""
         configured = read_request(apply_defaults(call), environment.args.ips)
         configured = for_interface(configured, environment.ifname)
         configured = configured._replace(address_space=await self._choose_address_space(configured.ipam))
-        # Before the allocation, so that an unreadable file leaves no addresses behind.
+        # The file is read before the allocation, so that an unreadable file leaks no addresses.
         dns = configured.ipam.dns or read_resolv_conf(configured.ipam.resolv_conf, call.environ)
 
         pod = await self._look_up_pod(environment, configured.address_space)
@@ -229,7 +229,7 @@ class Plugin:
         return result.added(wanted.network, wanted.ipam, dns, allocation)
 
     async def _choose_address_space(self, ipam: Ipam) -> str:
-        """Return the weaveipam network (not the CNI network) that a configuration selects."""
+        """Returns the weaveipam network (not the CNI network) that a configuration selects."""
         if ipam.network:
             return ipam.network
         if not ipam.network_name:
@@ -239,13 +239,13 @@ class Plugin:
         return ipam.network_name if found.networks else DEFAULT_NETWORK
 
     async def _confirm_address_space(self, wanted: AddRequest) -> None:
-        """Fail if the daemon learned of the network in `network_name` while the allocation was waiting."""
+        """Fails if the daemon learned of the network in `network_name` while the allocation was waiting."""
         chosen = await self._choose_address_space(wanted.ipam)
         if chosen != wanted.address_space:
             raise CniError(Code.TRY_LATER, f"the daemon has just learned of network {chosen}", "try again")
 
     async def _allocate(self, environment: Environment, wanted: AddRequest, pod: PodInfo) -> Allocation:
-        """Allocate addresses that the pod can use. If it cannot use one of them, release all and fail."""
+        """Allocates addresses for the pod. If the pod cannot use one of them, releases them all and fails."""
         key = wanted.network.key(environment.container_id, environment.ifname)
         name = f"{pod.subject.namespace}/{pod.subject.name}" if pod.subject.name else ""
         sticky = await self._choose_sticky(environment, wanted, pod, name)
@@ -296,7 +296,7 @@ class Plugin:
     async def _explain_rejection(
         self, error: CniError, environment: Environment, wanted: AddRequest, pod: PodInfo
     ) -> CniError:
-        """Add the state of the NetworkAttachmentDefinition and the pod's annotations to an error."""
+        """Adds the state of the NetworkAttachmentDefinition and the pod's annotations to an error."""
         is_secondary = environment.ifname != FIRST
         if is_secondary and error.code in {Code.BAD_CONFIG, Code.EXHAUSTED} and not wanted.names_pools:
             with suppress(CniError):  # keep the original error if the pools cannot be listed
@@ -307,7 +307,7 @@ class Plugin:
     async def _allocate_for_claim(
         self, environment: Environment, wanted: AddRequest, pod: PodInfo, claims: ClaimStatuses
     ) -> Allocation:
-        """Allocate the addresses of the pod's IPAMClaim, and record the outcome in the claim's status."""
+        """Allocates the addresses of the pod's IPAMClaim, and records the outcome in the claim's status."""
         assert pod.claim is not None, "the caller has checked this"
         claim = (pod.claim.namespace, pod.claim.name)
         try:
@@ -332,7 +332,7 @@ class Plugin:
     # ADD: the pod
 
     async def _look_up_pod(self, environment: Environment, address_space: str) -> PodInfo:
-        """Look up the pod of a call. Outside Kubernetes, only the name in `CNI_ARGS` is known."""
+        """Looks up the pod of a call. Outside Kubernetes, only the name in `CNI_ARGS` is known."""
         labels = dict(environment.args.labels)
         subject = Subject(labels.get("namespace", ""), labels.get("pod", ""))
         if self._find is None or not subject.name:
@@ -344,7 +344,7 @@ class Plugin:
         return pod._replace(elapsed_s=round(loop.time() - started_at, 1))
 
     async def _parse_pod(self, found: Found, subject: Subject, ifname: str, address_space: str) -> PodInfo:
-        """Extract the labels, the annotations and the claim that apply to one interface."""
+        """Extracts the labels, the annotations and the claim that apply to one interface."""
         choice = read_annotations(found, ifname)
         if has_cidrs(choice):  # annotations can specify pools by CIDR, but the node needs their names
             try:
@@ -366,7 +366,7 @@ class Plugin:
         event: Event,
         only_if: Callable[[Found], Awaitable[bool]] | None = None,
     ) -> None:
-        """Queue a warning event for the pod. `only_if` is evaluated when the API server has responded."""
+        """Queues a warning event for the pod. `only_if` is evaluated when the API server has responded."""
         if self._pod_warnings is None:
             return
         uid = dict(environment.args.labels).get("uid", "")
@@ -381,7 +381,7 @@ class Plugin:
         found: Found,
     ) -> bool:
         """
-        Whether a pod would have received other pools, static IPs or a sticky name if its lookup had worked.
+        Returns whether a successful lookup would have given the pod other pools, IPs or a sticky name.
 
         Args:
             environment: The variables of the ADD.
@@ -408,7 +408,7 @@ class Plugin:
             return True
 
     async def _predict_pools(self, configured: AddRequest, pod: PodInfo, allocation: Allocation) -> list[str]:
-        """Return the pools that a dry run of the ADD chooses now. Empty if it is rejected."""
+        """Returns the pools that a dry run of the ADD chooses now. Empty if it is rejected."""
         wanted = annotated(configured, pod.choice)
         known_routes = last_known(configured.network, routes_of(configured.network), self._last_routes)
         request = Allocate(
@@ -432,7 +432,7 @@ class Plugin:
     async def _choose_sticky(
         self, environment: Environment, wanted: AddRequest, pod: PodInfo, pod_name: str
     ) -> Sticky:
-        """Decide whether the addresses are sticky. A claim overrides annotations, which override `ipam`."""
+        """Decides whether the addresses are sticky. A claim overrides annotations, which override `ipam`."""
         if pod.claim is not None:
             return Sticky(claim_name(pod.claim.namespace, pod.claim.name), shared=pod.claim.shared)
         annotation = pod.choice.sticky
@@ -451,7 +451,7 @@ class Plugin:
 
     async def _choose_sticky_name(self, environment: Environment, wanted: AddRequest, pod_name: str) -> str:
         """
-        Return the name under which an interface keeps its addresses.
+        Returns the name under which an interface keeps its addresses.
 
         This is the pod's `namespace/name`, with the interface appended if another interface of the same
         container already uses that name.
@@ -471,25 +471,25 @@ class Plugin:
     # DEL, CHECK and STATUS
 
     async def _release(self, key: str) -> None:
-        """Release a key in whichever network has it, because the configuration may differ from the ADD's."""
+        """Releases a key in whichever network has it, as the configuration may differ from the ADD's."""
         if await self._release_in(DEFAULT_NETWORK, key):  # the usual case takes only one request
             return
         for allocation in await self._find_allocations(key):
             await self._release_in(allocation.network, key)
 
     async def _release_in(self, network: str, key: str) -> bool:
-        """Release a key in one network, and return whether it had addresses there."""
+        """Releases a key in one network, and returns whether it had addresses there."""
         response = await self._ask(Release(key=key, network=network))
         if isinstance(response, Refusal) and response.reason is Reason.NOT_FOUND:
             return False
         return bool(_expect(Released, response).allocations)
 
     async def _find_allocations(self, key: str) -> tuple[Allocation, ...]:
-        """Return the allocations of a key in all networks."""
+        """Returns the allocations of a key in all networks."""
         return _expect(Allocations, await self._ask(GetAllocations(key=key))).allocations
 
     async def _check(self, network: Network, key: str) -> None:
-        """Fail unless the key has addresses, and `prevResult` contains all of them."""
+        """Fails unless the key has addresses, and `prevResult` contains all of them."""
         previous = read_previous(network)
         response = await self._ask(Lookup(key=key))
         if isinstance(response, Refusal) and (in_other_networks := await self._find_allocations(key)):
@@ -507,7 +507,7 @@ class Plugin:
             )
 
     async def _require_ready(self) -> None:
-        """Fail unless the daemon is ready. A full pool is no error, because it would block all pods."""
+        """Fails unless the daemon is ready. A full pool is not an error, as that would block all pods."""
         status = _expect(Status, await self._ask(GetStatus(only_pools=())))
         if not status.ready:
             why = status.why_not_ready or status.state
@@ -515,7 +515,7 @@ class Plugin:
 
 
 def _labels_of(found: Pod | Namespace | None) -> tuple[tuple[str, str], ...] | None:
-    """Return an object's labels as `Subject` has them. None means unknown, which differs from no labels."""
+    """Returns an object's labels as `Subject` has them. None means unknown, which differs from no labels."""
     if found is None:
         return None
     return tuple(sorted(found.labels.items()))
@@ -523,7 +523,7 @@ def _labels_of(found: Pod | Namespace | None) -> tuple[tuple[str, str], ...] | N
 
 def _expect(kind: type[A], response: Response, *, named: bool = False) -> A:
     """
-    Narrow the node's response to the type that its request returns. `named` is passed to `refused`.
+    Narrows the node's response to the type that its request returns. `named` is passed to `refused`.
 
     Raises:
         CniError: the node rejected the request.

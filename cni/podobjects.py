@@ -1,8 +1,9 @@
 """
-Compares the pods that the API server has for this node with the allocations of this node.
+Compares this node's allocations with the pods that the API server lists for the node.
 
-This finds allocations whose pods were deleted, and pods that use an address without an allocation.  The pods
-in memory may be outdated, so each finding is compared with a new list from the API server.
+The comparison finds allocations whose pods have been deleted, and pods that use an address without an
+allocation. The cached pods may be outdated, so a mismatch is confirmed against a fresh list from the API
+server.
 """
 
 from __future__ import annotations
@@ -24,34 +25,35 @@ from weaveipam.kube.client import ApiError
 Address = tuple[Family, int]
 
 ENDED = ("Succeeded", "Failed")
-"""Phases of pods whose containers have ended. Their addresses are released, but stay in their status."""
+"""The phases of terminated pods. Their addresses have been released, but still appear in their status."""
 
 
 class PodObjects:
-    """The pods of this node at the API server."""
+    """Checks this node's allocations against its Pod objects."""
 
     def __init__(self, directory: PodCache, ask: Ask, report: Callable[[Report], None]) -> None:
         self._directory = directory
         self._ask = ask
         self._report = report
         self._before: frozenset[UnallocatedPod] = frozenset()
-        """The pods that the last check found, not compared with a new list."""
+        """The unallocated pods that the last check found in the cache, without confirmation."""
         self._certain: frozenset[UnallocatedPod] = frozenset()
-        """The pods that were found twice, and compared with a new list."""
+        """The unallocated pods that two consecutive checks found, and that a fresh list confirmed."""
 
     def without_pod(self, allocations: Iterable[Allocation]) -> list[Allocation]:
-        """The allocations of pods that are not in memory."""
+        """Returns the allocations whose pods are not in the cache."""
         return _without(allocations, self._directory.pods())
 
     async def still_without_pod(self, allocations: Iterable[Allocation]) -> list[Allocation]:
-        """As `without_pod`, but by a new list from the API server. Empty if it does not answer."""
+        """Returns the allocations whose pods are not in a fresh list. Empty if the API server fails."""
         return _without(allocations, await self._list())
 
     async def unallocated(self, allocations: Iterable[Allocation]) -> tuple[UnallocatedPod, ...]:
         """
-        The pods that use an address of a pool which is not allocated to them, sorted.
+        Returns the pods that use a pool address that is not allocated to them, sorted, and logs new ones.
 
-        A pod must be so in two calls in a row, because the API server learns of changes later than the node.
+        A pod is returned only if two consecutive calls find it, because the API server learns of changes
+        later than the node does.
         """
         allocated = _by_address(allocations)
         found = await self._unallocated(self._directory.pods(), allocated)
@@ -91,13 +93,13 @@ class PodObjects:
         return frozenset(found)
 
     async def _ranges(self) -> list[PoolRange]:
-        """The ranges of all pools."""
+        """Returns the ranges of all pools in the default network."""
         response = await self._ask(GetPools())
         pools = [use.pool for use in response.pools] if isinstance(response, PoolList) else []
         return [part for pool in pools if pool.network == DEFAULT_NETWORK for part in pool.ranges]
 
     async def _list(self) -> tuple[Pod, ...]:
-        """A new list. It is empty if the API server does not answer; the next check tries again."""
+        """Returns a fresh list of the node's pods. Empty after an API error; the next check retries."""
         try:
             return await self._directory.list_pods()
         except (ApiError, ConfigError):
@@ -106,9 +108,10 @@ class PodObjects:
 
 def _without(allocations: Iterable[Allocation], pods: Sequence[Pod]) -> list[Allocation]:
     """
-    The allocations of containers whose pods are not in the list.
+    Returns the CNI allocations whose pods are not among `pods`.
 
-    A node has at least the pod of this daemon. So an empty list says nothing.
+    A node always has at least this daemon's pod, so an empty list means that the pods are unknown, and gives
+    an empty result.
     """
     if not pods:
         return []
@@ -128,9 +131,9 @@ def _without(allocations: Iterable[Allocation], pods: Sequence[Pod]) -> list[All
 
 def _is_reserved(text: str, parts: Iterable[PoolRange]) -> bool:
     """
-    Whether other pods get an address only if they ask for it.
+    Returns whether an address is reserved, so that other pods get it only if they request it.
 
-    So an import protects the pods of nodes on which it has not run yet.
+    An import reserves addresses to protect the pods on nodes where it has not run yet.
     """
     family, address = parse_address(text)
     return any(
@@ -142,7 +145,7 @@ def _is_reserved(text: str, parts: Iterable[PoolRange]) -> bool:
 
 
 def _is_of(allocation: Allocation, pod: Pod) -> bool | None:
-    """Whether a pod got an allocation. None: it does not say for which pod it is, or has several."""
+    """Returns whether an allocation belongs to a pod, or None if it names no pod or is shared by several."""
     labels = {} if allocation.shared else dict(allocation.labels)
     if uid := labels.get("uid"):
         return pod.has_uid(uid)
@@ -151,7 +154,7 @@ def _is_of(allocation: Allocation, pod: Pod) -> bool | None:
 
 
 def _by_address(allocations: Iterable[Allocation]) -> dict[Address, list[Allocation]]:
-    """The allocations that containers use, by each single address; at most one for each network."""
+    """Returns the allocations that containers currently use, by address. Each network has at most one."""
     found: dict[Address, list[Allocation]] = {}
     for allocation in allocations:
         if not allocation.waits:

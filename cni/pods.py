@@ -1,4 +1,9 @@
-"""Runs the plugin on a host, where pods end with a reboot, or disappear without a deletion."""
+"""
+Assembles the CNI plugin in the daemon, together with the background tasks that prevent address leaks.
+
+A runtime does not always call DEL: pods also disappear in a reboot, or when the runtime loses its state.
+`Boots` handles the first case, and `cni.vanished_pods` the second.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,7 @@ from weaveipam.daemon.kubernetes.pod_cache import PodCache
 from weaveipam.daemon.tasks import run_beside
 
 SETTLED_S = 10.0
-"""Seconds after a start in which spooled deletions are carried out, and runtimes have usually called."""
+"""Seconds after startup by which spooled deletions have been replayed, and runtimes have usually called."""
 
 
 def plugin_of_host(  # noqa: PLR0913 - most arguments are optional
@@ -38,17 +43,17 @@ def plugin_of_host(  # noqa: PLR0913 - most arguments are optional
     last_routes: LastRoutes | None = None,
 ) -> Plugin:
     """
-    Creates the plugin. Until the stack ends, it also finds pods that are gone, and releases their addresses.
+    Creates the plugin, and releases the addresses of vanished pods in the background until `stack` closes.
 
     Args:
-        stack: Of the daemon.
-        ask: Sends requests to the daemon.
-        report: Gets messages for operators.
-        settled_s: Seconds until the first check.
-        directory: Describes the pods of this node; None if this is not Kubernetes.
+        stack: The daemon's exit stack, which owns the background tasks.
+        ask: Sends a request to the daemon's node.
+        report: Logs events for operators.
+        settled_s: Seconds until the first check for vanished pods.
+        directory: The cache of this node's pods, or None outside Kubernetes.
         interval_s: Seconds between two checks.
         waits_for_api: Whether a pod gets no addresses until the API server has described it.
-        last_routes: Tells which pools to prefer while `weaveipam routes` is not ready.
+        last_routes: Determines which pools to prefer while `weaveipam routes` is not ready.
     """
     boots = Boots(ask, report, this_boot())
     find = pods = claims = pod_warnings = nad_status = None
@@ -82,23 +87,23 @@ async def _watch(
     report: Callable[[Report], None],
     settled_s: float,
 ) -> None:
-    """Releases addresses from earlier boots even if no runtime calls."""
+    """Releases addresses from earlier boots even if no runtime calls, and then checks for vanished pods."""
     await asyncio.sleep(settled_s)
     try:
         await boots.begin()
         if claims is not None:
             await claims.resume()
-    except Exception as error:  # noqa: BLE001 - the first call tries again
+    except Exception as error:  # noqa: BLE001  # the first CNI call tries again
         report(Report.error("pod-check-failed", detail=repr(error)))
     await vanished.run(boots.record)
 
 
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
-"""Random for each boot (random(4)), and the same in every container of a host."""
+"""A random ID that changes with each boot (see random(4)), and is the same in every container on a host."""
 
 
 def this_boot(path: Path = BOOT_ID) -> str:
-    """Identifies the present boot of this host; empty if the kernel does not."""
+    """Returns the ID of this host's current boot, or "" if the kernel provides none."""
     try:
         return path.read_text().strip()
     except (OSError, ValueError):
@@ -107,26 +112,27 @@ def this_boot(path: Path = BOOT_ID) -> str:
 
 class Boots:
     """
-    Passes the plugin's requests to the daemon, and releases the addresses of pods from earlier boots.
+    Forwards the plugin's requests to the daemon, and releases the addresses of pods from earlier boots.
 
-    Pods do not survive a reboot, and a runtime that has lost its state does not delete them.  So each ADD is
-    recorded with its boot. Before the first call of a boot is answered, all addresses from earlier boots are
-    released.  Spooled deletions are carried out before that, because they are certain.
+    Pods do not survive a reboot, and a runtime that has lost its state never calls DEL for them. So each
+    allocation records the current boot ID, and all addresses from earlier boots are released before the first
+    call after a reboot is served. Spooled deletions are replayed even earlier, because those pods are certain
+    to be gone.
     """
 
     def __init__(self, ask: Ask, report: Callable[[Report], None], boot: str) -> None:
         self._ask = ask
         self._report = report
         self._boot = boot
-        """If it is empty, nothing is recorded or released."""
+        """The current boot ID. If it is empty, nothing is recorded or released."""
         self._begun = not boot
         self._beginning = asyncio.Lock()
 
     async def ask(self, request: Request) -> Response:
         """
-        Sends a request to the daemon.
+        Sends a request to the daemon, and adds the boot ID to an allocation request.
 
-        The first ADD of a boot first releases addresses from earlier boots.
+        The first request that is not part of a DEL releases the addresses from earlier boots beforehand.
         """
         if not self._begun and not isinstance(request, Release | GetAllocations):  # the requests of a DEL
             await self.begin()
@@ -135,7 +141,7 @@ class Boots:
         return await self._ask(request)
 
     async def begin(self) -> None:
-        """Releases addresses of pods from earlier boots, unless that is done."""
+        """Releases the addresses of pods from earlier boots, unless that has already been done."""
         async with self._beginning:
             if self._begun:
                 return

@@ -1,11 +1,11 @@
 """
-Reads the address ranges of a network configuration, in the format of host-local.
+Parses the address ranges of a network configuration, in the format of the host-local plugin.
 
-Each range set gives one address. Its ranges are of one family, and no two ranges overlap.  The only
-difference from host-local is that the addresses must be in configured pools.
+Each range set provides one address. All ranges in a set have the same family, and no two ranges may overlap.
+The only difference from host-local is that the addresses must be in configured pools. `cni.whereabouts`
+parses the format of the whereabouts plugin.
 
-`cni.whereabouts` reads the ranges for the plugin with that name.
-Source: containernetworking/plugins, host-local's documentation and behaviour (version 1.1.1).
+Source: the documentation and behaviour of host-local in containernetworking/plugins 1.1.1.
 """
 
 from __future__ import annotations
@@ -22,56 +22,56 @@ from weaveipam.config.range_drafts import link_of
 from weaveipam.core.protocol.requests.allocation import first_of_link
 
 RANGES_MAX = 64
-"""Most ranges of a configuration. Each takes time in the allocator."""
+"""The maximum number of ranges in a configuration, because each range costs the allocator time."""
 
 _HOST_BITS_MIN = 2
-"""A subnet needs room for its own address, a gateway and one more: /30 and /126 at most."""
+"""A subnet needs its network address, a gateway and one more address, so the smallest are /30 and /126."""
 
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """One range, and the settings for its addresses."""
+    """An address range in a network configuration, with the settings for its addresses."""
 
     family: Family
     addresses: Range
-    """From its first to its last address. The gateway may be among them, and is not allocated."""
+    """All addresses in the range. They may include the gateway, which is never allocated."""
     prefix_length: int
     gateway: int | None
-    """None: the gateway of the pool, if there is one."""
+    """The configured gateway, or None to use the pool's gateway if it has one."""
     excluded: tuple[Range, ...] = ()
-    """Never allocated. May be outside the range."""
+    """Addresses that are never allocated. They may lie outside the range."""
 
     @property
     def free(self) -> tuple[Range, ...]:
-        """The addresses that can be allocated; sorted, never empty."""
+        """The addresses that can be allocated, sorted and never empty."""
         gateway = () if self.gateway is None else (Range(self.gateway, self.gateway + 1),)
         return subtract([self.addresses], (*gateway, *self.excluded))
 
     @property
     def is_bounded(self) -> bool:
-        """Whether the range leaves out more of its subnet than the network, gateway and broadcast address."""
+        """Whether the range omits more of its subnet than the network, gateway and broadcast addresses."""
         return self.addresses.size < (1 << (self.family.bits - self.prefix_length)) - 3
 
     def gives(self, family: Family, address: int) -> bool:
-        """Whether an address can be allocated."""
+        """Returns whether an address can be allocated from this range."""
         return family is self.family and any(address in part for part in self.free)
 
 
 RangeSet: TypeAlias = tuple[Span, ...]
-"""The ranges for one address; at least one."""
+"""One or more ranges, from which a single address is allocated."""
 
 
 def read_range_sets(ipam: Block, runtime: Block, more: Sequence[RangeSet] = ()) -> tuple[RangeSet, ...]:
     """
-    Reads `runtimeConfig.ipRanges`, the single range of old configurations, and `ranges`.
+    Parses the range sets in `runtimeConfig.ipRanges`, the legacy single `subnet`, and `ranges`.
 
     Args:
-        ipam: The block of that name.
-        runtime: The `runtimeConfig`.
-        more: Further sets, which come last.
+        ipam: The `ipam` block.
+        runtime: The `runtimeConfig` block.
+        more: Additional range sets, which are appended to the result.
 
     Raises:
-        CniError: code 7; a range is invalid, or two overlap.
+        CniError: code 7; a range is invalid, or two ranges overlap.
     """
     sets = (
         *_sets(runtime, "ipRanges"),
@@ -92,7 +92,9 @@ def read_range_sets(ipam: Block, runtime: Block, more: Sequence[RangeSet] = ()) 
 
 def read_excluded(block: Block, of: Family) -> tuple[Range, ...]:
     """
-    The addresses of one family in `exclude`: CIDRs, whose host bits may be set, and single addresses.
+    Parses `exclude`, and returns the ranges of one family.
+
+    An entry is a single address, or a CIDR whose host bits may be set.
 
     Raises:
         CniError: code 7; an entry is invalid, or there are too many.
@@ -105,6 +107,7 @@ def read_excluded(block: Block, of: Family) -> tuple[Range, ...]:
 
 
 def _single(ipam: Block) -> list[RangeSet]:
+    """Parses the legacy format, which has a single range directly in the `ipam` block."""
     if ipam.text("subnet"):
         return [(_span(ipam),)]
     for key in ("rangeStart", "rangeEnd"):
@@ -132,7 +135,12 @@ def _sets(block: Block, key: str) -> list[RangeSet]:
 
 
 def _span(block: Block) -> Span:
-    """One range. As in host-local, the first address is the gateway, without the broadcast address."""
+    """
+    Parses one range, with host-local's defaults.
+
+    The gateway defaults to the subnet's first address, and the range omits the network and broadcast
+    addresses.
+    """
     if block.place != "ipam.":
         is_bounded = all(block.get(key) for key in ("rangeStart", "rangeEnd"))
         refuse_unknown(block, BOUNDED_RANGE if is_bounded else RANGE)
@@ -145,7 +153,7 @@ def _span(block: Block) -> Span:
     end = bound(block, "rangeEnd", family, subnet, subnet.stop - 1 - broadcast)
     if end < start:
         block.wrong("rangeEnd", "lies before rangeStart")
-    # Of the same family, but not necessarily in the subnet: some routers have an address outside of it.
+    # The gateway must have the same family, but some routers have an address outside the subnet.
     gateway = block.address("gateway") or (family, subnet.start + 1)
     if gateway[0] is not family:
         block.wrong("gateway", f"is not of the same family as {text}")
@@ -155,10 +163,10 @@ def _span(block: Block) -> Span:
 
 def not_empty(span: Span, block: Block) -> Span:
     """
-    Returns the range if it has addresses to allocate.
+    Returns the range unchanged, after checking that it has an address to allocate.
 
     Raises:
-        CniError: code 7; all its addresses are excluded.
+        CniError: code 7; all addresses in the range are excluded.
     """
     if not span.free:
         wrong(block.place.rstrip("."), "has no free address: each is excluded, or the gateway")
@@ -167,10 +175,10 @@ def not_empty(span: Span, block: Block) -> Span:
 
 def bound(block: Block, key: str, family: Family, subnet: Range, default: int) -> int:
     """
-    The first or last address of a range, which must be in its subnet.
+    Returns the first or last address of a range from `key`, or `default` if the key is absent.
 
     Raises:
-        CniError: code 7; it is not.
+        CniError: code 7; the address is not in `subnet`.
     """
     bound_family, address = block.address(key) or (family, default)
     if bound_family is not family or address not in subnet:
@@ -180,12 +188,13 @@ def bound(block: Block, key: str, family: Family, subnet: Range, default: int) -
 
 def needs_gateways(document: Block) -> bool:
     """
-    Whether the main plugin of a network configuration needs a gateway for every address.
+    Returns whether the main plugin of a network configuration needs a gateway for every address.
 
-    `ptp` does, and so does `bridge` if it is to be the gateway.  Without a gateway in the result, bridge
-    takes the first address of the subnet, and ptp fails.  So the result has that address, which is never
-    allocated.  The calls of our main plugin have the type `ptp`.
-    Source: `calcGatewayIP` of bridge and `setupContainerVeth` of ptp in containernetworking/plugins 1.9.
+    `ptp` does, and so does `bridge` if it acts as the gateway. If the result has no gateway, ptp fails, and
+    bridge takes the subnet's first address. The result therefore specifies that address, and it is never
+    allocated. Calls from our own main plugin also have the type `ptp`.
+
+    Source: `calcGatewayIP` in bridge and `setupContainerVeth` in ptp, in containernetworking/plugins 1.9.
     """
     if document.get("type") == "ptp":
         return True
@@ -194,7 +203,7 @@ def needs_gateways(document: Block) -> bool:
 
 
 def without_gateways(range_sets: tuple[RangeSet, ...]) -> tuple[RangeSet, ...]:
-    """The same ranges. Those without a gateway do not allocate the first address of their subnet."""
+    """Excludes the subnet's first address from each range without a gateway, as it becomes the gateway."""
     return tuple(tuple(map(_without_first, range_set)) for range_set in range_sets)
 
 

@@ -18,10 +18,10 @@ from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes
 
 CONTENT_VARIABLE = "WEAVEIPAM_RESOLV_CONF"
-"""A variable in calls with the file's content, set by `native/request.c`."""
+"""The variable in which `native/request.c` passes the file's content."""
 
 ERROR_VARIABLE = "WEAVEIPAM_RESOLV_CONF_ERROR"
-"""A variable in calls that says why the program could not read the file."""
+"""The variable in which the CNI binary reports why it could not read the file."""
 
 BYTES_MAX = 64 << 10
 """Most bytes of the file if the daemon reads it. Resolvers read far less."""
@@ -29,10 +29,10 @@ BYTES_MAX = 64 << 10
 
 def read_resolv_conf(path: str, environ: Mapping[str, str]) -> Attributes:
     """
-    The DNS settings in the file. Empty without a path.
+    Returns the DNS settings in a resolv.conf file, or no settings if `path` is empty.
 
     Args:
-        path: From the network configuration.
+        path: The value of `ipam.resolvConf`.
         environ: The variables of the call.
 
     Raises:

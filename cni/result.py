@@ -1,8 +1,8 @@
 """
-Creates the output of a call: results, versions and errors, in the version of the caller.
+Formats the output of a CNI call in the caller's version: a result, the supported versions, or an error.
 
 The result of an IPAM plugin has no `interfaces`, and no `interface` in `ips` (specification 1.1.0, section
-4).  Results before 1.0.0 have the same bytes as those of host-local.
+4). For versions before 1.0.0, results are byte for byte the same as host-local's.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from weaveipam.core.protocol.values import Allocation, Assigned, Attributes
 
 
 def added(network: Network, ipam: Ipam, dns: Attributes, allocation: Allocation) -> bytes:
-    """The result of an ADD. Repeated calls get the same."""
+    """Returns the result of an ADD. A repeated call gets the same result."""
     result: dict[str, Any] = {"cniVersion": network.version}
     routes = _usable_routes(ipam, allocation) or _routes_of(allocation)
     if network.version in ONE_OF_EACH_FAMILY:
@@ -31,7 +31,7 @@ def added(network: Network, ipam: Ipam, dns: Attributes, allocation: Allocation)
         result["ips"] = [_ip(network.version, ipam, assigned) for assigned in allocation.given]
         if routes:
             result["routes"] = [_route(route) for route in routes]
-    # Otherwise those of the first address whose pool has any.
+    # The configured DNS settings take precedence, followed by those of the first address whose pool has any.
     tables = (
         attributes_table(attributes)
         for attributes in (dns, *(given.attributes for given in allocation.given))
@@ -43,7 +43,7 @@ def added(network: Network, ipam: Ipam, dns: Attributes, allocation: Allocation)
 
 
 def _by_family(ipam: Ipam, routes: Sequence[Route], allocation: Allocation) -> dict[str, Any]:
-    """The format of 0.2.0: one address of each family, with its routes, which have no attributes."""
+    """Returns the addresses in the CNI 0.2.0 format: one per family, with routes but no route attributes."""
     found: dict[str, Any] = {}
     for assigned in sorted(allocation.given, key=lambda each: each.family):
         entry = _address(ipam, assigned, "ip")
@@ -56,11 +56,11 @@ def _by_family(ipam: Ipam, routes: Sequence[Route], allocation: Allocation) -> d
 
 def _usable_routes(ipam: Ipam, allocation: Allocation) -> Sequence[Route]:
     """
-    The configured routes. If the main plugin needs gateways, default routes without one are left out.
+    Returns the configured routes, without default routes that would have no gateway.
 
-    They belong to families in which the interface has no address. They would lead nowhere, and the plugin
-    could not set them if the family is disabled. So the same configuration works with one family and with
-    two.
+    If the main plugin needs gateways, a default route without `gw` is omitted for a family in which the
+    interface has no address. Such a route would lead nowhere, and the plugin could not add it if the family
+    is disabled. This lets one configuration work for both single-stack and dual-stack pods.
     """
     if not ipam.needs_gateways:
         return ipam.routes
@@ -75,13 +75,13 @@ def _usable_routes(ipam: Ipam, allocation: Allocation) -> Sequence[Route]:
 
 
 def _routes_of(allocation: Allocation) -> tuple[Route, ...]:
-    """The routes of the pools, without repeats."""
+    """Returns the routes of the allocation's pools, without duplicates."""
     routes = dict.fromkeys(route for assigned in allocation.given for route in assigned.attributes.routes)
     return tuple(Route(route.destination, route.gateway, ()) for route in routes)
 
 
 def _address(ipam: Ipam, given: Assigned, key: str) -> dict[str, Any]:
-    """An address with its prefix length, below this key, and its gateway if there is one."""
+    """Returns an object with the address and its prefix length under `key`, and with any gateway."""
     prefix_length, gateway = link_settings(ipam, given)
     address = {key: f"{format_address(given.family, given.range.start)}/{prefix_length}"}
     return address if gateway is None else {**address, "gateway": format_address(given.family, gateway)}
@@ -94,9 +94,9 @@ def _ip(version: str, ipam: Ipam, given: Assigned) -> dict[str, Any]:
 
 def _route(route: Route) -> dict[str, Any]:
     """
-    A route in the format of the CNI library, the same since 0.3.0.
+    Returns a route in the CNI library's format, which is unchanged since CNI 0.3.0.
 
-    Values of 0 are left out if they mean nothing.
+    Attributes with the value 0 are omitted, except where 0 is meaningful.
     """
     printed: dict[str, Any] = {"dst": route.dst}
     if route.gw:
@@ -106,12 +106,12 @@ def _route(route: Route) -> dict[str, Any]:
 
 
 def versions(version: str) -> bytes:
-    """The answer to VERSION."""
+    """Returns the output of VERSION."""
     return _printed({"cniVersion": version, "supportedVersions": list(VERSIONS)})
 
 
 def failed(version: str, error: CniError) -> bytes:
-    """An error in the format of the specification."""
+    """Returns the output for an error, in the format of the specification."""
     printed = {"cniVersion": version, "code": int(error.code), "msg": error.message}
     if error.details:
         # Runtimes print both as `msg; details`.
@@ -121,5 +121,5 @@ def failed(version: str, error: CniError) -> bytes:
 
 
 def _printed(document: dict[str, Any]) -> bytes:
-    """JSON in ASCII, which every runtime can read."""
+    """Encodes a document as ASCII-only JSON, which every runtime can read."""
     return json.dumps(document).encode() + b"\n"

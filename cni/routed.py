@@ -1,4 +1,9 @@
-"""Makes sure that a pod of the pod network gets addresses that `weaveipam routes` routes."""
+"""
+Ensures that a pod on the pod network gets only addresses that `weaveipam routes` routes.
+
+That process publishes its routed prefixes in a state file. The plugin uses the state to steer the choice of
+pools, to wait for the routes of a new pool, and to reject addresses that would be unreachable.
+"""
 
 from __future__ import annotations
 
@@ -15,24 +20,24 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, Assigned
 from weaveipam.routing.state import State, read_state
 
 ROUTES_S, POLL_S = 4.0, 0.05
-"""Seconds for which an ADD waits for the routes of a new pool, and between two looks at them."""
+"""Seconds that an ADD waits for the routes of a new pool, and seconds between two polls of the state."""
 
 
 def routes_of(network: Network) -> State | None:
     """
-    The state of `weaveipam routes`, if it has routes and the pod needs them.
+    Returns the current state of `weaveipam routes`, or None if it has no routes or the network needs none.
 
-    If the process is not ready, another program may keep the routes, and every address is accepted.
+    If that process is not ready, other software may be maintaining the routes, so every address is accepted.
     """
     if not _needs_routes(network):
         return None
-    # The daemon's two sockets and this file are in one directory.
+    # The state file is in the same directory as the daemon's two sockets.
     state = read_state(network.document.table("ipam").text("socket") or DEFAULT_SOCKET)
     return state if state.prefixes else None
 
 
 def last_known(network: Network, state: State | None, last: LastRoutes | None) -> State | None:
-    """The `state` of `routes_of`, or else the last one in which the process was ready."""
+    """Returns `state`, the result of `routes_of`, or if that is None, the last state that was ready."""
     if last is None or not _needs_routes(network):
         return state
     last.refresh()
@@ -40,21 +45,21 @@ def last_known(network: Network, state: State | None, last: LastRoutes | None) -
 
 
 def routed_by(state: State | None) -> tuple[tuple[Family, Range], ...]:
-    """The value of `Allocate.routed`."""
+    """Returns the routed ranges, for `Allocate.routed`. Without a state, the result is empty, meaning all."""
     return () if state is None else _routed_ranges(state.prefixes)
 
 
 def routable_by(state: State | None) -> Routable:
-    """The value of `Allocate.routable`."""
+    """Returns which pools are about to be routed, for `Allocate.routable`."""
     return NOTHING_ROUTABLE if state is None else Routable(state.pools, tuple(state.unrouted))
 
 
 async def await_routes(network: Network, known: State | None, allocation: Allocation) -> State | None:
     """
-    Waits until `weaveipam routes` has seen the pools of an allocation, and returns its state then.
+    Waits until `weaveipam routes` has set up the pools of an allocation, and returns its latest state.
 
     Raises:
-        CniError: code 11; it has not seen them after `ROUTES_S`.
+        CniError: code 11; a pool is still not routed after `ROUTES_S`.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + ROUTES_S
@@ -69,7 +74,7 @@ async def await_routes(network: Network, known: State | None, allocation: Alloca
 
 
 def _pending_pool(state: State | None, allocation: Allocation) -> str:
-    """A pool of the allocation that will be routed, but is not yet. Empty: there is none."""
+    """Returns a pool of the allocation that will be routed but is not yet, or "" if there is none."""
     if state is None or allocation.network != DEFAULT_NETWORK:
         return ""
     for given in _unrouted(state, allocation):
@@ -88,24 +93,25 @@ def _unrouted(state: State, allocation: Allocation) -> list[Assigned]:
 
 
 def _needs_routes(network: Network) -> bool:
-    """The calls of our main plugin have the type `ptp` too: see `ask_as_ptp` in `native/request.c`."""
+    """Returns whether the type is `ptp`, which includes our main plugin (`ask_as_ptp` in `request.c`)."""
     return bool(network.document.get("type") == "ptp")
 
 
 @lru_cache(1)
 def _routed_ranges(prefixes: tuple[str, ...]) -> tuple[tuple[Family, Range], ...]:
-    """The prefixes of a state, as in `Allocate.routed`."""
+    """Parses the routed prefixes into the format of `Allocate.routed`."""
     return tuple(parse_cidr(prefix)[:2] for prefix in prefixes)
 
 
 def refuse_unrouted(state: State | None, allocation: Allocation) -> None:
     """
-    Checks that a pod only has routed addresses. `state` is that of `routes_of`.
+    Rejects an allocation that contains an unrouted address. `state` is the result of `routes_of`.
 
-    Other pools serve a pod only if it names them, or no routed pool serves it.
+    A pod gets an address from an unrouted pool only if it specifies that pool, or if no routed pool serves
+    it.
 
     Raises:
-        CniError: code 7, with an address and its pool.
+        CniError: code 7; the message identifies the address and its pool.
     """
     if state is None:
         return

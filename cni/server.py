@@ -1,8 +1,8 @@
 """
-The unix socket for the CNI program.
+Serves the Unix socket through which the CNI binary forwards its calls to the daemon.
 
-Each connection has one call and its reply.  Spooled deletions are carried out before any call. So a later ADD
-of the same container never comes before its deletion.
+Each connection carries one call and its reply. Deletions that the binary spooled while the daemon was down
+are replayed before any call, so that an ADD never overtakes an earlier DEL of the same container.
 """
 
 from __future__ import annotations
@@ -25,14 +25,10 @@ from weaveipam.daemon.refusals import RefusalTracker
 from weaveipam.daemon.sockets import listen_unix, unlink_unix
 
 BACKLOG = 512
-"""
-Connections that wait in the kernel until they are accepted.
-
-The kernel may allow fewer (`net.core.somaxconn`).
-"""
+"""The listen backlog of the socket. The kernel may cap it at `net.core.somaxconn`."""
 
 CLOSE_TIMEOUT_S = 1.0
-"""Seconds for sending replies when the server closes."""
+"""Seconds allowed for sending the remaining replies when the server closes."""
 
 _CROWDED = CniError(Code.TRY_LATER, "too many CNI calls are in progress on this node")
 _UNFINISHED = CniError(Code.TRY_LATER, "an earlier DEL of the container is pending", "see the daemon's log")
@@ -40,27 +36,28 @@ _UNFINISHED = CniError(Code.TRY_LATER, "an earlier DEL of the container is pendi
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CallLimits:
-    """Limits of a server."""
+    """The limits and timeouts of a `CniServer`."""
 
     connections_max: int = 128
     """
-    Calls at once.
+    The maximum number of concurrent calls. Any further call is told to try again.
 
-    Further calls are told to try again.
-
-    A node runs about 110 pods, and after a reboot all of them may start at once.  Each request can have a
-    MiB.
+    A node runs about 110 pods, which may all start together after a reboot. Each request can be up to 1 MiB.
     """
     request_timeout_s: float = 5.0
-    """Seconds from a connection to its whole request, which the CNI program sends at once."""
+    """
+    Seconds allowed for receiving a whole request, which the CNI binary sends immediately after it connects.
+    """
     answer_timeout_s: float = 9.5
-    """Seconds from a request to its reply: less than the CNI program's 10, more than an allocation's 8."""
+    """
+    Seconds allowed for handling a request: less than the CNI binary's 10, but more than an allocation's 8.
+    """
     drain_interval_s: float = 5.0
-    """Seconds between two reads of the spool while there are no calls."""
+    """Seconds between two scans of the spool while there are no calls."""
 
 
 class CniServer:
-    """Serves a socket. Create it with `start`."""
+    """The server for the CNI socket. Create it with `start`."""
 
     def __init__(
         self,
@@ -95,14 +92,14 @@ class CniServer:
         refusals: RefusalTracker | None = None,
     ) -> CniServer:
         """
-        Starts to listen on a socket that only its owner may use (mode 0600).
+        Starts listening on a socket that only its owner may use (mode 0600).
 
-        The node need not run yet: calls and spooled deletions wait for it. `refusals` records the outcome of
-        each ADD.
+        The daemon's node does not have to be running yet, because calls and spooled deletions wait for it.
+        `refusals` records the outcome of each ADD.
 
         Raises:
-            ConfigError: as `listen_unix`.
-            OSError: the directory of the spool cannot be created.
+            ConfigError: the socket cannot be created (see `listen_unix`).
+            OSError: the spool directory cannot be created.
         """
         made = cls(path, plugin, spool, report, limits, refusals or RefusalTracker())
         path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
@@ -117,11 +114,11 @@ class CniServer:
         return made
 
     def retire(self) -> None:
-        """From now on, callers are told to try again, because the daemon is stopping."""
+        """Tells all future callers to try again, because the daemon is stopping."""
         self._closing = True
 
     async def close(self) -> None:
-        """Accepts no more calls, waits for the running ones, and removes the socket."""
+        """Stops accepting calls, removes the socket, and waits for the calls in progress."""
         self.retire()
         assert self._server is not None, "start was called"
         assert self._drainer is not None, "as above"
@@ -138,7 +135,7 @@ class CniServer:
             await asyncio.wait(gone, timeout=CLOSE_TIMEOUT_S)
 
     def admit(self, request: bytes) -> bool:
-        """Whether there is room for another call."""
+        """Returns whether another call can be accepted. A rejection for overload is logged and recorded."""
         calls_count = sum(connection.task is not None for connection in self.connections)
         if calls_count >= self.limits.connections_max:
             detail = f"{calls_count} calls are under way: another one was told to try again"
@@ -149,11 +146,11 @@ class CniServer:
         return not self._closing
 
     def complain(self, detail: str) -> None:
-        """Reports a connection that did not send a valid request in time."""
+        """Logs a connection that did not send a valid request in time."""
         self._report(Report.warning("cni-bad-frame", detail=detail))
 
     async def reply_to(self, request: bytes) -> bytes:
-        """The encoded reply to a request. Its status is `AGAIN` if the call is to be spooled or repeated."""
+        """Handles a request, and returns the encoded reply. `AGAIN` tells the binary to spool or retry it."""
         try:
             call = decode_request(request)
         except FramingError as error:
@@ -172,7 +169,12 @@ class CniServer:
             asyncio.get_running_loop().call_soon(record_add, self._refusals, call, error)
 
     async def _answer(self, call: Call) -> CniReply | None:
-        """The plugin's answer, or an error that says to try again. None if an ADD has to wait."""
+        """
+        Replays spooled deletions, and then passes a call to the plugin.
+
+        A timeout or a bug produces a "try again later" error. Returns None for an ADD that has to wait for an
+        earlier DEL of the same container.
+        """
         try:
             async with asyncio.timeout(self.limits.answer_timeout_s):
                 await self._drain()
@@ -182,7 +184,7 @@ class CniServer:
                 return await self._plugin.answer(call)
         except TimeoutError:
             problem = f"the daemon did not answer within {self.limits.answer_timeout_s:g} s"
-        except Exception as error:  # noqa: BLE001  # this caller gets an answer, and others are served
+        except Exception as error:  # noqa: BLE001  # reply to this caller, and keep serving others
             self._report(Report.error("cni-call-failed", detail=repr(error)))
             problem = "the daemon has failed to answer. See its log"
         later = CniError(Code.TRY_LATER, problem, "see `weaveipam status`, then try again")
@@ -200,13 +202,13 @@ class CniServer:
                     self._spool.tidy()
                 await self._drain()
                 self._plugin.refresh_routes()
-            except Exception as error:  # noqa: BLE001  # the next look may succeed
+            except Exception as error:  # noqa: BLE001  # the next attempt may succeed
                 self._report(Report.error("cni-drain-failed", detail=repr(error)))
             await asyncio.sleep(self.limits.drain_interval_s)
 
 
 class _Connection(asyncio.Protocol):
-    """One call of the CNI program.  If the program ends early, the call is cancelled."""
+    """The connection for one call of the CNI binary. If the binary exits early, the call is cancelled."""
 
     def __init__(self, server: CniServer) -> None:
         self._server = server
@@ -218,7 +220,7 @@ class _Connection(asyncio.Protocol):
         self.gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # A stream socket's transport. Those of uvloop do not derive from asyncio's classes.
+        # This is a stream transport, but uvloop's transports do not derive from asyncio's classes.
         self._transport = cast("asyncio.Transport", transport)
         self._server.connections.add(self)
         timeout_s = self._server.limits.request_timeout_s
@@ -256,7 +258,7 @@ class _Connection(asyncio.Protocol):
         self._transport.close()
 
     def abort(self) -> None:
-        """Ends the connection without a reply."""
+        """Closes the connection without a reply."""
         self._transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002  # asyncio's signature

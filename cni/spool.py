@@ -1,15 +1,16 @@
 """
-Carries out deletions that the CNI program recorded while the daemon did not run.
+Replays the DEL calls that the CNI binary spooled while the daemon was down.
 
-Each is a file with the request, named `<nanoseconds>-<process>.del`, so that names sort by time. Files that
-end in `.tmp` are still being written, and those in `.bad` cannot be carried out.  A file is removed after its
-deletion. If the daemon is killed in between, the deletion is repeated, which changes nothing.
+Each deletion is a file that contains the request. It is named `<nanoseconds>-<process>.del`, so that the
+names sort by time. Files that end in `.tmp` are still being written, and files that end in `.bad` cannot be
+replayed. A file is removed after it has been replayed. If the daemon is killed in between, the deletion is
+repeated, which is harmless.
 
-The files must be on disk, because a reboot empties `/run`.  The program knows the socket, but not the data
-directory. So the daemon creates a symbolic link `spool` beside the socket, to a directory on disk.  Before
-the daemon's first start after a reboot there is no link, and the program creates a directory with this name.
-If it cannot write through the link, because the disk is full or the daemon's mounts differ from the host's,
-it creates `spool.local`.
+The files must be on disk, because a reboot empties `/run`. The binary knows the socket's path but not the
+data directory, so the daemon creates a symlink named `spool` beside the socket, which points to a directory
+on disk. After a reboot, the link is missing until the daemon starts, and the binary creates a directory with
+that name instead. If the binary cannot write through the link, because the disk is full or the daemon's
+mounts differ from the host's, it creates `spool.local`.
 """
 
 from __future__ import annotations
@@ -27,50 +28,50 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.system import files
 
 DRAFT_AGE_MAX_S = 60.0
-"""Seconds after which a `.tmp` file is abandoned: the CNI program runs for 10 s at most."""
+"""Seconds after which a `.tmp` file counts as abandoned. The CNI binary runs for at most 10 s."""
 
 LogSink = Callable[[Report], None]
-"""Writes a report."""
+"""A function that logs a report."""
 
 
 class Spool:
     """
-    The recorded deletions. Only one task at a time may call `drain`.
+    The spooled deletions. Only one task at a time may call `drain`.
 
     Args:
-        directory: Where the CNI program looks for it: `spool` beside the socket.
+        directory: The path at which the CNI binary expects the spool: `spool` beside the socket.
         disk: A directory that survives a reboot.
-        report: Gets the number of deletions, and problems.
+        report: Logs the number of replayed deletions, and any problems.
     """
 
     def __init__(self, directory: Path, disk: Path, report: LogSink = lambda _: None) -> None:
         self.directory = directory
         self.disk = disk
         self._directories: tuple[Path, ...] = (directory,)
-        """Where deletions may be, as last seen by `prepare`."""
+        """The directories that may contain deletions, as of the last call to `prepare`."""
         self._report = report
         self._done: set[str] = set()
-        """Files that were carried out, but could not be removed."""
+        """The names of files that have been processed, but could not be removed or renamed."""
         self.unfinished: frozenset[str] = frozenset()
-        """Containers with deletions that the last `drain` could not carry out yet."""
+        """The IDs of containers with a deletion that the last `drain` could not complete yet."""
 
     def prepare(self) -> None:
         """
-        Creates the directory, or the link to it. `tidy` repeats this.
+        Creates the spool directory on disk and the symlink to it. `tidy` repeats this step.
 
         Raises:
-            OSError: another file has this name.
+            OSError: another kind of file is in place of the symlink.
         """
         on_disk = keep_on_disk(self.directory, self.disk)
         more = () if on_disk else (self.disk,)
         self._directories = (self.directory, fallback_of(self.directory), *more)
 
     def waiting(self) -> tuple[Path, ...]:
-        """The deletions to carry out, oldest first. Takes a few microseconds if there are none."""
+        """Returns the pending deletions, oldest first. This takes a few microseconds if there are none."""
         found: dict[str, Path] = {}
         for directory in self._directories:
             try:
-                names = os.listdir(directory)  # noqa: PTH208  # before every call, so as cheap as it gets
+                names = os.listdir(directory)  # noqa: PTH208  # this runs before every call, so it must be fast
             except FileNotFoundError:
                 continue
             for name in names:
@@ -80,13 +81,13 @@ class Spool:
 
     async def drain(self, plugin: Plugin) -> int:
         """
-        Carries out all deletions, oldest first, and removes their files.
+        Replays all pending deletions, oldest first, and removes their files.
 
-        If one cannot be carried out yet, it stays, and the next are tried. If it never can, it is renamed and
-        reported.
+        A deletion that fails temporarily stays in the spool, and does not block later ones. A deletion that
+        can never succeed is renamed to `.bad` and logged.
 
         Returns:
-            How many were carried out.
+            The number of completed deletions.
         """
         carried_out = 0
         unfinished: set[str] = set()
@@ -110,9 +111,9 @@ class Spool:
 
     def tidy(self) -> None:
         """
-        Removes abandoned `.tmp` files, whose calls were not acknowledged.
+        Removes abandoned `.tmp` files, whose calls were never acknowledged, and repeats `prepare`.
 
-        Do not call it while `drain` runs.
+        Do not call it while `drain` is running.
         """
         now = time.time()
         for directory in self._directories:
@@ -124,7 +125,7 @@ class Spool:
             self.prepare()
 
     def _read(self, path: Path) -> Call | None:
-        """The call in a file. None if the file is invalid; then it was renamed."""
+        """Returns the call in a file. If the file is invalid, sets it aside and returns None."""
         try:
             return _deletion(path)
         except (OSError, FramingError) as error:
@@ -133,13 +134,14 @@ class Spool:
 
     async def _replay(self, plugin: Plugin, call: Call) -> str | None:
         """
-        Carries out a deletion.
+        Passes a deletion to the plugin.
 
-        Returns None if that worked, an empty string to try again later, or why it never will.
+        Returns None on success, "" if it should be retried later, and otherwise the reason why it can never
+        succeed.
         """
         try:
             reply = await plugin.answer(call)
-        except Exception as error:  # noqa: BLE001  # the other deletions must still be carried out
+        except Exception as error:  # noqa: BLE001  # the other deletions must still be replayed
             self._report(Report.error("cni-call-failed", detail=repr(error)))
             return ""
         if reply.status == 0:
@@ -165,7 +167,7 @@ class Spool:
         self._report(Report.error("cni-spool-bad", file=str(path), detail=why))
 
     def _sync(self) -> None:
-        """Syncs the removal of files, so that no old deletion is repeated after later calls."""
+        """Syncs the removal of files to disk, so that an old deletion is never replayed after later calls."""
         for directory in self._directories:
             with suppress(FileNotFoundError):
                 files.sync(directory)
@@ -173,10 +175,10 @@ class Spool:
 
 def _deletion(path: Path) -> Call:
     """
-    Reads the deletion in a file.
+    Reads the DEL call in a spool file.
 
     Raises:
-        OSError, FramingError: the file is invalid.
+        OSError, FramingError: the file is unreadable or invalid.
     """
     if not path.is_file() or path.stat().st_size > REQUEST_BYTES_MAX:
         raise FramingError("not a file of a request's size")
@@ -187,22 +189,21 @@ def _deletion(path: Path) -> Call:
 
 
 def fallback_of(entrance: Path) -> Path:
-    """The directory that the program creates if it cannot write through the link at `entrance`."""
+    """Returns the directory that the CNI binary creates if it cannot write through the link at `entrance`."""
     return entrance.with_name(f"{entrance.name}.local")
 
 
 def keep_on_disk(entrance: Path, disk: Path) -> bool:
     """
-    Creates the link to a directory on disk, and moves there what the program has recorded elsewhere.
+    Links the spool to a directory on disk, and moves deletions that were spooled elsewhere into it.
 
     Args:
-        entrance: Where the program looks: `spool` beside the socket.
-        disk: The directory. Created if missing.
+        entrance: The path at which the CNI binary expects the spool: `spool` beside the socket.
+        disk: The directory on disk. It is created if necessary.
 
     Returns:
-        Whether the link exists and all deletions are on disk.  This fails while the program writes to one of
-            its own directories, or while the disk is full. Then nothing is lost, and a later call may
-            succeed.
+        Whether the link exists and all deletions are on disk. This is false while the binary is writing to a
+        directory of its own, or while the disk is full. Nothing is lost then, and a later call may succeed.
 
     Raises:
         FileExistsError: `entrance` is neither a directory nor a link.
@@ -227,7 +228,8 @@ def keep_on_disk(entrance: Path, disk: Path) -> bool:
 def _replace_by_link(entrance: Path, disk: Path) -> None:
     if entrance.is_dir():
         _move(entrance, disk)
-        if not entrance.is_symlink():  # otherwise it leads to the data directory of an earlier configuration
+        # A symlink here points to the data directory of an earlier configuration.
+        if not entrance.is_symlink():
             entrance.rmdir()
     link = entrance.with_name(f"{entrance.name}.link")
     link.unlink(missing_ok=True)
@@ -236,7 +238,7 @@ def _replace_by_link(entrance: Path, disk: Path) -> None:
 
 
 def _move(source: Path, target: Path) -> None:
-    """Moves all complete files, usually from memory to a disk."""
+    """Moves all complete files from `source`, which is usually in memory, to `target` on disk."""
     for path in sorted(source.iterdir()):
         if path.suffix != ".tmp" and path.is_file() and path.stat().st_size <= REQUEST_BYTES_MAX:
             files.replace(target / path.name, path.read_bytes(), 0o600)

@@ -1,8 +1,8 @@
 """
-Copies the standard plugins (`ptp`, `portmap`, ...) to where the runtime looks for them, and removes them.
+Copies the standard CNI plugins, such as `ptp` and `portmap`, into the runtime's plugin directory.
 
-Only missing plugins are copied.  A file beside the copies lists them with their checksums. So later calls
-renew and remove these copies, but never a plugin that was installed in another way.
+Only missing plugins are copied. A record file beside the copies lists them with their checksums, so that
+later runs can upgrade or remove our copies without ever touching a plugin that was installed in another way.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from weaveipam.errors import ConfigError
 from weaveipam.system import files
 
 SOURCES = (Path("/usr/lib/cni"), Path("/usr/libexec/cni"))
-"""The directories in which packages of the standard plugins, and our container image, install them."""
+"""The directories in which distribution packages and our container image install the standard plugins."""
 
 RECORD = ".weaveipam-plugins"
-"""The list of the copies, in the format of sha256sum."""
+"""The name of the record file that lists our copies, in the format of sha256sum."""
 
 _LINE = re.compile(r"([0-9a-f]{64})  (\w[\w-]*)")
 
 
 def find_plugins(bin_dir: Path, names: Sequence[str], sources: Sequence[Path] = SOURCES) -> dict[str, Path]:
     """
-    The plugins to copy, by name: those that are missing, and our own earlier copies.
+    Returns the source path of each plugin to copy, by name: missing plugins, and our earlier copies.
 
     Raises:
-        ConfigError: plugins are missing in `bin_dir` and in all sources. Names all of them.
+        ConfigError: some plugins are neither in `bin_dir` nor in any source. The message lists all of them.
     """
     ours = list_copies(bin_dir)
     found: dict[str, Path] = {}
@@ -54,10 +54,10 @@ def find_plugins(bin_dir: Path, names: Sequence[str], sources: Sequence[Path] = 
 
 def copy_plugins(bin_dir: Path, found: Mapping[str, Path]) -> list[Path]:
     """
-    Copies plugins, and records the copies. Each file is complete at every moment.
+    Copies plugins into `bin_dir`, and records the copies. Each file is replaced atomically.
 
     Returns:
-        All copies in the directory, with earlier ones.
+        The paths of all our copies in the directory, including earlier ones.
 
     Raises:
         OSError: a file cannot be written.
@@ -65,8 +65,8 @@ def copy_plugins(bin_dir: Path, found: Mapping[str, Path]) -> list[Path]:
     contents = {name: path.read_bytes() for name, path in found.items()}
     copies = {(name, _checksum(content)) for name, content in contents.items()}
     if copies - _recorded(bin_dir):
-        # Written before the copies: after a power cut, each plugin is in the list with its old or its new
-        # checksum.
+        # The record is written before the copies, so that after a power failure it lists each plugin with
+        # either its old or its new checksum.
         _record(bin_dir, copies | _recorded(bin_dir))
     for name, content in contents.items():
         files.put(bin_dir / name, content, 0o755)
@@ -74,13 +74,13 @@ def copy_plugins(bin_dir: Path, found: Mapping[str, Path]) -> list[Path]:
 
 
 def list_copies(bin_dir: Path) -> list[str]:
-    """The names of the plugins in a directory that `copy_plugins` has copied, unless they were replaced."""
+    """Returns the names of the plugins that `copy_plugins` has copied, and that have not been replaced."""
     names = dict.fromkeys(name for name, _ in sorted(_recorded(bin_dir)))
     return [name for name in names if _is_copy(bin_dir, name)]
 
 
 def forget_copies(bin_dir: Path) -> None:
-    """Updates the list after copies were removed or replaced. Removes an empty list."""
+    """Drops removed or replaced plugins from the record file, and deletes the file if none remain."""
     left = {(name, checksum) for name, checksum in _recorded(bin_dir) if _is_copy(bin_dir, name)}
     if left:
         _record(bin_dir, left)
@@ -98,7 +98,7 @@ def _checksum(content: bytes) -> str:
 
 
 def _recorded(bin_dir: Path) -> set[tuple[str, str]]:
-    """Names and checksums in the list."""
+    """Returns the pairs of plugin name and checksum in the record file."""
     record = bin_dir / RECORD
     if not record.is_file():
         return set()

@@ -1,8 +1,8 @@
 """
-Reads the traces that containers leave on their host.
+Reads the traces that containers leave on their host, from which `cni.vanished_pods` detects leaks.
 
-An attachment has two: its network namespace, at the path that the runtime passes to ADD, and the file in
-which the runtime's CNI library caches the result.
+An attachment (one interface of a container in a CNI network) leaves two traces: its network namespace, at the
+path that the runtime passes to ADD, and the file in which the runtime's CNI library caches the result.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from typing import Any, NamedTuple
 from cni.keys import attachment_key
 
 RESULTS = Path("/var/lib/cni/results")
-"""Where libcni caches results by default (`CacheDir` in libcni/api.go)."""
+"""The directory in which libcni caches results by default (`CacheDir` in libcni/api.go)."""
 CACHED_BYTES_MAX = 1 << 20
-"""Most bytes of a cached result. A larger file is something else."""
+"""The maximum size of a cached result. A larger file is assumed to be something else."""
 
 
 class AttachmentId(NamedTuple):
-    """The parts of the key of an attachment, `cni/NETWORK/CONTAINER/INTERFACE`."""
+    """The components of an attachment's allocation key, `cni/NETWORK/CONTAINER/INTERFACE`."""
 
     network: str
     container_id: str
@@ -30,13 +30,13 @@ class AttachmentId(NamedTuple):
 
     @property
     def result(self) -> str:
-        """The name of the file with its cached result."""
+        """The name of the file that contains the attachment's cached result."""
         return "-".join(self)
 
 
 def attachment_of(key: str) -> AttachmentId | None:
     """
-    The parts of a key. None: it is not the key of an attachment.
+    Splits an allocation key into its components. Returns None if it is not the key of an attachment.
 
     >>> attachment_of("cni/pods/c1/eth0").result
     'pods-c1-eth0'
@@ -51,27 +51,31 @@ class Cached(NamedTuple):
     key: str
     container_id: str
     netns: str
-    """Path of the network namespace; empty if neither the library nor a plugin has stored it."""
+    """The path of the network namespace. Empty if neither libcni nor a plugin has stored it."""
 
 
 class Evidence(NamedTuple):
-    """The host's files at one moment."""
+    """The result of one scan of the host's files."""
 
     names: frozenset[str]
-    """All cached results; empty if their directory cannot be used as evidence now."""
+    """
+    The file names of all cached results. Empty if their directory is empty or unreadable, and so no evidence.
+    """
     fresh: Mapping[str, Cached]
-    """Results that are new."""
+    """The cached results that were not known before this scan, by file name."""
     namespaces: Mapping[str, bool]
-    """Whether each network namespace exists, by path. Unclear ones are left out."""
+    """Whether each network namespace exists, by path. A namespace is omitted if that cannot be determined."""
     others: frozenset[str] = frozenset()
-    """Other network namespaces in the same directories. They belong to containers without a cached result."""
+    """
+    The other network namespaces in the same directories, which belong to containers without a cached result.
+    """
 
 
 def keys_without_result(keys: Iterable[str], names: Collection[str]) -> list[str]:
     """
-    The keys of attachments that have no cached result, although others of the same network have one.
+    Returns the keys of attachments that have no cached result, although others in the same network do.
 
-    Other runtimes may cache the results of other networks elsewhere.
+    A network without any cached result is skipped, because it may belong to a runtime that caches elsewhere.
 
     >>> keys_without_result(["cni/net/c1/eth0", "cni/net/c2/eth0", "cni/x/c3/eth0", "vm"], ["net-c1-eth0"])
     ['cni/net/c2/eth0']
@@ -84,12 +88,12 @@ def keys_without_result(keys: Iterable[str], names: Collection[str]) -> list[str
 
 def look(results: Path, known: Collection[str], paths: Iterable[str]) -> Evidence:
     """
-    Reads the host's files.
+    Scans the host for cached results and network namespaces.
 
     Args:
         results: The directory of cached results.
-        known: Names of results that need not be read again.
-        paths: Network namespaces to look for, besides those in new results.
+        known: The file names of results that do not have to be read again.
+        paths: The network namespaces to check, in addition to those in new results.
     """
     names = _names(results)
     fresh = {name: cached for name in sorted(names.difference(known)) if (cached := _cached(results / name))}
@@ -99,7 +103,7 @@ def look(results: Path, known: Collection[str], paths: Iterable[str]) -> Evidenc
 
 
 def _others(paths: Iterable[str]) -> frozenset[str]:
-    """The files in the directories of these paths that none of the paths leads to."""
+    """Returns the files that are in the same directories as `paths`, but are not among them."""
     places = {_place(path) for path in paths if path.startswith("/") and not path.startswith("/proc/")}
     directories = {Path(place).parent for place in places}
     return (
@@ -109,9 +113,9 @@ def _others(paths: Iterable[str]) -> frozenset[str]:
 
 def _place(path: str) -> str:
     """
-    Where this process sees a file of the host.
+    Returns the path at which this process sees a file of the host.
 
-    Runtimes name /run as /var/run too. In a container, /var/run need not be a link.
+    Runtimes also refer to /run as /var/run, but in a container, /var/run is not necessarily a symlink.
     """
     directory, name = os.path.split(path)
     found = os.path.realpath(directory)
@@ -121,16 +125,17 @@ def _place(path: str) -> str:
 
 
 def _names(directory: Path) -> frozenset[str]:
-    """The names in a directory; empty if it cannot be read."""
+    """Returns the file names in a directory, or an empty set if it cannot be read."""
     try:
-        return frozenset(os.listdir(directory))  # noqa: PTH208 - names alone
+        return frozenset(os.listdir(directory))  # noqa: PTH208  # only the names are needed
     except OSError:
         return frozenset()
 
 
 def _exists(path: str) -> bool | None:
-    """Whether a network namespace exists; None if that is unclear."""
-    # After the end of a process, its directory in /proc is gone.
+    """Returns whether a network namespace exists, or None if that cannot be determined."""
+    # A missing file is evidence only if its directory has other entries. For a path in /proc, /proc itself is
+    # checked instead, because a process's directory disappears when it exits.
     place = Path(path if path.startswith("/proc/") else _place(path))
     if not path.startswith("/") or not _names(Path("/proc") if path.startswith("/proc/") else place.parent):
         return None
@@ -144,9 +149,9 @@ def _exists(path: str) -> bool | None:
 
 
 def _cached(path: Path) -> Cached | None:
-    """Reads a cached result; None if the file has another format, or is still being written."""
+    """Reads a cached result. Returns None if the file has another format, or is still being written."""
     try:
-        # Reading a pipe could block for ever.
+        # Reading a pipe could block forever.
         if not path.is_file() or path.stat().st_size > CACHED_BYTES_MAX:
             return None
         document = json.loads(path.read_bytes())
@@ -165,7 +170,7 @@ def _cached(path: Path) -> Cached | None:
 
 
 def _netns_of(document: Mapping[str, Any]) -> str:
-    """The network namespace of a cached result. Old libraries store only that of each interface."""
+    """Returns the network namespace in a cached result. Old libcni versions store it only per interface."""
     result = document.get("result")
     interfaces = result.get("interfaces") if isinstance(result, dict) else None
     if not isinstance(interfaces, list):

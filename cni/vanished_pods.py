@@ -1,18 +1,20 @@
 """
-Releases the addresses of pods that disappeared without a deletion, as when a runtime has lost its state.
+Releases the addresses of pods that disappeared without a DEL, as when a runtime has lost its state.
 
-An attachment has two traces on a host: its network namespace, and its cached result.  Its addresses are
-released if both were seen before, and both are missing in two checks in a row.
+An attachment (one interface of a container) leaves two traces on its host: its network namespace and its
+cached CNI result. Its addresses are released if both traces have been seen before, and both are missing in
+two consecutive checks.
 
-On Kubernetes, the object of the pod takes the place of a trace that was never seen.  It can be deleted while
-the pod still runs, so it never suffices alone: the network namespace must be gone too (`_has_ended`).
+On Kubernetes, a deleted Pod object substitutes for a trace that was never seen. A Pod object can be deleted
+while its containers still run, so that is never sufficient on its own: the network namespace must be gone too
+(see `_has_ended`).
 
-If there is not enough evidence, or the addresses are durable, nothing is released, and `weaveipam check`
-shows the allocation.
+If the evidence is insufficient, or the allocation is durable, nothing is released, and `weaveipam check`
+reports the allocation instead.
 
-A file only counts as missing if its directory can be read and has other entries.  So nothing is released if a
-file system is not mounted or was emptied, or if the daemon runs in a container that does not see the host's
-files.
+A file counts as missing only if its directory is readable and has other entries. So nothing is released if a
+file system is not mounted or has been emptied, or if the daemon runs in a container that cannot see the
+host's files.
 """
 
 from __future__ import annotations
@@ -40,37 +42,37 @@ from weaveipam.core.protocol.values import Allocation
 INTERVAL_S = 120.0
 """Seconds between two checks."""
 CHECKS = 2
-"""Checks in a row that must find the same."""
+"""The number of consecutive checks that must agree before a pod counts as gone."""
 
 
 @dataclass(slots=True)
 class SeenAttachment:
-    """An attachment whose cached result was seen."""
+    """An attachment whose cached result has been seen."""
 
     cached: Cached
     seen: bool = False
-    """Whether its network namespace was seen."""
+    """Whether the attachment's network namespace has been seen too."""
     missing: int = 0
-    """Checks in a row in which both were missing."""
+    """The number of consecutive checks in which both the cached result and the namespace were missing."""
 
 
 class ConsecutiveMatches:
-    """Finds keys that are the same in several checks in a row."""
+    """Tracks which allocation keys have been found in several consecutive checks."""
 
     def __init__(self) -> None:
         self._counts: dict[str, int] = {}
 
     def note(self, keys: Iterable[str]) -> tuple[str, ...]:
-        """Notes the keys of one check. Returns those that were in the last `CHECKS` ones, in this order."""
+        """Records the keys of one check. Returns those found in all the last `CHECKS` checks, in order."""
         self._counts = {key: self._counts.get(key, 0) + 1 for key in keys}
         return tuple(filter(self.is_certain, self._counts))
 
     def is_certain(self, key: str) -> bool:
-        """Whether a key was in the last `CHECKS` checks."""
+        """Returns whether a key was found in each of the last `CHECKS` checks."""
         return self._counts.get(key, 0) >= CHECKS
 
     def forget(self, container_id: str) -> None:
-        """Drops the keys of a container."""
+        """Resets the counts of all keys that belong to a container."""
         self._counts = {key: count for key, count in self._counts.items() if f"/{container_id}/" not in key}
 
 
@@ -85,29 +87,29 @@ class Vanished:
         interval_s: float = INTERVAL_S,
         pods: PodObjects | None = None,
     ) -> None:
-        """`pods` are the pods of the API server; None if this is not Kubernetes."""
+        """Creates the detector. `pods` gives access to the Pod objects, and is None outside Kubernetes."""
         self._ask = ask
         self._report = report
         self._results = results
         self._interval_s = interval_s
         self._attachments: dict[str, SeenAttachment] = {}
-        """By the name of the file with the cached result."""
+        """The attachments that are being tracked, by the file name of their cached result."""
         self._netns: dict[str, str] = {}
         """The path of each container's network namespace, from its last ADD or from a cached result."""
         self._lately: set[str] = set()
-        """Containers attached since the last check, whose results may not be cached yet."""
+        """The containers that were attached since the last check, whose results may not be cached yet."""
         self._pods = pods
         self._allocated: frozenset[str] = frozenset()
-        """Containers with addresses in the last check. Empty without Kubernetes."""
+        """The containers that had addresses in the last check. Empty outside Kubernetes."""
         self._seen: frozenset[str] = frozenset()
-        """Paths of network namespaces that existed in an earlier check."""
+        """The paths of the network namespaces that existed in an earlier check."""
         self._ended, self._gone = ConsecutiveMatches(), ConsecutiveMatches()
-        """Keys of containers that have ended and whose pods were deleted; and of all that seem to be gone."""
+        """The keys whose container and Pod object are both gone, and all keys that appear to be leaked."""
         self._has_reported = False
-        """Whether the last report was not empty."""
+        """Whether the last `ReportVanished` listed anything, so that an empty one must follow to clear it."""
 
     def added(self, container_id: str, netns: str) -> None:
-        """A container is being attached, so earlier checks of it do not count."""
+        """Records that a container is being attached, which invalidates all earlier checks of it."""
         self._netns[container_id] = netns
         self._lately.add(container_id)
         for attachment in self._attachments.values():
@@ -116,7 +118,7 @@ class Vanished:
         self._ended.forget(container_id)
 
     async def run(self, after_check: Callable[[], Awaitable[None]] | None = None) -> None:
-        """Checks regularly until it is cancelled. `after_check` is other work with the same interval."""
+        """Checks periodically until cancelled. `after_check` is other work to run after each check."""
         while True:
             try:
                 await self.check()
@@ -134,7 +136,7 @@ class Vanished:
         evidence = await asyncio.to_thread(look, self._results, frozenset(self._attachments), paths)
         self._attachments |= {name: SeenAttachment(cached) for name, cached in evidence.fresh.items()}
         for cached in evidence.fresh.values():
-            if cached.netns:  # an imported container has a result of its old network only
+            if cached.netns:  # an imported container's only cached result is from its old network
                 self._netns.setdefault(cached.container_id, cached.netns)
         for name, attachment in list(self._attachments.items()):
             self._weigh(name, attachment, evidence)
@@ -173,7 +175,7 @@ class Vanished:
     async def _release_ended(
         self, pods: PodObjects, without_pod: Iterable[Allocation], evidence: Evidence
     ) -> None:
-        """Releases addresses if a pod's object and its container were gone in each of the last checks."""
+        """Releases allocations whose Pod object and container were both gone in the last `CHECKS` checks."""
         ended = {each.key: each for each in without_pod if self._has_ended(each.key, evidence)}
         certain = [ended[key] for key in self._ended.note(ended)]
         if not certain:
@@ -184,10 +186,10 @@ class Vanished:
 
     def _has_ended(self, key: str, evidence: Evidence) -> bool | None:
         """
-        Whether a container has ended, by its traces on the host. None: they do not show it.
+        Returns whether a container has terminated, or None if its traces on the host are inconclusive.
 
-        It has ended if it has no cached result, and its network namespace disappeared.  If the path of the
-        namespace is not known, each namespace on the host must belong to another container.
+        A container has terminated if it has no cached result and its network namespace has disappeared. If
+        that namespace was never seen, every namespace on the host must belong to another container.
         """
         place = attachment_of(key)
         assert place is not None, "these are keys of attachments"
@@ -203,17 +205,17 @@ class Vanished:
         return True if not evidence.others and self._sees_namespaces(place.network, evidence) else None
 
     def _sees_namespaces(self, network: str, evidence: Evidence) -> bool:
-        """Whether this daemon sees the namespaces of a network's containers, as another one has one."""
+        """Returns whether this daemon can see a network's namespaces, judging by another container in it."""
         return any(
             attachment.cached.key.startswith(f"cni/{network}/")
             and evidence.namespaces.get(attachment.cached.netns)
-            and not attachment.cached.netns.startswith("/proc/")  # that directory has no list of them
+            and not attachment.cached.netns.startswith("/proc/")  # /proc cannot list all namespaces
             for name, attachment in self._attachments.items()
             if name in evidence.names
         )
 
     def _weigh(self, name: str, attachment: SeenAttachment, evidence: Evidence) -> None:
-        """Updates one attachment after a check."""
+        """Updates an attachment's counters with the evidence of one check."""
         exists = evidence.namespaces.get(
             self._netns.get(attachment.cached.container_id) or attachment.cached.netns
         )
@@ -226,17 +228,17 @@ class Vanished:
             del self._attachments[name]  # no further check can change the result
 
     async def _release(self, name: str, attachment: SeenAttachment) -> None:
-        """Releases the addresses of an attachment. Most were deleted normally, and have none."""
+        """Releases the addresses of a missing attachment. Most had a normal DEL, and so have none left."""
         detail = "its network namespace and its cached CNI result are gone, and DEL was never called"
         if await self._free(attachment.cached.key, detail, lambda: attachment.missing >= CHECKS):
             self._attachments.pop(name, None)
 
     async def _free(self, key: str, why: str, is_certain: Callable[[], bool]) -> bool:
         """
-        Releases the addresses of a key, unless they are durable.
+        Releases the addresses of a key unless they are durable, and returns whether nothing is left to do.
 
-        Returns whether nothing is left to do. `is_certain` says whether the container was not attached again
-        meanwhile.
+        `is_certain` is called before each release, and returns False if the container has been attached again
+        in the meantime.
         """
         found = await self._ask(GetAllocations(key=key))
         if not isinstance(found, Allocations):

@@ -1,9 +1,10 @@
 """
-Reads address ranges in the format of the whereabouts plugin: `range`, `ipRanges` and `exclude`.
+Parses address ranges in the format of the whereabouts plugin: `range`, `ipRanges` and `exclude`.
 
-A range is a CIDR whose host bits may be set, or `FIRST-LAST/LENGTH`. Its first and last address are not
-allocated.  Unlike a range of host-local, it only has a gateway if one is configured.
-Source: whereabouts' README and `pkg/config` (0.9).
+A range is either a CIDR, whose host bits may be set, or `FIRST-LAST/LENGTH`. The first and last addresses of
+its subnet are never allocated. Unlike in host-local, a range has a gateway only if one is configured.
+
+Source: the README and `pkg/config` of whereabouts 0.9.
 """
 
 from __future__ import annotations
@@ -21,12 +22,14 @@ from ring.address import Family, Range, format_range
 from weaveipam.config.range_drafts import link_of
 
 _HOST_BITS_MIN = 2
-"""A smaller range has no addresses between the first and the last one."""
+"""A smaller subnet has no addresses between its first and its last."""
 
 DEFAULTS_VARIABLE = "WEAVEIPAM_WHEREABOUTS_CONF"
-"""The content of the node's defaults file. `request.c` sends it, because the daemon cannot see host files."""
+"""
+The variable in which `request.c` passes the node's defaults file, since the daemon cannot see host files.
+"""
 ERROR_VARIABLE = "WEAVEIPAM_WHEREABOUTS_CONF_ERROR"
-"""The path of that file, and why it cannot be read."""
+"""The variable in which the CNI binary reports the defaults file's path, and why it could not be read."""
 
 _INHERITED_KEYS = (
     *("range", "range_start", "range_end", "exclude", "ipRanges", "network_name"),
@@ -76,7 +79,7 @@ def _merge(own: Block, defaults: Block) -> dict[str, object]:
 
 def read_whereabouts(ipam: Block) -> tuple[RangeSet, ...]:
     """
-    The ranges of `range` and `ipRanges`, in this order. Each gives one address.
+    Parses `range` and then `ipRanges`. Each range becomes its own range set, which provides one address.
 
     Raises:
         CniError: code 7; a range is invalid.

@@ -1,4 +1,9 @@
-"""Asks the API server for the peers of a daemon on Kubernetes, and which daemon forms the cluster."""
+"""
+Discovers a daemon's peers through the API server, and forms the cluster if this daemon is the founder.
+
+`formation.FormationPlanner` decides what to do next. This module performs its steps against the API server
+and the daemon's node (the I/O-free core), and reports what the daemon is waiting for.
+"""
 
 from __future__ import annotations
 
@@ -34,21 +39,21 @@ from weaveipam.kube.discovery import OBJECT, Discovery
 from weaveipam.system import files
 
 PEERS_NAME = "kubernetes-peers"
-"""Name of the file in the data directory with the peers that were listed last, one a line."""
+"""The file in the data directory that stores the most recently listed peers, one per line."""
 SAY_S = 5.0
-"""Seconds between two changes of the reason why the daemon waits: each change is a line in its log."""
+"""Minimum seconds between two updates of the wait reason, because each update writes a log line."""
 
 
 class Bootstrap:
     """
-    Performs the steps of a `FormationPlanner`, and tells the node its peers.
+    Performs the steps of a `FormationPlanner`, and passes the discovered peers to the node.
 
     Args:
-        client: Connected to the API server, with the rights of the daemon's pod.
-        config: The configuration at the daemon's start.
-        ask: Sends requests to the node.
-        report: Gets warnings for operators.
-        join: Returns the peers in the present configuration, which the node asks too.
+        client: The API client, with the RBAC permissions of the daemon's pod.
+        config: The configuration with which the daemon started.
+        ask: Sends a request to the daemon's node.
+        report: Logs events for operators.
+        join: Returns the current `join` setting. The node contacts these peers as well as the listed ones.
     """
 
     def __init__(
@@ -72,15 +77,16 @@ class Bootstrap:
         self._waiting: tuple[object, ...] = ()
         self._waiting_at = -math.inf
         self._events: set[str] = set()
-        """Events that were reported and still apply."""
+        """The warnings that have been logged and whose problem persists."""
 
     async def run(self, keys: SharedKeys | None) -> None:
-        """Waits until the daemon has the shared keys, if it uses them. Then runs until it is cancelled."""
+        """Waits for the shared encryption keys, if the daemon uses them, and then runs until cancelled."""
         if keys is not None:
             await keys.known.wait()
         while True:
             node = await self._ask(GetForming())
-            if not isinstance(node, Forming):  # it has left the cluster, or is about to take another identity
+            # The daemon has left the cluster, or is about to change its identity.
+            if not isinstance(node, Forming):
                 await asyncio.sleep(PAUSE_S)
                 continue
             step = self._formation.next_step(node)
@@ -95,13 +101,14 @@ class Bootstrap:
                 self._formation.failed(str(error))
 
     async def _do(self, step: Step, node: Forming) -> None:
+        """Performs one step, and passes its result back to the planner."""
         formation, discovery = self._formation, self._discovery
         match step:
             case ReadEntry():
                 formation.entry_read(await discovery.read_entry())
             case ListAgents():
                 formation.agents_listed(await discovery.list_agents(node.endpoint))
-                self._last_join = ()  # a reload may have given the node other peers
+                self._last_join = ()  # a configuration reload may have replaced the node's peers
             case CountAgents():
                 formation.agents_counted(await discovery.count_agents())
             case WriteEntry(entry):
@@ -111,7 +118,7 @@ class Bootstrap:
                 await self._ask(SetInit((node.peer.name,), is_first=True))
 
     async def _tell(self, node: Forming) -> None:
-        """Tells the node which peers to ask for a cluster, and reports problems."""
+        """Sends the node the peers to contact if they have changed, stores them, and logs any problems."""
         listed = self._formation.endpoints(node)
         if listed and listed != self._listed:
             self._listed = listed
@@ -124,7 +131,7 @@ class Bootstrap:
         self._warn(node)
 
     async def _say_why(self, node: Forming) -> None:
-        """Tells the node what it waits for. Its status and its log show this."""
+        """Updates the node's wait reason, which appears in its status and its log."""
         if node.cluster_id or not self._may_form or node.now < self._waiting_at + SAY_S:
             return
         waiting = (node.peer, why_waiting(self._formation, node, self._namespace))
@@ -133,7 +140,7 @@ class Bootstrap:
             await self._ask(SetWaitReason(waiting[1]))
 
     def _warn(self, node: Forming) -> None:
-        """Reports each problem once, until it is over."""
+        """Logs a warning for each new problem with the API server or the cluster's ConfigMap."""
         formation, name = self._formation, f"{self._namespace}/{OBJECT}"
         self._report_once("api-server-away", formation.trouble)
         gone = f"there is no ConfigMap {name}: apply the manifest again" if formation.missing else ""
@@ -142,6 +149,7 @@ class Bootstrap:
         self._report_once("cluster-differs", differing)
 
     def _report_once(self, event: str, detail: str) -> None:
+        """Logs `event` unless it is already active. An empty `detail` means that the problem is resolved."""
         if detail and event not in self._events:
             self._events.add(event)
             self._report(Report.warning(event, detail=detail))
@@ -150,7 +158,7 @@ class Bootstrap:
 
 
 def read_peers(file: Path) -> tuple[Endpoint, ...]:
-    """The peers that were listed last; none if the file cannot be read."""
+    """Returns the peers that `write_peers` stored, or an empty tuple if the file cannot be read."""
     try:
         return tuple(parse_endpoint(line) for line in file.read_text().split())
     except (OSError, ValueError):
@@ -158,6 +166,6 @@ def read_peers(file: Path) -> tuple[Endpoint, ...]:
 
 
 def write_peers(file: Path, peers: Sequence[Endpoint]) -> None:
-    """Writes the peers to the file. If the disk is full, the file keeps the previous ones."""
+    """Stores the peers in a file. If the disk is full, the file keeps its previous content."""
     with contextlib.suppress(OSError):
         files.replace(file, "".join(f"{peer}\n" for peer in peers).encode(), 0o644)

@@ -1,57 +1,61 @@
 """
-Makes sure that the daemons on a Kubernetes cluster form one cluster, with a small object of the API server.
+Ensures that the daemons in a Kubernetes cluster form exactly one weaveipam cluster.
 
-The object is the ConfigMap `weaveipam-cluster`.  Its data has three keys, and is empty at first:
+This module only plans the steps, and `bootstrap` performs them. The daemons coordinate through the ConfigMap
+`weaveipam-cluster`, whose data is called the *entry*. The entry starts empty and has up to three keys:
 
-- `founder`: the identity of the daemon that may form the cluster, `NAME#INCARNATION`.
-- `cluster`: the id of the cluster, once it is formed.
-- `ended`: the id of the previous cluster, if `weaveipam controller` found that all its nodes were deleted.
+- `founder`: the identity of the daemon that may form the cluster, as `NAME#INCARNATION`.
+- `cluster`: the ID of the cluster, once it has been formed.
+- `ended`: the ID of the previous cluster, if `weaveipam controller` found that all its nodes were deleted.
 
 Why there is only one cluster
 -----------------------------
-A daemon forms a cluster only if the object names its identity as the founder.  It can only write this into an
-object without data, and the API server refuses the write if the object has changed meanwhile. So only one
-daemon succeeds.  An identity forms one cluster at most: the cluster is on its disk before other daemons hear
-of it, and if the disk is lost, so is the identity.
+A daemon forms a cluster only if the entry names its identity as the founder. It may write itself only into an
+entry that has no founder and no cluster, and the API server rejects the write if the ConfigMap has changed in
+the meantime, so only one daemon succeeds. An identity forms at most one cluster, because the cluster is on
+the founder's disk before any other daemon hears of it, and losing the disk also loses the identity.
 
-This is enough as long as the object exists.  But users may delete it, remove and install everything again, or
-restore the API server from a backup.  Therefore the first daemon by name writes itself only if two things
-hold. As many daemons are listed as the DaemonSet wants. And each of them has answered, after the object was
-read, that it belongs to no cluster.  A daemon whose store has a cluster never forms another one. It writes
-the id of its cluster into an empty object.
+That is sufficient as long as the ConfigMap exists. But users may delete it, reinstall weaveipam, or restore
+the API server from a backup. So only the first daemon by name nominates itself, and only when two conditions
+hold: as many daemons are listed as the DaemonSet wants, and each of them has replied, after the entry was
+read, that it belongs to no cluster. A daemon whose store contains a cluster never forms another one. Instead,
+it writes its cluster's ID into an empty entry.
 
 Failures
 --------
-- *The API server cannot be reached.*  No cluster is formed.  Members do not need the API server: they
-  allocate, and find each other by the addresses on their disks.  Other daemons ask the peers that were listed
-  last, and those of `join`, if they have the cluster's key; see `weaveipam.kube.keys`.
-- *The object is deleted.*  Members continue, and log a warning.  `kubectl apply` creates it again, and a
-  member fills it in.
-- *Two daemons write themselves at once.*  The server refuses the second, which reads the object again.
-- *The founder stops before it has formed the cluster.*  It continues after a restart.
-- *The founder loses its disk.*  The object names an identity that no longer exists, and other daemons may
-  have joined.  `weaveipam status` and the log show the command that empties the object.
-- *A listed daemon does not answer*, because its host is off or its image is missing.  The first cluster waits
-  for it, because it may have a store.  The status names it, and what to do: delete its Node, or name a
-  founder.
-- *A host is off during the first installation.*  Its pod never gets an address.  The first cluster waits for
-  a minute, and is then formed without it.
-- *All nodes are replaced at once*, so that no store remains.  The controller replaces `founder` and `cluster`
-  by `ended`, and the next cluster is formed. This one waits for all daemons that the DaemonSet wants, because
-  a host that is off may have the store of the previous cluster.
+- *The API server is unreachable.* No cluster is formed. Members do not need the API server: they keep
+  allocating, and find each other through the addresses on their disks. Other daemons contact the most
+  recently listed peers and those in the `join` setting, provided that they have the cluster's encryption key
+  (see `weaveipam.kube.keys`).
+- *The ConfigMap is deleted.* Members continue, and log a warning. `kubectl apply` recreates the ConfigMap,
+  and a member fills it in.
+- *Two daemons nominate themselves concurrently.* The API server rejects the second write, and that daemon
+  reads the entry again.
+- *The founder stops before it has formed the cluster.* It continues after a restart.
+- *The founder loses its disk.* The entry names an identity that no longer exists, and other daemons may
+  already have joined its cluster. `weaveipam status` and the log show the command that empties the entry.
+- *A listed daemon does not respond*, because its host is down or its image is missing. Formation waits for
+  that daemon, because its store may contain a cluster. The status names the daemon and the remedies: delete
+  its Node, or specify a founder.
+- *A host is down during the first installation.* Its pod never gets an address, so it is never listed.
+  Formation waits for a minute, and then proceeds without it.
+- *All nodes are replaced at the same time*, so that no store survives. The controller replaces `founder` and
+  `cluster` with `ended`, and a new cluster is formed. This time, formation waits indefinitely for all daemons
+  that the DaemonSet wants, because a host that is down may still have the previous cluster's store.
 
-One case cannot be detected: a host that is off, has the store of an earlier cluster, and is not listed.  When
-it comes back, `weaveipam.daemon.kubernetes.leftover` checks its store before the daemon uses it.
+One case cannot be detected here: an unlisted host that is down and has the store of an earlier cluster. When
+that host returns, `weaveipam.daemon.kubernetes.leftover` checks its store before the daemon uses it.
 
-If an operator writes `founder: NAME` without an incarnation, this daemon forms the cluster without asking
-others.
+If an operator writes `founder: NAME` without an incarnation, the daemon with that name forms the cluster
+without consulting the others.
 
-Rights, all in the namespace of the daemons
--------------------------------------------
-- `get` of the ConfigMap `weaveipam-cluster`: to see whether there is a cluster.
-- `update` of it: to write the founder and the id.  There is no `create`: a missing object stays missing.
-- `get` of the DaemonSet `weaveipam`: the number of daemons.
-- `list` of EndpointSlices: the addresses of the others; see `weaveipam.kube.discovery`.
+RBAC permissions, all in the daemons' namespace
+-----------------------------------------------
+- `get` on the ConfigMap `weaveipam-cluster`, to see whether a cluster exists.
+- `update` on that ConfigMap, to write the founder and the cluster ID. The daemons have no `create`
+  permission, so a missing ConfigMap stays missing.
+- `get` on the DaemonSet `weaveipam`, for the number of daemons.
+- `list` on EndpointSlices, for the addresses of the other daemons (see `weaveipam.kube.discovery`).
 """
 
 from __future__ import annotations
@@ -67,61 +71,69 @@ from weaveipam.core.retry import Retry
 from weaveipam.kube.discovery import Agent, Entry
 
 READ_S = 5.0
-"""Most seconds since the founder has read the object. All daemons must have answered after that."""
+"""
+Seconds after which the would-be founder rereads the entry. All daemons must reply after the latest read.
+"""
 TICK_S = 0.1
-"""Seconds between two checks whether all daemons have answered, at the first daemon."""
+"""Seconds between the would-be founder's checks of whether all daemons have replied."""
 PAUSE_S = 1.0
-"""Seconds between two reads of the object and the list by other daemons, in a small cluster."""
+"""Seconds between two reads of the entry or the daemon list while a daemon waits, in a small cluster."""
 LOOKS_PER_S = 20.0
-"""Limit for such reads from all daemons of a large cluster, per second."""
+"""The limit on polling requests per second from all daemons together, which matters in a large cluster."""
 COMPLETE_S = 60.0
-"""Seconds that a first cluster waits for wanted daemons that have no address."""
+"""Seconds for which the first formation waits for DaemonSet pods that have no address yet."""
 RETRY_S = 8.0
-"""Most seconds until a daemon without a cluster uses the API server again after an error."""
+"""The maximum backoff after an API server error, in seconds, for a daemon that has no cluster."""
 REVIEW_S = 60.0
-"""The same for a member. It also looks for a missing object at this interval."""
+"""
+The maximum backoff for a member, in seconds. A member also polls for a missing ConfigMap at this interval.
+"""
 IDLE_S = 360.0
-"""Seconds between two checks of a member whether the object names its cluster, for up to 60 members."""
+"""Seconds between a member's checks that the entry names its cluster. It is scaled up beyond 60 members."""
 CHECK_S = 10.0
-"""Seconds between two checks of a member whether it sees others."""
+"""Seconds between a member's checks of whether any other member is alive."""
 ALONE_S = 10.0
-"""Seconds without other members after which a member asks the API server for their addresses."""
+"""Seconds without any other live member after which a member asks the API server for their addresses."""
 ALONE_MAX_S = 600.0
-"""Most seconds until it asks again. It waits half as long as it was alone, as it may be the only node."""
+"""
+The maximum seconds between an isolated member's requests for the daemon list.
+
+The member waits half as long as it has been alone, because it may simply be the only node.
+"""
 ASKED = 8
-"""Listed daemons that a daemon asks for a cluster. The first daemon by name asks all."""
+"""The number of randomly chosen daemons that a joining daemon contacts. The would-be founder contacts all."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReadEntry:
-    """Read the object, and pass it to `entry_read`."""
+    """The step that reads the entry from the ConfigMap. Pass the result to `entry_read`."""
 
 
 @dataclass(frozen=True, slots=True)
 class ListAgents:
-    """List the daemons, and pass them to `agents_listed`."""
+    """The step that lists the daemons. Pass the result to `agents_listed`."""
 
 
 @dataclass(frozen=True, slots=True)
 class CountAgents:
-    """Read how many daemons there will be, and pass it to `agents_counted`."""
+    """The step that reads how many daemons the DaemonSet wants. Pass the result to `agents_counted`."""
 
 
 @dataclass(frozen=True, slots=True)
 class WriteEntry:
-    """Write the object if it still has this version, and pass the result to `entry_written`."""
+    """The step that writes the entry unless the ConfigMap has changed. Pass the result to `entry_written`."""
 
     entry: Entry
 
 
 @dataclass(frozen=True, slots=True)
 class FormCluster:
-    """Make the node form a cluster alone, at once."""
+    """The step that makes the node immediately form a cluster on its own."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """Do nothing for this time."""
+    """The step that waits before the next one."""
 
     seconds: float
 
@@ -131,48 +143,49 @@ Step: TypeAlias = ReadEntry | ListAgents | CountAgents | WriteEntry | FormCluste
 
 class FormationPlanner:
     """
-    Plans the steps of one daemon: `next_step` returns a step, and another method gets its result.
+    Plans the steps with which one daemon forms or joins the cluster, and later maintains the entry.
 
-    Times are those of the node, in `Forming.now`.  If a step fails, call `failed`.
+    Call `next_step`, perform the step, and pass its result to the method that the step's class names. If the
+    step fails, call `failed` instead. All times are on the node's clock, `Forming.now`.
 
     Args:
+        rng: Chooses which daemons to contact.
         may_form: Whether this daemon may form a cluster.
-        rng: Chooses the daemons to ask.
     """
 
     def __init__(self, rng: Random, *, may_form: bool = True) -> None:
         self.entry: Entry | None = None
-        """The last result. None: not read yet, or the object does not exist."""
+        """The latest entry. None if it has not been read yet, or if the ConfigMap does not exist."""
         self.missing = False
-        """Whether the object does not exist."""
+        """Whether the ConfigMap is known to be missing."""
         self.trouble = ""
-        """The last error of the API server; empty if it answered."""
+        """The error of the last API request, or "" if that request succeeded."""
         self.agents: tuple[Agent, ...] = ()
-        """The last list, sorted."""
+        """The most recently listed daemons, sorted by name."""
         self.wanted: int | None = None
-        """How many there will be; None if unknown."""
+        """The number of daemons that the DaemonSet wants, or None if it is unknown."""
         self.asked: tuple[Agent, ...] = ()
-        """The daemons to ask for a cluster."""
+        """The random sample of `agents` that this daemon contacts to find a cluster."""
         self.silent: tuple[Agent, ...] = ()
-        """The daemons whose answer the first daemon waits for."""
+        """The daemons whose reply the would-be founder is waiting for."""
         self.since = math.inf
-        """When this daemon started to wait for a cluster."""
+        """When this daemon started to wait for a cluster. Infinite while it is a member."""
         self._may_form = may_form
         self._rng = rng
         self._now = -math.inf
         self._entry_at: float | None = -math.inf
-        """When the entry was read; None: just now."""
+        """When the entry was read. None means just now, and `next_step` then fills in the time."""
         self._agents_at = -math.inf
         self._counted_at = -math.inf
         self._retry_at = -math.inf
         self._failures = 0
-        """Failures in a row before the last one."""
+        """The number of consecutive failures before the latest one."""
         self._form_at = -math.inf
         self._seen_at = math.inf
-        """When this member last saw another one."""
+        """When this member last saw another live member."""
 
     def next_step(self, node: Forming) -> Step:
-        """The next step for the node's present state."""
+        """Returns the next step for the node's current state."""
         self._now = node.now
         if self._entry_at is None:
             self._entry_at = node.now
@@ -183,35 +196,35 @@ class FormationPlanner:
     # Results of steps
 
     def entry_read(self, entry: Entry | None) -> None:
-        """The content of the object; None if it does not exist."""
+        """Records the entry that was read, or None if the ConfigMap does not exist."""
         self.entry, self.missing, self.trouble = entry, entry is None, ""
         self._entry_at = None
 
     def entry_written(self, entry: Entry | None) -> None:
-        """The object after the write; None if it was changed by another program."""
+        """Records the entry after a write, or None if another client changed the ConfigMap first."""
         self.entry, self.trouble = entry, ""
         self._entry_at = None if entry is not None else -math.inf
 
     def agents_listed(self, agents: tuple[Agent, ...]) -> None:
-        """The listed daemons."""
+        """Records the listed daemons, and picks a new random sample to contact."""
         self.agents, self.trouble = tuple(sorted(agents)), ""
         self._agents_at = self._now
         self.asked = tuple(sorted(self._rng.sample(self.agents, min(len(self.agents), ASKED))))
 
     def agents_counted(self, wanted: int | None) -> None:
-        """How many daemons there will be; None if unknown."""
+        """Records how many daemons the DaemonSet wants, or None if that is unknown."""
         self.wanted, self.trouble = wanted, ""
         self._counted_at = self._now
 
     def failed(self, why: str) -> None:
-        """The API server has failed. The next step waits, and longer after each further failure."""
+        """Records an API server error, which delays the next step with exponential backoff."""
         self._failures = self._failures + 1 if self.trouble else 0
         self.trouble = why
         longest_s = RETRY_S if self.since < math.inf else REVIEW_S
         self._retry_at = self._now + Retry(self._pause_s, longest_s, min(self._failures, 10)).pause_s
 
     def endpoints(self, node: Forming) -> tuple[Endpoint, ...]:
-        """The peers that the node should ask for a cluster; empty if none are listed."""
+        """Returns the peers that the node should contact to find a cluster. Empty if none are listed."""
         if self.founds(node):
             chosen = self.agents
         else:
@@ -224,16 +237,17 @@ class FormationPlanner:
 
     @property
     def _pause_s(self) -> float:
-        """Seconds until the next read of what changes slowly. Longer in large clusters."""
+        """Seconds between two polls of data that changes slowly. It grows with the number of daemons."""
         return max(PAUSE_S, len(self.agents) / LOOKS_PER_S)
 
     def founds(self, node: Forming) -> bool:
-        """Whether this is the daemon that will form the cluster."""
+        """Returns whether this daemon is the would-be founder: listed first, while the entry is unclaimed."""
         if not self._may_form or self.entry is None or self.entry.founder or self.entry.cluster:
             return False
         return bool(self.agents) and is_agent(self.agents[0], node)
 
     def _of_newcomer(self, node: Forming) -> Step:
+        """Returns the next step for a daemon that belongs to no cluster."""
         self.since = min(self.since, node.now)
         self._seen_at = math.inf
         founds, me = self.founds(node), str(node.peer)
@@ -254,7 +268,7 @@ class FormationPlanner:
         return self._found(node, self.entry) if founds else Pause(self._pause_s)
 
     def _found(self, node: Forming, entry: Entry) -> Step:
-        """Writes this daemon as the founder once no listed daemon can belong to a cluster."""
+        """Returns the would-be founder's next step. It nominates itself once no daemon can have a cluster."""
         assert self._entry_at is not None
         self.silent = self.silent_since(self._entry_at, node)
         if self.silent:
@@ -266,7 +280,7 @@ class FormationPlanner:
         return WriteEntry(replace(entry, founder=str(node.peer)))
 
     def silent_since(self, at: float, node: Forming) -> tuple[Agent, ...]:
-        """Listed daemons that have not answered since this time that they belong to no cluster."""
+        """Returns the other listed daemons that have not replied since `at` that they have no cluster."""
         fresh = [other for other in node.answered if other.at > at]
         names, endpoints = {other.peer.name for other in fresh}, {other.endpoint for other in fresh}
         return tuple(
@@ -277,13 +291,13 @@ class FormationPlanner:
 
     @property
     def complete(self) -> bool:
-        """Whether as many daemons are listed as there will be."""
+        """Whether as many daemons are listed as the DaemonSet wants."""
         return self.wanted is not None and len(self.agents) >= self.wanted
 
     # Members
 
     def _of_member(self, node: Forming) -> Step:
-        """Corrects the object, and lists the others if this member sees none."""
+        """Returns a member's next step: fill in an empty entry, or list the daemons if it is isolated."""
         self.since = math.inf
         assert self._entry_at is not None
         if node.others_alive or self._seen_at == math.inf:
@@ -293,7 +307,7 @@ class FormationPlanner:
                 return ReadEntry()
         elif not self.entry.cluster and not (self.entry.founder and self.entry.ended == node.cluster_id):
             if self.entry.founder != str(node.peer) and self._entry_at + PAUSE_S <= node.now:
-                return ReadEntry()  # the founder may have written the id meanwhile
+                return ReadEntry()  # the founder may have written the cluster ID in the meantime
             return WriteEntry(replace(self.entry, cluster=node.cluster_id))
         alone = self._seen_at + ALONE_S <= node.now
         pause_s = max(CHECK_S, self._pause_s, min((self._agents_at - self._seen_at) / 2, ALONE_MAX_S))
@@ -303,5 +317,5 @@ class FormationPlanner:
 
 
 def is_agent(agent: Agent, node: Forming) -> bool:
-    """Whether a listed daemon is this one."""
+    """Returns whether a listed daemon is the daemon that `node` describes."""
     return agent.name == node.peer.name or agent.endpoint == node.endpoint

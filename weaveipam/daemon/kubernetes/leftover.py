@@ -1,9 +1,11 @@
 """
-Keeps a daemon from using state that belongs to another node or another cluster.
+Prevents a daemon from using leftover state that belongs to another node or another cluster.
 
 `kubeadm reset` and disk clones both leave such state in the data directory. The check runs before the daemon
-opens any socket, so that no pod gets an address from that state, and no peer or Secret gets its key.
-An ordinary restart is recognized from the pod's token (see `origin`), and does not wait for the API server.
+opens any socket, so that no pod gets an address from that state, and no peer or Secret gets its key. An
+ordinary restart is recognized from the pod's token (see `origin`), and does not wait for the API server.
+
+This module collects the evidence, and `leftover_rules` decides what to do with the state.
 """
 
 from __future__ import annotations
@@ -39,13 +41,13 @@ UNKNOWN_ORIGIN_S = 30.0
 
 class LeftoverCheck:
     """
-    The check of one data directory, as it was when the daemon started.
+    Checks whether the state that the daemon found in its data directory at startup may be used.
 
     Args:
-        config: With the name of this Node.
-        records: All records of the store.
-        access: Of the daemon's pod.
-        report: Gets messages for operators.
+        config: The daemon's configuration, which contains the name of this Node.
+        records: All records in the daemon's store.
+        access: The API server address and credentials of the daemon's pod.
+        report: Logs events for operators.
     """
 
     def __init__(
@@ -82,7 +84,11 @@ class LeftoverCheck:
         return await self._verify(RETRY_S, math.inf if may_have_moved else self.patience_s, self._say_waiting)
 
     async def while_serving(self, stop: Callable[[], None]) -> None:
-        """Completes a check that ended without the API server. If the state is left over, calls `stop`."""
+        """
+        Completes a check that `before_serving` made without the API server.
+
+        If the state turns out to be left over, this method marks it to be set aside and calls `stop`.
+        """
         if self._is_verified:
             return
         if reason := await self._verify(REVIEW_S, math.inf, lambda _: None):
@@ -93,14 +99,20 @@ class LeftoverCheck:
             stop()
 
     def _has_same_token(self) -> bool:
+        """Returns whether the pod's token has the ServiceAccount and Node that last used the state."""
         recorded, present = self._recorded, self._present
         if recorded is None or recorded.account != present.account:
             return False
-        # An upgrade of Kubernetes adds the Node to the token.
+        # The recorded origin may lack the Node, because a Kubernetes upgrade can add it to the token.
         return not present.node or present.node == (recorded.node or self._node_uid)
 
     async def _verify(self, pause_max_s: float, patience_s: float, say: Callable[[str], None]) -> str:
-        """Asks the API server until it has a verdict, or until it has failed for `patience_s`."""
+        """
+        Polls the API server for a verdict. Returns why the state must be set aside, or "" to keep it.
+
+        The state is also kept if the API server has not responded at all after `patience_s`. `say` is called
+        with the reason for each wait.
+        """
         retry, give_up_at = Retry(PAUSE_S / 4, pause_max_s), time.monotonic() + patience_s
         async with Client(self._access) as client:
             while not set_aside.is_requested(self._data_dir):
@@ -120,7 +132,7 @@ class LeftoverCheck:
         return set_aside.REQUESTED
 
     async def _consult(self, client: Client) -> Verdict:
-        """Reads the evidence once, and records the origin if the state stays."""
+        """Collects the evidence once and returns the verdict. If the state is kept, records its origin."""
         discovery, namespace = Discovery(client), client.access.namespace
         entry = await discovery.read_entry()
         kubernetes = (await client.get(NAMESPACES, namespace))["metadata"]["uid"]
@@ -159,6 +171,7 @@ class LeftoverCheck:
         return False
 
     def _say_waiting(self, reason: str) -> None:
+        """Logs why the daemon is waiting, unless the reason is unchanged."""
         if reason == self._last_reason:
             return
         self._last_reason = reason
@@ -170,7 +183,7 @@ class LeftoverCheck:
 
 
 def _joins_outside(config: Config) -> bool:
-    """Whether the operator has told the daemon to join a cluster, and has not said how to form one."""
+    """Returns whether the daemon is configured to join an existing cluster, but not to form one."""
     init = config.options.get("init")
     is_directed = bool(config.join) or (init is not None and init.source != "default")
     return is_directed and not (config.init.seeds or config.init.consensus)

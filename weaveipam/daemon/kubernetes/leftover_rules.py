@@ -1,16 +1,19 @@
 """
-Decides whether the state in a data directory may be used in this Kubernetes cluster. This module has no I/O.
+Decides whether the state in a data directory may be used in this Kubernetes cluster.
 
 A different cluster ID in the ConfigMap `weaveipam-cluster` does not prove that the state is left over. After
-an etcd restore the ConfigMap can be the outdated one, and then all daemons would drop the allocations of
-running pods. So the state is only set aside with evidence that no restore can produce:
+an etcd restore, the ConfigMap can be the outdated side, and all daemons would then drop the allocations of
+running pods. So the state is set aside only on evidence that no restore can produce:
 
 - The state was last used in another Kubernetes cluster.
-- The ConfigMap says that the state's cluster has ended, and names its successor.
+- The ConfigMap records that the state's cluster has ended, and names its successor.
 
-So a rebuilt Kubernetes cluster starts a new cluster with the pools of its own configuration. State without
-such evidence continues its cluster if the ConfigMap names none and no daemon is ready. Its daemon writes the
-ConfigMap before it serves, so hosts of two different clusters cannot both do that.
+As a result, a rebuilt Kubernetes cluster starts a new weaveipam cluster with the pools of its own
+configuration. Without such evidence, the daemon resumes the cluster in its state if the ConfigMap names no
+cluster and no daemon is ready. It writes the ConfigMap before it serves requests, so hosts from two different
+clusters cannot both resume.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -27,16 +30,16 @@ class Action(Enum):
 
     KEEP = auto()
     ADOPT = auto()
-    """Write the state's cluster into the ConfigMap, and keep the state if that succeeds."""
+    """Write the state's cluster ID into the ConfigMap, and keep the state if that succeeds."""
     SET_ASIDE = auto()
     WAIT = auto()
-    """The ConfigMap will name a cluster soon."""
+    """Check again later, because the ConfigMap should name a cluster soon."""
     ASK_OPERATOR = auto()
-    """Either the state or the ConfigMap is outdated."""
+    """Wait for the operator, because either the state or the ConfigMap is outdated."""
 
 
 class Verdict(NamedTuple):
-    """An action, and the reason for it as a clause."""
+    """An action, with its reason as a clause for messages."""
 
     action: Action
     reason: str = ""
@@ -47,17 +50,21 @@ class Evidence:
     """What a daemon knows about its state and about the API server."""
 
     name: str
-    """Of the daemon."""
+    """The name of the daemon."""
     cluster: str
     """The cluster ID in the state. Empty if the daemon has left its cluster."""
     entry: Entry | None
-    """None if the ConfigMap does not exist."""
+    """The content of the ConfigMap, or None if the ConfigMap does not exist."""
     is_restart: bool
     """Whether the state was last used with the same ServiceAccount and the same Node object."""
     is_same_kubernetes: bool
-    """Whether the state is known to have been used last in this Kubernetes cluster."""
+    """Whether the state is known to have been last used in this Kubernetes cluster."""
     has_moved: bool = False
-    """Whether it is known to come from another one. Both are false if its origin was never recorded."""
+    """
+    Whether the state is known to come from another Kubernetes cluster.
+
+    If the state's origin was never recorded, both this field and `is_same_kubernetes` are false.
+    """
     joins_outside: bool = False
     """Whether the daemon is configured to join hosts outside Kubernetes, whose cluster survives a rebuild."""
     ready_daemons: int = 0
@@ -75,6 +82,7 @@ def judge(evidence: Evidence) -> Verdict:
 
 
 def _judge_named_cluster(evidence: Evidence, entry: Entry) -> Verdict:
+    """Returns the verdict when the ConfigMap names a cluster."""
     if entry.cluster == evidence.cluster:
         return Verdict(Action.KEEP)
     differs = f"the state belongs to cluster {evidence.cluster}, but the nodes here form {entry.cluster}"
@@ -86,13 +94,14 @@ def _judge_named_cluster(evidence: Evidence, entry: Entry) -> Verdict:
 
 
 def _judge_unnamed_cluster(evidence: Evidence) -> Verdict:
+    """Returns the verdict when the ConfigMap is missing or names no cluster."""
     entry = evidence.entry
     has_ended = entry is not None and entry.ended == evidence.cluster
     if evidence.is_restart or (evidence.is_same_kubernetes and not has_ended):
         return Verdict(Action.KEEP)
     if entry is None:
         return Verdict(Action.WAIT, "the ConfigMap is missing. Apply the manifest of weaveipam again")
-    # A recreated namespace looks like another cluster, so ready daemons get the first word.
+    # A recreated namespace looks like another Kubernetes cluster, so daemons that are ready take precedence.
     if evidence.has_moved and not evidence.joins_outside and (has_ended or not evidence.ready_daemons):
         moved = f"the state belongs to cluster {evidence.cluster}, which ran in another Kubernetes cluster"
         return Verdict(Action.SET_ASIDE, moved)

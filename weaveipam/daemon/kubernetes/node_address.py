@@ -1,8 +1,8 @@
 """
-The finding that the kubelet reports an address of the pod network as that of its node.
+Detects that the kubelet reports a pod network address as the address of its node.
 
-weaveipam cannot hide these addresses. Talos would skip them if they had the scope of a link, but then the
-kernel would skip them too when it masquerades for kube-proxy.
+weaveipam cannot hide the pod network addresses that it adds to a host. Talos would skip them if they had link
+scope, but then the kernel would also skip them when it masquerades traffic for kube-proxy.
 """
 
 from __future__ import annotations
@@ -25,16 +25,18 @@ _DETAIL = (
 
 def addresses_in_pools(reported: Iterable[str], own: str, socket: Path) -> list[Problem]:
     """
-    One finding for each address of the Node that is in a routed pool.
+    Returns one finding for each of the Node's addresses that is in a routed pool.
 
-    The address `own`, which the daemon advertises, is left out: that finding is `pool-overlaps`. `socket` is
-    the daemon's own.
+    Args:
+        reported: The addresses that the kubelet reports for the Node.
+        own: The address that the daemon advertises. It is skipped, because `pool-overlaps` covers it.
+        socket: The path of the daemon's socket.
     """
     others = [text for text in dict.fromkeys(reported) if text != own]
     prefixes = [ip_network(text) for text in read_state(str(socket)).prefixes] if others else []
     found = []
     for text in others:
-        with suppress(ValueError):  # a host name
+        with suppress(ValueError):  # a host name instead of an address
             if any(ip_address(text) in prefix for prefix in prefixes):
                 found.append(Problem(KIND, _DETAIL.format(address=text, own=own)))
     return found

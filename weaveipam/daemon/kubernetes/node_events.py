@@ -1,7 +1,8 @@
 """
-Says in the events of a Node why its daemon is not ready: a new Node stays NotReady until then.
+Writes Kubernetes events that explain why a Node's daemon is not ready.
 
-The daemon writes them itself, as the controller only knows daemons that have joined the cluster.
+A new Node stays NotReady until its daemon is ready. The daemon writes these events itself, because the
+controller knows only the daemons that have joined the cluster.
 """
 
 from __future__ import annotations
@@ -19,18 +20,20 @@ from weaveipam.kube.client import NODES, ApiError, Client
 from weaveipam.kube.events import REPEAT_S, Event, write_event
 
 LOOK_S = 15.0
-"""Seconds between two checks of the daemon's status. After a usual start it is ready at the first."""
+"""Seconds between two polls of the daemon's status. After a normal start, the first poll finds it ready."""
 
 
 async def tell_why_waiting(client: Client, name: str, ask: Ask, look_s: float = LOOK_S) -> None:
     """
-    Writes an event whenever the daemon waits for something else, and one when that is over. Then it returns.
+    Writes a warning event whenever the daemon's wait reason changes, and returns once it is ready.
+
+    If a warning was written, a final event reports that the daemon is ready.
 
     Args:
-        client: Without the right to write events, only the log has the reason.
-        name: Of the Node.
-        ask: Sends requests to the daemon.
-        look_s: Seconds between two checks of the daemon's status.
+        client: The API client. If it lacks permission to write events, the reason appears only in the log.
+        name: The name of the Node.
+        ask: Sends a request to the daemon's node.
+        look_s: Seconds between two polls of the daemon's status.
     """
     said, repeat_at = "", -math.inf
     while True:
@@ -49,8 +52,8 @@ async def tell_why_waiting(client: Client, name: str, ask: Ask, look_s: float = 
 
 
 async def _write(client: Client, name: str, reason: str, message: str, *, is_warning: bool = False) -> bool:
-    """Whether the API server has taken the event."""
-    about = {"name": name, "uid": name}  # as in the events of the kubelet
+    """Writes an event for the Node, and returns whether the API server accepted it."""
+    about = {"name": name, "uid": name}  # the kubelet's events also use the name as the UID
     with contextlib.suppress(ApiError, ConfigError):
         await write_event(
             client, NODES, about, Event(reason, message, is_warning), component="weaveipam", host=name

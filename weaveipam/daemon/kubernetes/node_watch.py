@@ -1,8 +1,8 @@
 """
-Watches the Node of this daemon, and tells the daemon its labels, its `podCIDRs` and whether it is cordoned.
+Watches this daemon's Node object, and passes its labels, `podCIDRs` and cordon state to the daemon.
 
-Labels and `podCIDRs` are stored for the next start. The cordon is not: a daemon that starts without the API
-server should have addresses.
+The labels and `podCIDRs` are stored for the next start. The cordon state is not, because a cordoned daemon
+gives its free addresses away, and a daemon that starts without the API server should have addresses.
 """
 
 from __future__ import annotations
@@ -35,30 +35,31 @@ from weaveipam.kube.node import is_cordoned, is_terminating
 from weaveipam.system import files
 
 UID_NAME = "node-uid"
-"""Name of the file in the data directory with the UID that the Node had at the last start."""
+"""The file in the data directory that stores the UID that the Node had at the last start."""
 LABELS_NAME = "node-labels"
-"""Name of the file with its labels, as a JSON object."""
+"""The file in the data directory that stores the Node's labels, as a JSON object."""
 POD_CIDRS_NAME = "pod-cidrs"
-"""Name of the file with its `podCIDRs`, one a line."""
+"""The file in the data directory that stores the Node's `podCIDRs`, one per line."""
 RETRY_S = 5.0
-"""Seconds until a request is repeated that the daemon has refused."""
+"""Seconds before a request that the daemon has rejected is retried."""
 
 
 class NodeWatch:
-    """The watch of the Node `name`. The client needs the rights to list and watch nodes."""
+    """Watches the Node called `name`. The client needs permission to list and watch Nodes."""
 
     def __init__(
         self, client: Client, name: str, data_dir: Path, ask: Ask, report: Callable[[Report], None]
     ) -> None:
         self.addresses: Sequence[str] = ()
-        """The addresses of the type `InternalIP` in the status of the Node."""
+        """The `InternalIP` addresses in the Node's status."""
         self.is_cordoned = False
         self.calico: dict[int, str] | None = None
-        """As `calico.addresses_of`. None until the Node is read."""
+        """Calico's addresses for this node, by IP version. None until the Node has been read."""
         self.on_change: Callable[[], None] = lambda: None
         """Called when `addresses`, `is_cordoned` or `calico` has changed."""
         self.retry_s = RETRY_S
-        # The list may not lag, as the first UID counts. The server reads only one object for it.
+        # The list must not come from a stale cache, because only the first UID that is seen counts. This is
+        # cheap, because the API server reads only one object.
         self._informer = Informer(client, Source(NODES, _reduced, fields=f"metadata.name={name}"), self._warn)
         self._name = name
         self._data_dir = data_dir
@@ -66,11 +67,11 @@ class NodeWatch:
         self._report = report
         self._warned_of: set[type[Exception]] = set()
         self._labels: dict[str, str] | None = None
-        """None until the Node is read."""
+        """The Node's labels. None until the Node has been read."""
         self._has_pod_cidrs = False
 
     async def run(self) -> None:
-        """Runs until it is cancelled."""
+        """Watches the Node and applies its changes until cancelled."""
         informer, changed = self._informer, asyncio.Event()
         with informer.subscribed(lambda _: changed.set()):
             async with asyncio.TaskGroup() as group:
@@ -88,39 +89,44 @@ class NodeWatch:
         if (self.addresses, self.is_cordoned, self.calico) != state:
             self.addresses, self.is_cordoned, self.calico = state
             self.on_change()
-        if self._labels is None:  # only once: a new Node gets new pods, and so another process
+        if self._labels is None:  # only once, because a new Node gets new pods, and so a new process
             await self._join_if_new(node["metadata"]["uid"])
         if (labels := node["metadata"]["labels"]) != self._labels:
             self._labels = labels
             await self._store(LABELS_NAME, json.dumps(labels, sort_keys=True))
             await self._tell(SetNodeLabels(tuple(sorted(labels.items()))))
-        if node["spec"]["podCIDRs"] and not self._has_pod_cidrs:  # they never change for one Node
+        if node["spec"]["podCIDRs"] and not self._has_pod_cidrs:  # a Node's podCIDRs never change
             self._has_pod_cidrs, ranges = True, _parsed(node["spec"]["podCIDRs"])
             await self._store(POD_CIDRS_NAME, "".join(f"{format_range(*part)}\n" for part in ranges))
             await self._tell(SetPodCidrs(ranges))
-        # At each change of the Node, because a daemon loses this setting when it takes a new identity.
+        # This is sent on every change of the Node, because the daemon loses the setting when its identity
+        # changes.
         await self._tell(
             SetCordoned(self.is_cordoned, may_stay=self.is_cordoned and not is_terminating(node))
         )
 
     async def _join_if_new(self, uid: str) -> None:
-        """Makes a daemon that has left its cluster join again if its Node is new since the last start."""
+        """Makes a daemon that has left its cluster rejoin if its Node was recreated since the last start."""
         before = await asyncio.to_thread(stored_node_uid, self._data_dir)
-        # The UID is stored last. If the daemon refuses or is killed, the next process joins.
+        # The UID is stored last, so that the next process retries the join if this one is rejected or killed.
         if uid != before and not (before and isinstance(await self._ask(Join()), Refusal)):
             await self._store(UID_NAME, uid)
 
     async def _tell(self, request: Setting) -> None:
-        """Repeats a request until the daemon accepts it. It refuses all requests while its disk is full."""
+        """Retries a request until the daemon accepts it. A daemon with a full disk rejects all requests."""
         while isinstance(await self._ask(request), Refusal):  # noqa: ASYNC110 - the daemon has no signal
             await asyncio.sleep(self.retry_s)
 
     async def _store(self, name: str, text: str) -> None:
-        with suppress(OSError):  # of a full disk: the next start asks the API server
+        with suppress(OSError):  # the disk is full, so the next start has to ask the API server
             await asyncio.to_thread(files.replace, self._data_dir / name, text.encode(), 0o600)
 
     def _warn(self, error: ApiError | ConfigError) -> None:
-        """Reports each kind of refusal once. After the Node was read, only a missing right is reported."""
+        """
+        Logs each kind of API error once, except an unreachable API server.
+
+        Once the Node has been read, only missing permissions are logged.
+        """
         is_unread = self._labels is None and not isinstance(error, ApiUnreachableError)
         if (is_unread or isinstance(error, ForbiddenError)) and type(error) not in self._warned_of:
             self._warned_of.add(type(error))
@@ -135,7 +141,7 @@ def stored_node_uid(data_dir: Path) -> str:
 
 
 def with_stored_node(settings: NodeSettings, data_dir: Path) -> NodeSettings:
-    """Adds the stored labels and `podCIDRs` to the settings of a daemon. A damaged file is ignored."""
+    """Returns the settings with the Node's stored labels and `podCIDRs`. A damaged file is ignored."""
     allocation = settings.allocation
     with suppress(OSError, ValueError, AttributeError):
         labels = json.loads(_read(data_dir / LABELS_NAME))
@@ -154,12 +160,13 @@ def _read(file: Path) -> str:
 
 
 def _reduced(node: Object) -> Object:
-    """A Node with only the parts that this module and `is_cordoned` read."""
+    """Returns a Node with only the fields that this module and `is_cordoned` read."""
     about = node["metadata"]
     kept = {key: about.get(key) for key in ("name", "uid", "resourceVersion", "deletionTimestamp")}
     spec = {key: (node.get("spec") or {}).get(key) for key in ("unschedulable", "taints", "podCIDRs")}
     entries = (node.get("status") or {}).get("addresses") or ()
-    # A kubelet finds only these by itself. An operator may give a Service's address as an `ExternalIP`.
+    # A kubelet detects only `InternalIP` addresses on its own. An `ExternalIP` may be a Service address that
+    # an operator has specified.
     addresses = [entry["address"] for entry in entries if entry["type"] == "InternalIP"]
     return {
         "metadata": {**kept, "labels": about.get("labels") or {}},

@@ -1,8 +1,9 @@
 """
-Records in the data directory where the daemon's state was last used: Kubernetes cluster, account and Node.
+Records where the daemon's state was last used: in which Kubernetes cluster, ServiceAccount and Node.
 
-The pod's token contains the UIDs of its ServiceAccount and Node. So a daemon can recognize an ordinary
-restart without the API server.
+This *origin* is stored in the data directory. The pod's token contains the UIDs of its ServiceAccount and
+Node, so a daemon can recognize an ordinary restart without the API server.
+
 Source: https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/
 """
 
@@ -19,20 +20,22 @@ from weaveipam.kube.access import Access
 from weaveipam.system import files
 
 ORIGIN_NAME = "kubernetes-origin"
-"""Name of the file in the data directory."""
+"""The file in the data directory that stores the origin."""
 SET_ASIDE_NAME = "set-aside"
-"""Name of the subdirectory that marks the state as left over; see `weaveipam.daemon.set_aside`."""
+"""The subdirectory whose presence marks the state as left over (see `weaveipam.daemon.set_aside`)."""
 
 
 class Origin(NamedTuple):
-    """UIDs of Kubernetes objects. Each is empty if it is unknown."""
+    """The UIDs of the Kubernetes objects that identify where a daemon runs. An unknown UID is empty."""
 
     account: str = ""
-    """Of the daemon's ServiceAccount. It changes when weaveipam is reinstalled."""
+    """The UID of the daemon's ServiceAccount. It changes when weaveipam is reinstalled."""
     node: str = ""
-    """Of the daemon's Node. Tokens contain it since Kubernetes 1.30."""
+    """The UID of the daemon's Node. Tokens have contained it since Kubernetes 1.30."""
     kubernetes: str = ""
-    """Of the daemon's namespace, which identifies the Kubernetes cluster. An etcd restore preserves it."""
+    """
+    The UID of the daemon's namespace, which identifies the Kubernetes cluster and survives an etcd restore.
+    """
 
 
 def origin_of_pod(access: Access) -> Origin:

@@ -1,8 +1,8 @@
 """
-The pods of one node and their namespaces, as the API server has them.
+Caches the pods on this node and their namespaces, so that a CNI call rarely waits for the API server.
 
-A watch keeps the pods in memory, and the namespace of each new pod is read at once. So an answer is usually
-there before a pod asks for addresses. Only the parts that matter for addresses are kept.
+A watch keeps the pods in memory, and the namespace of each new pod is prefetched immediately. Both are
+therefore usually cached before the pod requests its addresses. Only the fields that weaveipam needs are kept.
 """
 
 from __future__ import annotations
@@ -38,28 +38,28 @@ from weaveipam.system.clock import Backoff
 WAIT_S = 2.0
 """Seconds that `PodCache.find` may wait for the API server."""
 PAUSE_S = 0.1
-"""Seconds after the first request that failed. Each further pause is twice as long."""
+"""Seconds before the first retry of a failed request. The delay doubles with each further retry."""
 REREAD_S = 5.0
-"""Age in seconds from which a namespace is read again after its use, for the next attempt of a pod."""
+"""The age in seconds at which using a cached namespace also refreshes it, for the pod's next attempt."""
 MIRRORED = "kubernetes.io/config.mirror"
 """
-The annotation with the UID that the kubelet gives to a static pod.
+The annotation that contains the UID that the kubelet assigns to a static pod.
 
-The pod's object at the API server has another UID.
+The mirror pod in the API server has a different UID.
 """
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
-"""The annotation of `kubectl apply` with a copy of the object, which can be large."""
+"""The annotation in which `kubectl apply` stores a copy of the object. It can be large, so it is dropped."""
 
 DAEMON_LABEL = ("app.kubernetes.io/name", "weaveipam")
-"""Of the pods of the DaemonSet."""
+"""The label of the pods in weaveipam's DaemonSet."""
 
 RENAMING = ("DaemonSet", "Job", "ReplicaSet", "ReplicationController")
-"""Kinds of controllers that give each new pod another name. Deployments have ReplicaSets."""
+"""The kinds of owners that give each new pod a different name. A Deployment's pods belong to a ReplicaSet."""
 
 
 @dataclass(frozen=True, slots=True)
 class Namespace:
-    """A namespace."""
+    """The fields of a Kubernetes namespace that affect address allocation."""
 
     name: str
     labels: Mapping[str, str]
@@ -68,41 +68,41 @@ class Namespace:
 
 @dataclass(frozen=True, slots=True)
 class Pod:
-    """A pod."""
+    """The fields of a Kubernetes pod that affect address allocation."""
 
     namespace: str
     name: str
     uid: str
-    """Of the object. For static pods, the container runtime has the one in the annotation `MIRRORED`."""
+    """The UID in the API server. For a static pod, the runtime uses the UID in the `MIRRORED` annotation."""
     labels: Mapping[str, str]
     annotations: Mapping[str, str]
     addresses: tuple[str, ...]
-    """From its status, one of each family. Empty until the kubelet has reported them."""
+    """The addresses in the pod's status, one per family. Empty until the kubelet has reported them."""
     host_network: bool
-    """Whether it uses the network of the node, and so needs no address."""
+    """Whether the pod uses the node's network, and so needs no address."""
     phase: str
     """`Pending`, `Running`, `Succeeded`, `Failed` or `Unknown`."""
     deleted_at: str
-    """When its deletion was requested (RFC 3339). Empty: it was not."""
+    """When the pod's deletion was requested, in RFC 3339 format. Empty if it is not being deleted."""
     name_returns: bool = True
-    """Whether a later pod can have the same name, as for StatefulSets."""
+    """Whether a later pod can have the same name, as in a StatefulSet."""
     is_stateful: bool = False
-    """Whether it belongs to a StatefulSet of Kubernetes itself."""
+    """Whether the pod belongs to a built-in (`apps/v1`) StatefulSet."""
 
     def has_uid(self, uid: str) -> bool:
-        """Whether a container runtime calls the pod by this UID."""
+        """Returns whether a container runtime may know the pod by this UID."""
         return uid in (self.uid, self.annotations.get(MIRRORED))
 
 
 class Found(NamedTuple):
-    """A pod and its namespace, as far as they are known."""
+    """The result of a pod lookup. The pod or its namespace is None if it is unknown."""
 
     pod: Pod | None
     namespace: Namespace | None
 
 
 class Late(Found):
-    """The part of them that is known although the API server did not answer in time."""
+    """The incomplete result of a pod lookup for which the API server did not respond in time."""
 
     __slots__ = ()
 
@@ -114,13 +114,12 @@ class _ReadNamespace(NamedTuple):
 
 class PodCache:
     """
-    The pods of one node, and their namespaces. `follow` keeps them up to date.
+    The pods on one node and their namespaces, which `follow` keeps up to date.
 
     Args:
-        client: Connected to the API server. Needs the rights to get, list and watch pods, and to get
-            namespaces.
+        client: The API client. It needs permission to get, list and watch pods, and to get namespaces.
         node: The name of the Node.
-        report: Gets warnings for operators.
+        report: Logs warnings for operators.
         wait_s: Seconds that `find` may wait for the API server.
     """
 
@@ -134,27 +133,28 @@ class PodCache:
         source = Source(PODS, _reduced, fields=f"spec.nodeName={node}", may_lag=True)
         self._pods = Informer(client, source, self._warn)
         self._arrivals: dict[Key, tuple[str, float]] = {}
-        """The UID of each pod, and when it was first seen."""
+        """The UID of each pod, and when the pod was first seen."""
         self._daemon_pods: dict[Key, bool] = {}
-        """Whether each is ready. In an update there can be two."""
+        """Whether each weaveipam pod on this node is ready. There can be two during an update."""
         self._calico: dict[Key, calico.Environment] = {}
         self.on_change: Callable[[], None] = lambda: None
         """Called when `is_daemon_ready` or `calico_pods` has changed."""
         self._namespaces: dict[str, _ReadNamespace] = {}
         self._awaited: list[str] = []
-        """The namespace of each `find` that waits. Its pod may be unknown to the watch."""
+        """The namespace of each `find` in progress. It must stay cached, even if the watch lacks the pod."""
         self._due: asyncio.Queue[tuple[str, float]] = asyncio.Queue()
-        """Namespaces to read, unless that was done after this time."""
+        """The namespaces to prefetch, each with a time. One that was read since that time is skipped."""
         self._has_warned = False
 
     async def follow(self) -> None:
-        """Runs until it is cancelled."""
+        """Watches the pods and prefetches their namespaces until cancelled."""
         with self._pods.subscribed(self._note_pod):
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._pods.run())
                 await self._read_ahead()
 
     def _note_pod(self, key: Key) -> None:
+        """Updates the derived state after the watch has added, changed or deleted a pod."""
         item, was_ready = self._pods.objects.get(key), self.is_daemon_ready()
         self._daemon_pods.pop(key, None)
         if item and key[0] == self.client.access.namespace and DAEMON_LABEL in _pod(item).labels.items():
@@ -179,45 +179,54 @@ class PodCache:
             await self._read_namespace(name, since, Backoff(FIRST_S, LONGEST_S).next_s)
 
     def pods(self) -> tuple[Pod, ...]:
-        """The pods in memory. While the API server is away, new ones are missing and deleted ones remain."""
+        """
+        Returns the cached pods, which are out of date while the API server is down.
+
+        During that time, new pods are missing and deleted pods remain.
+        """
         return tuple(map(_pod, self._pods.objects.values()))
 
     def is_daemon_ready(self) -> bool:
-        """Whether the pod of this daemon is ready, and is not being deleted. True if it is not known."""
+        """Returns whether this daemon's pod is ready and not being deleted, or True if that is unknown."""
         return not self._daemon_pods or any(self._daemon_pods.values())
 
     def calico_pods(self) -> list[calico.Environment] | None:
-        """The variables of each calico-node pod on this node; None until the pods are listed or refused."""
+        """
+        Returns the autodetection variables of each calico-node pod on this node.
+
+        The result is None until the API server has listed the pods or rejected the request.
+        """
         if not self._pods.answered.is_set():
             return None
         return [variables for _, variables in sorted(self._calico.items())]
 
     async def list_pods(self) -> tuple[Pod, ...]:
         """
-        Reads the pods of the node from the API server.
+        Lists the node's pods from the API server, bypassing the cache.
 
         Raises:
-            ApiError, ConfigError: as `Client`.
+            ApiError, ConfigError: the request failed (see `Client`).
         """
         listing = await self.client.listing(PODS, fields=self._pods.source.fields, keep=_reduced)
         return tuple(map(_pod, listing.items))
 
     async def find(self, namespace: str, name: str, uid: str = "") -> Found:
         """
-        The pod and its namespace.
+        Looks up a pod and its namespace.
 
-        If they are not in memory, asks the API server for up to `wait_s`. It does not wait if the rights are
-        missing. The namespace is as it was when the pod came to this node, or later, unless that wait is in
-        vain.
+        If they are not cached, this method queries the API server for up to `wait_s`, but it does not wait if
+        the permissions are missing. Unless the query times out, the namespace's data is no older than the
+        pod's arrival on this node.
 
         Args:
             namespace: The name of the namespace.
-            name: Of the pod.
-            uid: As the container runtime knows it. A pod of the same name with another UID is another pod.
-                Empty: any pod that is not being deleted.
+            name: The name of the pod.
+            uid: The UID that the container runtime uses. A pod with the same name but another UID does not
+                match. If it is empty, any pod that is not being deleted matches.
 
         Returns:
-            `Late` if that wait left one of them unknown. The log then names the pod.
+            The pod and its namespace. If a timeout left either unknown, the result is a `Late`, and a warning
+            is logged.
         """
         found = await self._find(namespace, name, uid)
         if isinstance(found, Late):
@@ -229,7 +238,12 @@ class PodCache:
         return found
 
     async def look_up(self, namespace: str, name: str, uid: str) -> Found | None:
-        """As `find`, without a report. None: the API server does not answer, or refuses as at its start."""
+        """
+        Looks up a pod like `find`, but logs no warning and never returns an uncertain result.
+
+        Returns None if the caller should retry, because the API server does not respond or denies the
+        request, as it can while it starts. A result without a pod means that the pod does not exist.
+        """
         found = await self._find(namespace, name, uid)
         if found.pod is not None:
             return found if found.namespace is not None else None
@@ -262,10 +276,11 @@ class PodCache:
         return kind(pod, read.namespace if read else None)
 
     def _asked_at(self, namespace: str) -> float:
+        """Returns when the cached copy of a namespace was requested, or minus infinity if there is none."""
         return self._namespaces[namespace].asked_at if namespace in self._namespaces else -math.inf
 
     async def _read_namespace(self, name: str, since: float, pause_s: Callable[[], float]) -> None:
-        """Reads a namespace, unless that was done after this time. After a refusal, its last state stays."""
+        """Caches a namespace unless it was read since `since`. If access is denied, the old copy stays."""
         if self._asked_at(name) < since:
             asked_at = time.monotonic()
             with suppress(ForbiddenError):
@@ -277,10 +292,11 @@ class PodCache:
         self, kind: Kind, name: str, namespace: str | None, pause_s: Callable[[], float]
     ) -> Object | None:
         """
-        An object from the API server, which is asked again until it answers. None: there is no such object.
+        Reads an object, and retries until the API server responds. Returns None if it does not exist.
 
         Raises:
-            ForbiddenError: the right is missing. A server that starts can say so too, so it is not stored.
+            ForbiddenError: the permission is missing. This is not remembered, because an API server that is
+                starting can return the same error.
         """
         while True:
             try:
@@ -294,7 +310,7 @@ class PodCache:
                 await asyncio.sleep(pause_s())
 
     def _warn(self, error: ApiError | ConfigError) -> None:
-        """Reports once that a right is missing. Other errors are not reported."""
+        """Logs a missing permission once, and ignores other errors."""
         if isinstance(error, ForbiddenError) and not self._has_warned:
             self._has_warned = True
             detail = (
@@ -305,18 +321,18 @@ class PodCache:
 
 
 def _wanted(item: Object | None, uid: str) -> Pod | None:
-    """The pod, if it is the one that `PodCache.find` asks for."""
+    """Returns the pod if it matches `uid` as `PodCache.find` describes, and otherwise None."""
     pod = _pod(item) if item else None
     return pod if pod and (pod.has_uid(uid) if uid else not pod.deleted_at) else None
 
 
 def _doubling() -> Callable[[], float]:
-    """A function that returns the pauses of `PAUSE_S`."""
+    """Returns a function that gives the next retry delay on each call, doubling from `PAUSE_S`."""
     return (Retry(PAUSE_S, doublings=number).pause_s for number in itertools.count()).__next__
 
 
 def _reduced(item: Object) -> Object:
-    """A pod or namespace with only the parts that this module uses."""
+    """Returns a pod or namespace with only the fields that this module uses."""
     about, spec, status = item["metadata"], item.get("spec") or {}, item.get("status") or {}
     annotations = about.get("annotations") or {}
     kept = ("namespace", "name", "uid", "resourceVersion", "labels", "deletionTimestamp", "ownerReferences")

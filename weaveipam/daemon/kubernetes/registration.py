@@ -1,9 +1,10 @@
 """
-Lets a daemon record on which Node it runs, in the controller's ConfigMap `weaveipam-nodes`.
+Records which Node a daemon runs on, in the controller's ConfigMap `weaveipam-nodes`.
 
-The controller only removes daemons that it knows to run on a Node. Without this record, a node that appears
-and vanishes before a controller has bound it would look like a host outside Kubernetes. A daemon writes the
-record whenever its Node or its identity is new. A removed node that returns gets both, one after the other.
+The controller removes only daemons that it knows to run on a Node. Without this record, a node that appears
+and disappears before a controller has bound it to its daemon would look like a host outside Kubernetes. A
+daemon writes the record whenever its Node or its identity is new. A removed node that returns first gets a
+new Node, and then a new identity.
 """
 
 from __future__ import annotations
@@ -23,25 +24,25 @@ from weaveipam.kube.discovery import NODE_BINDINGS, REGISTERED
 
 async def keep_registered(client: Client, last_uid: str, ask: Ask) -> None:
     """
-    Runs until it is cancelled.
+    Registers the daemon at startup and after each change of its identity, until cancelled.
 
     Args:
-        client: Connected to the API server.
-        last_uid: The UID that the Node had at the previous start; empty if there was none.
-        ask: Sends requests to the node.
+        client: The API client.
+        last_uid: The UID that the Node had at the previous start, or "" if there was none.
+        ask: Sends a request to the daemon's node.
     """
     poll, me = Retry(PAUSE_S, CHECK_S), None
     while True:
         if isinstance(node := await ask(GetForming()), Forming) and node.peer != me:
             me = node.peer
             await register_node(client, me, last_uid)
-        last_uid = ""  # it only applies to the identity with which the daemon has started
+        last_uid = ""  # the previous registration covers only the identity with which the daemon started
         await asyncio.sleep(poll.pause_s)
         poll.slow_down()
 
 
 async def register_node(client: Client, me: Peer, known_uid: str) -> None:
-    """Writes the record unless the Node has `known_uid`. Retries while the API server is unreachable."""
+    """Registers the daemon unless the Node's UID is `known_uid`. Retries while the API server is down."""
     retry = Retry(PAUSE_S, REVIEW_S)
     while True:
         with suppress(ApiError, ConfigError):  # other tasks report an unreachable API server

@@ -1,9 +1,10 @@
 """
-Keeps other clients out of the pools for Services until the controller can see that they use them.
+Keeps other clients out of Service pools until the controller can see that those pools are shared.
 
-While a node is down, the controller assigns that node's addresses without recording them at any daemon. That
-is safe only because every daemon has pledged to consult the ledger before the first other use of a pool. See
-`weaveipam.kube.service_ledger`.
+While a node is down, the controller assigns that node's addresses to Services without recording them at any
+daemon. This is safe only because every daemon has made a *pledge*: before it first allocates from a Service
+pool for any other client, it marks the pool as *shared* in the ledger, a ConfigMap, and waits until the pool
+has no unrecorded addresses. See `weaveipam.kube.service_ledger`.
 """
 
 from __future__ import annotations
@@ -25,32 +26,41 @@ from weaveipam.kube.client import CONFIG_MAPS, Client, NotFoundError
 from weaveipam.kube.service_ledger import NAME, Ledger, pledge_data, pledge_key, shared_data
 
 PAUSE_S = 0.5
-"""The least time between two reviews, and between two attempts of a waiting client."""
+"""Minimum seconds between two reviews of the pledge, and between two attempts for a waiting client."""
 RETRY_S = 10.0
-"""Seconds until a failed review is repeated."""
+"""Seconds before a failed review is retried."""
 REVIEW_S = 600.0
-"""Seconds after which the ledger is read again, in case that it was recreated."""
+"""Seconds after which the pledge is published again, in case the ledger has been recreated."""
 PATIENCE_MIN_S = 2.0
-"""Seconds that the API server gets even if a client does not want to wait."""
+"""Minimum seconds to wait for the API server, even if the client does not want to wait."""
 
 
 class ServicePledge:
-    """Pass the requests of all clients to `allocate`, and call `wake` when pools or members change."""
+    """
+    Publishes and honours this daemon's pledge.
+
+    Pass the allocation requests of all clients to `allocate`, and call `wake` when pools or members change.
+    """
 
     def __init__(self, client: Client, ask: Ask) -> None:
         self._client = client
         self._ask = ask
         self._shared: frozenset[str] = frozenset()
-        """The pools from which other clients may allocate."""
+        """The names of the Service pools from which other clients may allocate."""
         self._writing = asyncio.Lock()
-        """Orders the writes, so that no pledge omits a pool that was shared before the ledger existed."""
+        """Serializes writes, so that no pledge omits a pool that was shared before the ledger existed."""
         self._is_due = asyncio.Event()
         self._published: dict[str, str] = {}
         self._has_pledged = False
         """Whether this process has sent a pledge. The write may have succeeded even without a response."""
 
     async def allocate(self, request: Allocate) -> Response:
-        """Passes a request to the node. The first other use of a Service pool waits for the API server."""
+        """
+        Passes an allocation request to the node, and returns the response.
+
+        The first request of another client for a Service pool waits until the ledger marks the pool as
+        shared.
+        """
         while True:
             response = await self._ask(replace(request, shared_pools=self._shared))
             if not isinstance(response, Refusal) or response.cause is not Cause.SERVICE_POOL:
@@ -59,7 +69,11 @@ class ServicePledge:
                 return replace(response, detail=f"{response.detail}: {obstacle}")
 
     async def _share(self, name: str, wait_s: float) -> str:
-        """Marks a pool as shared, and waits until all its Services have allocations. Returns the obstacle."""
+        """
+        Marks a pool as shared, and waits until all its Service addresses are recorded as allocations.
+
+        Returns "" on success, and otherwise a message that explains the failure.
+        """
         obstacle = "the API server did not respond. Try again"
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
@@ -82,16 +96,21 @@ class ServicePledge:
 
     def _resume_sharing(self, names: set[str]) -> None:
         """
-        Allows other clients in pools that already have some, so that a restart needs no API server.
+        Admits other clients to pools that they already use, so that a restart needs no API server.
 
-        After a pledge, such an allocation may be inherited from a member that never marked its pool. The
-        controller may rely on the pledge by then, so the ledger must be consulted.
+        This has no effect once this process has sent a pledge. From then on, such an allocation may be
+        inherited from a member that never marked its pool, and the controller may rely on the pledge, so the
+        ledger must be consulted.
         """
         if not self._has_pledged:
             self._shared |= names
 
     async def _mark_shared(self, name: str, pools: Sequence[Pool]) -> list[str]:
-        """Returns the unrecorded addresses of a pool. If there are none, other clients may use the pool."""
+        """
+        Marks a pool as shared in the ledger, and returns the pool's unrecorded addresses.
+
+        If there are none, other clients may use the pool from now on.
+        """
         async with self._writing:
             ledger = Ledger({})
             with suppress(NotFoundError):  # without the ledger, no controller relies on a pledge
@@ -102,7 +121,7 @@ class ServicePledge:
             return unrecorded
 
     def wake(self) -> None:
-        """Has the pledge reviewed soon."""
+        """Schedules a review of the pledge."""
         self._is_due.set()
 
     async def run(self) -> None:
@@ -121,10 +140,14 @@ class ServicePledge:
                 self._published = {}
 
     async def _review(self) -> None:
+        """Publishes the pledge if it has changed, and learns from the ledger which pools are shared."""
         node, pools = await self._ask(GetForming()), await self._list_pools()
+        # A daemon that has pledged continues even without pools, because a pledge without ranges withdraws
+        # the previous one.
         if not isinstance(node, Forming) or not (pools or self._has_pledged):
-            return  # otherwise, a pledge without ranges withdraws the previous one
-        # The node rejects other clients of these pools from now on, so this finds all earlier ones.
+            return
+        # The node already rejects new requests from other clients for these pools, so this finds all their
+        # allocations.
         used = {pool.name for pool in pools if await self._has_other_clients(pool)}
         self._resume_sharing(used)
         ranges = [format_range(part.family, part.range) for pool in pools for part in pool.ranges]
@@ -141,7 +164,7 @@ class ServicePledge:
         self._shared |= {pool.name for pool in shared if not _unrecorded_in(ledger, [pool])}
 
     async def _write(self, data: dict[str, str]) -> Ledger:
-        """Merges entries into the ledger, and returns the result. The API server ignores a repetition."""
+        """Merges entries into the ledger, and returns the updated ledger. Repeating a write is harmless."""
         return Ledger.of(
             await self._client.patch(CONFIG_MAPS, NAME, {"data": data}, self._client.access.namespace)
         )
@@ -151,7 +174,7 @@ class ServicePledge:
         return response.pools if isinstance(response, ServicePools) else ()
 
     async def _has_other_clients(self, pool: Pool) -> bool:
-        """Whether this daemon has allocated an address of a pool for anything but a Service."""
+        """Returns whether this daemon has allocated an address of the pool to anything but a Service."""
         response = await self._ask(GetAllocations(pool=pool.name))
         if not isinstance(response, Allocations):
             raise WeaveipamError("the daemon cannot list its allocations now")

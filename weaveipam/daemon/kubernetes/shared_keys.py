@@ -1,12 +1,14 @@
 """
-Keeps the keys of a daemon on Kubernetes equal to those in the Secret that `weaveipam.kube.keys` describes.
+Keeps a daemon's encryption keys in sync with the Secret that `weaveipam.kube.keys` describes.
 
-The data directory has a copy, so the daemon starts without the API server.
+A copy of the keys is stored in the data directory, so that the daemon can start without the API server.
 
-A member that has the keys of the Secret reads it rarely. But `weaveipam keyring rotate` checks the cluster
-until all members have the next keys, and a member reads the Secret after each such check.
-It also does so after a packet with another key. The Secret was then perhaps emptied, as by
-`helm upgrade --force`, or restored from a backup.
+A member that already has the Secret's keys rarely rereads it, except in two cases:
+
+- After each cluster check, because `weaveipam keyring rotate` checks the cluster repeatedly until all members
+  have the next keys.
+- After a packet that was encrypted with an unknown key. The Secret may then have been emptied, for example by
+  `helm upgrade --force`, or restored from a backup.
 """
 
 from __future__ import annotations
@@ -32,32 +34,36 @@ from weaveipam.kube.discovery import OBJECT, Discovery
 from weaveipam.kube.keys import KeySecret, Role, SecretContent, to_write
 
 READ_S = 8.0
-"""Seconds between two reads of the Secret in a small cluster. The first reads of a daemon follow faster."""
+"""
+Seconds between two reads of the Secret in a small cluster. A daemon's first few reads are more frequent.
+"""
 IDLE_S = 600.0
-"""The same for a member that has its keys, while no check asks for them."""
+"""Seconds between two reads of the Secret by a member that has its keys, unless something triggers a read."""
 
 
 class SharedKeys:
     """
-    The keys of one daemon that runs with `--kubernetes` and without `--keyring`.
+    The encryption keys of a daemon that runs with `--kubernetes` and without `--keyring`.
 
     Args:
-        config: The configuration at the daemon's start.
-        records: All records of its store.
-        report: Gets warnings for operators.
+        config: The configuration with which the daemon started.
+        records: All records in the daemon's store.
+        report: Logs warnings for operators.
     """
 
     def __init__(self, config: Config, records: Sequence[Record], report: Callable[[Report], None]) -> None:
         self._copy = KeyringFile(config.data_dir / COPY_NAME)
         self._report = report
         self._trouble = ""
+        """The class name of the error from the last read of the Secret, or "" if the read succeeded."""
         self._met_other_key = False
         self._read_s = PAUSE_S if config.preset == "test" else READ_S
-        # With these options, the cluster may have begun on hosts outside Kubernetes.
+        # With these options, the cluster may have been formed on hosts outside Kubernetes.
         is_directed = bool(config.join) or config.options["init"].source != "default"
         self._may_create = config.create_key and not is_directed
         self._is_directed = is_directed
         self._own: KeyRing | None = None
+        """This daemon's keys. None while they are unknown, and `UNSEALED` if encryption is disabled."""
         self.known = asyncio.Event()
         """Set once the daemon has its keys, or knows that the cluster has none."""
         if self._copy.path.exists():
@@ -69,20 +75,20 @@ class SharedKeys:
             self.known.set()
 
     def first_ring(self) -> KeyRing:
-        """The keys to start with. While they are unknown, a random key keeps all packets out."""
+        """Returns the keys to start with. If they are still unknown, a random key rejects all packets."""
         return self._own or KeyRing((new_key(),))
 
     @property
     def needs_secret(self) -> bool:
-        """Whether a new daemon like this one waits for the Secret. An empty one says that there is no key."""
+        """Whether a new daemon with this configuration waits for the Secret. An empty Secret means no key."""
         return not (self._is_directed and self._own == UNSEALED)
 
     def read_soon(self) -> None:
-        """Reads the Secret again. Any number of calls cause at most one read in `READ_S`."""
+        """Schedules a read of the Secret. Any number of calls cause at most one read per `READ_S`."""
         self._met_other_key = True
 
     async def follow(self, client: Client, ask: Ask) -> None:
-        """Gives the node the keys of the Secret, until it is cancelled."""
+        """Polls the Secret and passes its keys to the node, until cancelled."""
         retry, idle_since = Retry(PAUSE_S, self._read_s), -math.inf
         while True:
             response = await ask(GetForming())
@@ -99,7 +105,8 @@ class SharedKeys:
                     continue  # another daemon was faster
                 except (ApiError, ConfigError) as error:
                     await self._complain(ask, error)
-                # COMPAT(0.1.0, stored): its role, which an operator may have kept, never allows this.
+                # COMPAT(0.1.0, stored): an operator may have kept that release's Role, which never allows
+                # reading the Secret.
                 is_lasting = self._trouble == ForbiddenError.__name__ and retry.pause_s >= self._read_s
                 if member is not None and (is_lasting or not self._trouble):
                     idle_since = member.now
@@ -108,19 +115,21 @@ class SharedKeys:
 
     async def look(self, client: Client, ask: Ask, *, is_member: bool) -> None:
         """
-        Reads the Secret once, writes it if necessary, and uses its keys.
+        Reads the Secret once, updates it if necessary, and switches to its keys.
 
         Raises:
-            ApiError: as the client.
-            ConfigError: the Secret has no key ring, or the copy cannot be written.
+            ApiError: a request to the API server failed.
+            ConfigError: the Secret contains no valid key ring, or the local copy cannot be written.
         """
-        # The role is read first: a founder writes the ConfigMap after the key is in the Secret.
+        # The role must be determined first, because a founder writes the ConfigMap only after the key is in
+        # the Secret.
         role = Role.MEMBER if is_member else await self._role_of_newcomer(client)
         secret = KeySecret(client)
         try:
             shared = await secret.read()
         except ForbiddenError:
-            # One Role has the rights for both objects. So it is that of a release without the Secret.
+            # A single RBAC Role covers both the ConfigMap and the Secret. The ConfigMap was readable, so the
+            # Role is from a release that had no Secret.
             if self._own is None and not is_member:
                 await self._use(UNSEALED, ask)
             raise
@@ -128,7 +137,11 @@ class SharedKeys:
         await self._use(shared.ring or self._own or UNSEALED, ask)
 
     async def complete(self, secret: KeySecret, shared: SecretContent, role: Role) -> SecretContent:
-        """Writes keys into the Secret if it needs them, and returns its content. `shared` was just read."""
+        """
+        Writes keys into the Secret if it needs them, and returns its content afterwards.
+
+        `shared` is the content that the caller has just read.
+        """
         if (changed := to_write(shared, self._own, role, new_key())) is None:
             return shared
         await secret.write(changed)
@@ -138,15 +151,16 @@ class SharedKeys:
         return changed
 
     async def _role_of_newcomer(self, client: Client) -> Role:
+        """Returns whether a daemon without a cluster may create the key, or has to wait for one."""
         entry = await Discovery(client).read_entry()
         if entry is None:
             raise NotFoundError(f"there is no ConfigMap {client.access.namespace}/{OBJECT}")
-        # A founder without an incarnation was named by an operator, and has not begun yet.
+        # A founder without an incarnation was chosen by an operator, and has not started to form a cluster.
         has_begun = bool(entry.cluster) or "#" in entry.founder
         return Role.BEGINNER if self._may_create and not has_begun else Role.JOINER
 
     async def _use(self, ring: KeyRing, ask: Ask) -> None:
-        """Writes the copy first, so that a member always has one."""
+        """Switches the node to these keys. It writes the copy first, so that a member always has one."""
         if ring == self._own:
             return
         await asyncio.to_thread(self._copy.write, ring)
@@ -159,7 +173,7 @@ class SharedKeys:
         self.known.set()
 
     async def _complain(self, ask: Ask, error: Exception) -> None:
-        """Reports each kind of error once, until it is over."""
+        """Logs a failed read of the Secret, unless the previous read failed with the same kind of error."""
         if self._trouble == type(error).__name__:
             return
         self._trouble, detail = type(error).__name__, str(error)

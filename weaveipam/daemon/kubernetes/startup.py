@@ -1,4 +1,4 @@
-"""Starts the parts of a daemon that use the API server. They share one client."""
+"""Starts the components of a daemon that use the Kubernetes API server. They all share one client."""
 
 from __future__ import annotations
 
@@ -34,22 +34,27 @@ from weaveipam.kube.client import Client
 
 
 class KubernetesParts(NamedTuple):
-    """The parts that the rest of the daemon uses. The defaults are for a daemon without `--kubernetes`."""
+    """
+    The hooks through which the rest of the daemon uses its Kubernetes components.
+
+    The defaults are for a daemon that runs without `--kubernetes`.
+    """
 
     pods: PodCache | None = None
     announcements: PollAnnouncements = without_kubernetes
     findings: Callable[[], Iterable[Problem]] = tuple
-    """Returns problems of the Node, for `weaveipam check`."""
+    """Returns the problems with this daemon's Node, for `weaveipam check`."""
     tasks: Callable[[], dict[str, Work]] = dict
-    """Returns the tasks that change the node, by name. Run them only while the driver runs."""
+    """Returns the tasks that change the node's state, by name. Run them only while the driver is running."""
     find: Find = find_nothing
-    """Looks at the API server for problems of the whole cluster."""
+    """Scans the whole cluster for problems, through the API server."""
     note_revision: Callable[[], None] | None = None
-    """For `Driver.on_revision`."""
+    """The callback for `Driver.on_revision`."""
     audit: Audit = audit_nothing
 
 
 def _calico(node: NodeWatch, pods: PodCache) -> list[CalicoDetection] | None:
+    """Returns how Calico detects this node's addresses, or None until the Node and its pods are read."""
     variables = pods.calico_pods()
     if node.calico is None or variables is None:
         return None
@@ -65,7 +70,7 @@ async def start_kubernetes(
     metrics: Metrics,
     keys: SharedKeys | None,
 ) -> KubernetesParts:
-    """Opens the client, and follows pods and Services until the stack ends."""
+    """Opens the API client, and watches pods and Services until `stack` is closed."""
     config = reloader.running
     if not config.kubernetes:
         return KubernetesParts()

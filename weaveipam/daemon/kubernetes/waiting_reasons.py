@@ -1,4 +1,8 @@
-"""Messages that say what a daemon on Kubernetes waits for, and which commands help."""
+"""
+Builds the messages that explain why a daemon on Kubernetes has no cluster yet, or has the wrong one.
+
+The messages include the commands that fix the problem. See `formation` for the ConfigMap that they refer to.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +16,13 @@ from weaveipam.daemon.kubernetes.origin import SET_ASIDE_NAME
 from weaveipam.kube.discovery import DAEMON_SET, OBJECT, SERVICE, Agent, Entry
 
 PATIENCE_S = 30.0
-"""Seconds after which the message also says what to do."""
+"""Seconds of waiting after which a message also includes advice."""
 END_S = 120.0
-"""The same if `weaveipam controller` may allow another cluster, which it does after a minute."""
+"""Replaces `PATIENCE_S` if the ConfigMap names a cluster, which the controller may end after a minute."""
 
 
 def why_waiting(formation: FormationPlanner, node: Forming, namespace: str) -> str:
-    """Says why the daemon waits. After a while the text also has advice."""
+    """Returns why the daemon is waiting for a cluster. After a while, the text also includes advice."""
     entry = formation.entry
     if formation.trouble:
         return (
@@ -43,14 +47,14 @@ def why_waiting(formation: FormationPlanner, node: Forming, namespace: str) -> s
 
 
 def why_differing(entry: Entry | None, node: Forming, namespace: str, data_dir: Path) -> str:
-    """Advice for a daemon that belongs to another cluster than the one in the object; otherwise empty."""
+    """Returns advice if the ConfigMap names a different cluster than the daemon's, and otherwise ""."""
     if entry is None or not node.cluster_id or entry.cluster in {"", node.cluster_id}:
         return ""
     return advise_on_differing(entry, node.cluster_id, namespace, data_dir)
 
 
 def advise_on_differing(entry: Entry, cluster: str, namespace: str, data_dir: Path) -> str:
-    """Explains how to resolve that the object names another cluster than this daemon's."""
+    """Returns the advice for a ConfigMap that names a different cluster than this daemon's `cluster`."""
     return (
         f"this daemon belongs to cluster {cluster}, and ConfigMap {namespace}/{OBJECT} names "
         f"{entry.cluster}. If other nodes belong to {entry.cluster}, drain this node, run "
@@ -62,6 +66,7 @@ def advise_on_differing(entry: Entry, cluster: str, namespace: str, data_dir: Pa
 def _no_member(
     formation: FormationPlanner, node: Forming, which: str, namespace: str, *, is_late: bool
 ) -> str:
+    """Returns the message for a daemon that has reached no member of the cluster described by `which`."""
     asked = _named([agent for agent in formation.asked if not is_agent(agent, node)]) or "no other daemon"
     if len(formation.agents) > len(formation.asked):
         asked = f"a few of {len(formation.agents)} daemons at a time"
@@ -70,14 +75,14 @@ def _no_member(
 
 
 def _why_not_formed(formation: FormationPlanner, node: Forming, namespace: str, *, is_late: bool) -> str:
-    """Says why the daemon waits while the object has no founder."""
+    """Returns why the daemon is waiting while the ConfigMap names no founder."""
     agents = formation.agents
     if not agents:
         return f"waiting for Service {namespace}/{SERVICE} to list this daemon and the others"
     if not formation.founds(node):
         return f"waiting for {_named(agents[:1])} to begin the cluster. Its log says what it waits for"
     if formation.silent:
-        # All are asked every few seconds, so those that have answered a moment ago are not missing.
+        # The daemons are asked again every few seconds, so do not name those that replied a moment ago.
         silent = formation.silent_since(node.now - 2 * READ_S, node) or formation.silent
         text = f"waiting for {_named(silent)} to say whether there is a cluster"
         if not is_late:
@@ -109,7 +114,7 @@ def _reset(namespace: str) -> str:
 
 
 def patch(namespace: str, change: str) -> str:
-    """The command that changes the object."""
+    """Returns the kubectl command that applies a JSON merge patch to the cluster's ConfigMap."""
     return f"kubectl -n {namespace} patch configmap {OBJECT} --type=merge -p '{change}'"
 
 

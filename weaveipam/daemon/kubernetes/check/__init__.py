@@ -1,5 +1,6 @@
 """
 Diagnoses problems through the Kubernetes API, for `weaveipam check`, the metrics and the web UI.
 
-Start with `look`, which runs one inspection. `checker` decides when to run it.
+Start with `cluster_scan`, which runs one scan, and `checker`, which decides when to scan. A scan produces
+findings, each of which describes a problem (its `cause`) and the remedy (its `cure`).
 """

@@ -1,8 +1,9 @@
 """
-Finds duplicate and unallocated addresses among those that Kubernetes reports, for `weaveipam check --all`.
+Finds duplicate and unallocated IPs among those that Kubernetes reports, for `weaveipam check --all`.
 
-The lists of pods and of allocations are taken at different times, while pods start and end. So each suspect
-is read again after a pause, and only reported if nothing has changed.
+Pods and allocations are listed at different times, and pods keep starting and terminating in between. A
+mismatch is therefore only a *suspect*. The audit reads each suspect again after a pause, and reports it only
+if the mismatch persists.
 """
 
 from __future__ import annotations
@@ -26,14 +27,14 @@ from weaveipam.kube.client import ApiError, Client
 
 DUPLICATE, UNALLOCATED = "duplicate-ip", "unallocated-ip"
 SETTLE_S = 3.0
-"""Seconds for a kubelet or the controller to report that an address has changed."""
+"""Seconds to wait before rechecking suspects, so that a kubelet or the controller can report a change."""
 SUSPECTS_MAX = 100
-"""Addresses that one audit reads again and reports. Duplicates come first."""
+"""The maximum number of suspects that one audit rechecks and reports. Duplicate IPs take priority."""
 _ADDRESSES_PER_TURN = 1000
 
 
 class AddressAudit:
-    """Runs one audit at a time, because each keeps all addresses in use in memory."""
+    """Runs address audits, one at a time because each audit holds every address in use in memory."""
 
     def __init__(self, client: Client, ask: Ask, settle_s: float = SETTLE_S) -> None:
         self._client = client
@@ -42,7 +43,7 @@ class AddressAudit:
         self._running = asyncio.Lock()
 
     async def run(self, read: ReadAllocations) -> list[Finding]:
-        """Returns the findings. A failure of the API server is one of them."""
+        """Runs an audit and returns its findings. An API server failure is returned as a finding too."""
         async with self._running:
             try:
                 suspects = await self._find_suspects(read)
@@ -54,9 +55,10 @@ class AddressAudit:
         return list(_findings([suspect for suspect in confirmed if suspect is not None]))
 
     async def _find_suspects(self, read: ReadAllocations) -> list[Suspect]:
+        """Compares the addresses in use with the allocations. Returns the mismatches, duplicates first."""
         pools = await self._ask(GetPools())
         if not isinstance(pools, PoolList):
-            return []  # the daemon is not ready, which is a problem of its own
+            return []  # the daemon is not ready, which is reported separately
         comparison = AddressComparison(use.pool for use in pools.pools)
         async for use in list_uses(self._client):
             comparison.add_use(use)
@@ -72,7 +74,7 @@ class AddressAudit:
             await give_way()
         found = []
         for count, suspect in enumerate(comparison.suspects(), 1):
-            # The allocations of a silent member are unknown, not missing.
+            # The allocations of an unreachable member are unknown, not missing.
             if suspect is not None and (is_duplicate(suspect.uses) or suspect.uses[0].node not in silent):
                 found.append(suspect)
             if count % _ADDRESSES_PER_TURN == 0:
@@ -80,7 +82,12 @@ class AddressAudit:
         return sorted(found, key=lambda suspect: not is_duplicate(suspect.uses))[:SUSPECTS_MAX]
 
     async def _confirm(self, suspect: Suspect, read: ReadAllocations) -> Suspect | None:
-        """Reads the allocation first, so that a pod that ends meanwhile is not reported as unallocated."""
+        """
+        Rechecks a suspect, and returns its current state, or None if the mismatch has disappeared.
+
+        The allocation is read before the pods, so that a pod that terminates in between is not reported as
+        unallocated.
+        """
         is_allocated, first = suspect.is_allocated, suspect.uses[0]
         if not is_allocated:
             query = GetAllocations(address=(first.family, first.address), network=suspect.network)
@@ -97,7 +104,7 @@ class AddressAudit:
 
 
 def _findings(suspects: Sequence[Suspect]) -> Iterator[Finding]:
-    """One finding for each duplicate, and one for the unallocated addresses of each node."""
+    """Yields one finding for each duplicate IP, and one for all unallocated addresses on each node."""
     unallocated: dict[str, list[str]] = {}
     for suspect in suspects:
         first = suspect.uses[0]

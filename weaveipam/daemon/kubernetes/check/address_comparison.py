@@ -1,9 +1,12 @@
 """
-Compares the addresses that Kubernetes reports with the allocations of all daemons. This module has no I/O.
+Compares the addresses that Kubernetes reports with the allocations of all daemons.
 
-Kubernetes does not know our networks, and separate networks may reuse a range. So the network of a pod's
-address is that of the pod's allocation. Without one, it is a network in which other pods of the same network
-attachment have allocations, or else the default network.
+Kubernetes knows nothing about weaveipam's networks, and separate networks may use the same range, so the
+network of a pod's address has to be inferred. It is the network of the pod's allocation. If the pod has no
+allocation, it is a network in which other pods with the same network attachment have allocations, or else the
+default network.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -19,21 +22,25 @@ from weaveipam.daemon.kubernetes.check.address_users import Use
 
 
 class Suspect(NamedTuple):
-    """An address with several users, or without an allocation."""
+    """An address that appears to be a duplicate IP, or to be in use without an allocation."""
 
     network: str
     uses: tuple[Use, ...]
     is_allocated: bool
-    """Also true for a reserved address."""
+    """Whether the address is allocated or reserved."""
 
 
 def is_duplicate(uses: Iterable[Use]) -> bool:
-    """Whether these uses of one address conflict."""
+    """Returns whether these uses of one address conflict, that is, whether they may not share it."""
     return len({use.user for use in uses}) > 1
 
 
 class AddressComparison:
-    """Call `add_use` for all uses, then `add_allocation` for all allocations, then `suspects`."""
+    """
+    One comparison of the addresses in use with the allocations.
+
+    Call `add_use` for every use first, then `add_allocation` for every allocation, and finally `suspects`.
+    """
 
     def __init__(self, pools: Iterable[Pool]) -> None:
         ranges: dict[Family, dict[str, list[Range]]] = {family: defaultdict(list) for family in Family}
@@ -44,7 +51,12 @@ class AddressComparison:
                 gateway = () if part.gateway is None else (Range(part.gateway, part.gateway + 1),)
                 ranges[part.family][pool.network] += subtract((part.range,), (*part.excluded, *gateway))
         self._reserved = {ring: union(parts) for ring, parts in reserved.items()}
-        """These need no allocation: an import reserves the addresses that another IPAM still assigns."""
+        """
+        The reserved ranges, by network and family.
+
+        Reserved addresses need no allocation, because an import reserves the addresses that another IPAM
+        still assigns.
+        """
         self._ranges = {
             family: {network: union(parts) for network, parts in by_network.items()}
             for family, by_network in ranges.items()
@@ -62,17 +74,17 @@ class AddressComparison:
 
     @property
     def is_empty(self) -> bool:
-        """Whether no address of any pool is in use."""
+        """Whether none of the addresses in use belongs to a pool."""
         return not any(self._uses.values())
 
     def add_use(self, use: Use) -> None:
-        """Adds a use. Addresses outside all pools are ignored."""
+        """Records that a pod or Service uses an address. Addresses outside all pools are ignored."""
         if meeting(self._anywhere[use.family], Range(use.address, use.address + 1)):
             uses = self._uses[use.family]
             uses[use.address] = (*uses.get(use.address, ()), use)
 
     def add_allocation(self, allocation: Allocation) -> None:
-        """Adds an allocation of any daemon."""
+        """Records an allocation from any daemon, and assigns its pod's addresses to its network."""
         if not self._sorted:
             self._sorted = {family: sorted(uses) for family, uses in self._uses.items()}
         labels, network = dict(allocation.labels), allocation.network
@@ -82,14 +94,18 @@ class AddressComparison:
             for address in used[bisect_left(used, part.range.start) : bisect_left(used, part.range.stop)]:
                 self._allocated[network, part.family].add(address)
                 for use in self._uses[part.family][address]:
-                    # A VM's allocation names only the pod that requested it first.
+                    # A VM's allocation is labelled only with the first pod that requested it.
                     is_its = use.name == pod or bool(use.shared_as and allocation.shared)
                     if is_its and not use.is_service:
                         self._network_of[use] = network
                         self._networks_of_nad[use.nad].add(network)
 
     def suspects(self) -> Iterator[Suspect | None]:
-        """Yields a value for each address in use, None if it is fine, so that the caller can pause."""
+        """
+        Yields a suspect for each problematic address, and None for each correct one.
+
+        The None values let the caller yield to the event loop regularly.
+        """
         for family, by_address in self._uses.items():
             for address, uses in by_address.items():
                 by_network: dict[str, list[Use]] = defaultdict(list)
@@ -103,7 +119,7 @@ class AddressComparison:
                     yield None if is_fine else Suspect(network, tuple(together), is_allocated)
 
     def _network(self, use: Use) -> str:
-        """The network of a use; empty if the address is in no pool of that network."""
+        """Returns the network of a use, or "" if no pool in the inferred network contains the address."""
         if use in self._network_of:
             return self._network_of[use]
         known = () if use.is_service else sorted(self._networks_of_nad[use.nad])

@@ -14,31 +14,33 @@ from weaveipam.kube.pod_addresses import addresses_of
 from weaveipam.kube.service_status import SERVICES
 
 PAGE = 100
-"""Objects in one response. The daemon serves no pod while it decodes one, and pods are large."""
+"""
+Objects per page of a list. Pods are large, and the daemon cannot serve requests while it decodes a page.
+"""
 
 _VM = "kubevirt.io/domain"
 """The annotation with the name of a pod's VM. During a live migration, two pods have the VM's addresses."""
 _SHARING_SUFFIXES = ("/allow-shared-ip", "/sharing-key", "/lb-ipam-sharing-key")
-"""Of the annotations with which Services share an address."""
+"""The suffixes of the annotations that let Services share an address."""
 
 
 class Use(NamedTuple):
-    """One address of a pod or a Service."""
+    """The use of one address by a pod or a Service."""
 
     family: Family
     address: int
     name: str
-    """`NAMESPACE/NAME`."""
+    """The pod or Service, as `NAMESPACE/NAME`."""
     is_service: bool = False
     node: str = ""
     nad: str = ""
     """The network attachment of a secondary interface; empty for a pod's primary addresses."""
     shared_as: str = ""
-    """Uses with the same value may share the address: the pods of one VM, or Services with one key."""
+    """The VM of a pod, or the sharing key of a Service. Uses with the same value may share an address."""
 
     @property
     def user(self) -> tuple[bool, str]:
-        """Equal for uses that may have the same address."""
+        """The identity of the address's user. It is equal for uses that may share an address."""
         return self.is_service, self.shared_as or self.name
 
     def __str__(self) -> str:
@@ -48,7 +50,11 @@ class Use(NamedTuple):
 
 
 def uses_of_pod(pod: Object) -> list[Use]:
-    """Returns each address once. A pod that is starting or ending has none, because its status lags."""
+    """
+    Returns one use for each distinct address of a pod.
+
+    A pod that is starting or terminating has no uses, because its status may be out of date.
+    """
     about, status = pod["metadata"], pod.get("status") or {}
     containers = status.get("containerStatuses") or ()
     has_exited = containers and all("terminated" in (it.get("state") or {}) for it in containers)
@@ -72,13 +78,13 @@ def uses_of_service(service: Object) -> list[Use]:
     key = next((f"key {text}" for name, text in annotations if text and name.endswith(_SHARING_SUFFIXES)), "")
     name, found = f"{about['namespace']}/{about['name']}", []
     for ingress in ((service.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ():
-        with suppress(ValueError):  # it has only a host name
+        with suppress(ValueError):  # this ingress has only a host name
             found.append(Use(*parse_address(ingress.get("ip", "")), name, is_service=True, shared_as=key))
     return found
 
 
 async def list_uses(client: Client) -> AsyncIterator[Use]:
-    """Lists all pods and Services, page by page. Raises as `Client`."""
+    """Yields the uses of all pods and Services, reading them in pages. API client errors propagate."""
     for kind, uses_of in ((PODS, uses_of_pod), (SERVICES, uses_of_service)):
         async for page in client.pages(kind, PAGE):
             for item in page:
@@ -87,9 +93,9 @@ async def list_uses(client: Client) -> AsyncIterator[Use]:
 
 
 async def is_current(client: Client, use: Use) -> bool:
-    """Whether the object still reports this use. Raises as `Client`."""
+    """Returns whether the pod or Service still reports this use. API client errors propagate."""
     kind, uses_of = (SERVICES, uses_of_service) if use.is_service else (PODS, uses_of_pod)
     namespace, _, name = use.name.partition("/")
-    # A list, because the daemon's RBAC permissions do not include `get` for Services.
+    # This uses `list` because the daemon's RBAC permissions do not include `get` for Services.
     listed = await client.listing(kind, namespace, fields=f"metadata.name={name}")
     return any(use in uses_of(item) for item in listed.items)

@@ -26,14 +26,14 @@ _CLEAR = (
 
 
 async def announcement_findings(client: Client, announcing: Announcing) -> list[Finding]:
-    """All findings about unannounced Services. Raises as `Client`."""
+    """Returns the findings about Services that no node announces. API client errors propagate."""
     if announcing.is_forbidden:
         return await _unwatched_findings(client)
     return _outage_findings(announcing.outages)
 
 
 def _outage_findings(outages: Sequence[Announcement]) -> list[Finding]:
-    """One finding for each reason, starting with the one that affects the most Services."""
+    """Returns one finding for each reason, starting with the reason that affects the most Services."""
     alike: dict[str, set[str]] = {}
     for entry in outages:
         alike.setdefault(entry["why"], set()).update(entry["services"])
@@ -45,7 +45,11 @@ def _outage_findings(outages: Sequence[Announcement]) -> list[Finding]:
 
 
 async def _unwatched_findings(client: Client) -> list[Finding]:
-    """The finding of a daemon that may not watch Services, and so holds no election. Raises as `Client`."""
+    """
+    Returns the finding for a daemon that lacks permission to watch Services, and so runs no election.
+
+    The Services are listed from the API server instead. API client errors propagate.
+    """
 
     def keep(item: Object) -> Object:
         if not is_announced(item) or all(entry.mode == "none" for entry in announced_by(item)):

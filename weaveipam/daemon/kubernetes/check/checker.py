@@ -1,8 +1,9 @@
 """
-Decides when a daemon looks at the API server.
+Decides when a daemon scans the cluster for problems, and caches the findings.
 
-It looks only when it is asked: by a check, by the page, or for metrics. Prometheus asks all daemons, so only
-`REPORTERS` of them look for it. The load on the API server does not grow with the cluster.
+A daemon scans only on demand: for `weaveipam check`, for the web UI, or for its metrics. Prometheus scrapes
+every daemon, so only a few *reporters* scan for the metrics. This keeps the load on the API server
+independent of the cluster's size.
 """
 
 from __future__ import annotations
@@ -28,29 +29,33 @@ from weaveipam.errors import ConfigError
 from weaveipam.kube.client import NODES, ApiError, Client
 
 REPORTERS = 2
-"""The daemons that have the metric: the first live members by name that have a Node."""
+"""
+The number of daemons that export the findings metric: the first live members, by name, that have a Node.
+"""
 CANDIDATES = 32
-"""Members among which they are sought. The others never ask the API server for this."""
+"""
+How many of the first live members can be reporters. The other members never query the API server for this.
+"""
 METRICS_S = 60.0
-"""Seconds between two looks for metrics."""
+"""Minimum seconds between two scans for the metrics."""
 PAGE_S = 15.0
-"""Seconds between two looks for the page."""
+"""Minimum seconds between two scans for the web UI."""
 RECENT_S = 60.0
-"""Seconds for which the page can get a result."""
+"""Seconds for which the web UI may be served a cached result."""
 WAIT_S = 5.0
-"""Seconds for which the page waits without such a result."""
+"""Seconds for which the web UI waits for a scan if the cached result is too old."""
 
 
 class Checker:
     """
-    The findings of one daemon on Kubernetes. It has none while it is not ready.
+    Runs and caches the cluster scans of one daemon. There are no findings while the daemon is not ready.
 
     Args:
-        client: With the rights of the daemon's pod.
-        keys: None if the daemon has a key file.
-        ask: Sends requests to the node.
+        client: The API client, with the RBAC permissions of the daemon's pod.
+        keys: The encryption keys from the Secret, or None if the daemon has a key file.
+        ask: Sends a request to the daemon's node.
         announcing: Returns the state of the Service announcements.
-        is_quick: For the preset `test`: a result is new for only a second.
+        is_quick: Whether to refresh results after only one second, for the `test` preset.
     """
 
     def __init__(
@@ -69,19 +74,20 @@ class Checker:
         self._metrics_s, self._page_s = (1.0, 1.0) if is_quick else (METRICS_S, PAGE_S)
         self._last: Sequence[Finding] = ()
         self._last_at = -math.inf
-        """When the look for `_last` began."""
+        """When the scan that produced `_last` started."""
         self._counts: dict[str, int] | None = None
         self._counted_at = -math.inf
         self._has_node: dict[str, bool] = {}
+        """Whether each member that sorts before this daemon has a Node, by member name."""
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
     def close(self) -> None:
-        """Ends the looks that run in the background."""
+        """Cancels the scans that run in the background."""
         for task in self._tasks.values():
             task.cancel()
 
     async def find(self, *, cached: bool = False) -> Sequence[Finding]:
-        """As `Find`."""
+        """Scans the cluster and returns the findings. With `cached`, a recent result is sufficient."""
         if not cached:
             return await self._look()
         if time.monotonic() >= self._last_at + self._page_s and self._is_idle("page"):
@@ -93,7 +99,12 @@ class Checker:
         return self._last
 
     def counts(self) -> dict[str, int] | None:
-        """The findings of the last look by kind, at once; None if other daemons report them."""
+        """
+        Returns the number of findings of each kind in the last scan for the metrics, without waiting.
+
+        Starts a new scan in the background if one is due. The result is None if this daemon is not a
+        reporter, or until its first scan has finished.
+        """
         if time.monotonic() >= self._counted_at + self._metrics_s and self._is_idle("metrics"):
             self._counted_at = time.monotonic()
             self._tasks["metrics"] = start_task(self._count(), "check for metrics")
@@ -113,6 +124,7 @@ class Checker:
             self._counts = None
 
     async def _look(self) -> Sequence[Finding]:
+        """Runs a scan and caches its findings, unless a scan that started later has already finished."""
         began_at = time.monotonic()
         if (members := await self._members()) is None:
             self._last, self._last_at = (), -math.inf
@@ -127,6 +139,7 @@ class Checker:
         return isinstance(status, Status) and status.ready
 
     async def _members(self) -> Members | None:
+        """Returns this daemon's view of the members, or None if the daemon is not ready."""
         if not await self._is_ready():
             return None
         listed, progress = await self._ask(GetMembers()), await self._ask(GetDecisionProgress())
@@ -143,6 +156,7 @@ class Checker:
         return Members(names, tuple(sorted(silent)), tuple(map(str, earlier)), tuple(sorted(closed)), pools)
 
     async def _is_reporter(self) -> bool:
+        """Returns whether this daemon is one of the `REPORTERS` that export the findings metric."""
         listed = await self._ask(GetMembers())
         if not isinstance(listed, MemberList) or not await self._is_ready():
             return False

@@ -1,4 +1,9 @@
-"""One look at the API server: reads all parts at once, and makes one finding of each cause."""
+"""
+Scans the Kubernetes cluster once for problems that affect weaveipam.
+
+The checks in this package run concurrently. Their results are combined so that each root cause produces one
+finding, and a check that fails or times out does not hide the results of the others.
+"""
 
 from __future__ import annotations
 
@@ -27,25 +32,25 @@ KINDS = (
     *(objects.KEY_MISSING, objects.OBJECT_MISSING, objects.NOT_APPLIED, enforcement.POLICIES, UNCHECKED),
     *(migration.PENDING, SERVICE_UNANNOUNCED),
 )
-"""All kinds except `NO_ANSWER`."""
+"""The kinds of findings that a scan can produce, except `NO_ANSWER`."""
 LOOK_S = 8.0
-"""Most seconds for a look."""
+"""The timeout of a scan, in seconds."""
 _NO_OUTAGES = Announcing()
 
 
 class Members(NamedTuple):
-    """The members, as this daemon sees them. The tuples are sorted."""
+    """The cluster's members, as this daemon sees them. The tuples of names are sorted."""
 
     names: frozenset[str] = frozenset()
-    """Of all that are not removed."""
+    """The names of all members that have not been removed."""
     silent: tuple[str, ...] = ()
-    """Names of those that do not answer."""
+    """The names of the unreachable members."""
     earlier: tuple[str, ...] = ()
-    """Earlier identities that were never removed, as `NAME#INCARNATION`."""
+    """Earlier identities of members that were never removed, as `NAME#INCARNATION`."""
     closed: tuple[str, ...] = ()
-    """Names of those whose removal is decided, and waits for the others."""
+    """The names of members whose removal has been decided, but is still waiting for other members."""
     pools: tuple[Pool, ...] = ()
-    """The pools from which they allocate."""
+    """The pools from which the members allocate."""
 
 
 async def look(
@@ -55,7 +60,11 @@ async def look(
     limit_s: float = LOOK_S,
     announcing: Announcing = _NO_OUTAGES,
 ) -> list[Finding]:
-    """All findings, causes before their possible consequences. Parts that cannot be read are one of them."""
+    """
+    Runs all checks and returns their findings, with causes ordered before their possible consequences.
+
+    Checks that fail or time out are reported together in one additional finding.
+    """
     failures: dict[str, Exception] = {}
 
     async def part(name: str, reading: Awaitable[T], otherwise: T) -> T:
@@ -95,12 +104,13 @@ async def look(
 
 
 def unanswered(cause: str) -> Finding:
-    """The finding that the API server does not answer."""
+    """Returns the finding for an API server that does not respond."""
     cure = "See whether the API server works, and whether this node reaches it through kube-proxy."
     return Finding(UNCHECKED, cure, cause)
 
 
 def _unchecked(failures: dict[str, Exception]) -> Iterator[Finding]:
+    """Yields a finding for the checks that could not run. `failures` has their errors, by check name."""
     if not failures:
         return
     parts = sorted(failures, key=str.lower)
@@ -112,10 +122,11 @@ def _unchecked(failures: dict[str, Exception]) -> Iterator[Finding]:
 
 
 def _earlier(members: Members) -> Iterator[Finding]:
+    """Yields a finding if members have earlier identities that were never removed."""
     if not members.earlier:
         return
     names = tuple(dict.fromkeys(identity.rpartition("#")[0] for identity in members.earlier))
-    # A shell reads `#` as a comment only at the beginning of a word.
+    # `#` needs no quoting here, because a shell starts a comment only at the beginning of a word.
     words = (
         f"{shlex.quote(name)}#{rest}" for name, _, rest in (it.rpartition("#") for it in members.earlier)
     )
@@ -128,7 +139,7 @@ def _earlier(members: Members) -> Iterator[Finding]:
 
 
 def _with_closed(findings: list[Finding], members: Members) -> Iterator[Finding]:
-    """Adds the removals that wait to the first finding about silent members, which is their cause."""
+    """Adds the pending removals to the first finding about unreachable members, which block them."""
     closed = members.closed
     for finding in findings:
         if closed and finding.kind == NO_ANSWER:

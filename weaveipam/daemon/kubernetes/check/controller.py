@@ -1,4 +1,8 @@
-"""Finds out whether a controller leads. Its Lease decides that, and its Deployment and pods explain it."""
+"""
+Checks whether the controller has a leader.
+
+The controller's Lease shows whether there is a leader. If there is none, its Deployment and pods show why.
+"""
 
 from __future__ import annotations
 
@@ -10,31 +14,39 @@ from weaveipam.daemon.kubernetes.check.pods import PULL_S, Phase, advice, read_p
 from weaveipam.kube.client import DEPLOYMENTS, LEASES, Client, Object
 
 NAME = "weaveipam-controller"
-"""Of the Lease, the Deployment, and the label of its pods."""
+"""The name of the controller's Lease and Deployment, and the `app.kubernetes.io/name` label of its pods."""
 CHANGE_S = 45.0
-"""Seconds without a leader that are normal. Another controller takes over after 20 s at most."""
+"""Seconds for which it is normal to have no leader. Another replica takes over within 20 s."""
 RENEWAL_S = 3.0
-"""Seconds in which a leader renews its Lease at least once."""
+"""Seconds within which a leader renews its Lease at least once."""
 _PAUSE_S = 1.0
 
 APPLY = "Apply the manifests of weaveipam again, or upgrade its chart"
 
 
 class ControllerState(NamedTuple):
-    """What is known of the controller. With the defaults, one is about to lead, or nothing is known."""
+    """
+    The state of the controller.
+
+    The defaults mean that a leader is expected soon, or that the state is unknown.
+    """
 
     leads_s: float | None = None
-    """Seconds since the present leader took over. None: none leads."""
+    """Seconds since the current leader took over, or None if there is no leader."""
     cure: str = ""
-    """Not empty if none leads, and none is about to."""
+    """The remedy if there is no leader and none is expected soon. Otherwise empty."""
     why: str = ""
-    """Why none leads, as the end of a sentence."""
+    """Why there is no leader, as a clause that ends a sentence."""
     is_wanted: bool = True
-    """False if the cluster has no trace of a controller."""
+    """False if the cluster has neither the controller's Deployment nor its Lease."""
 
 
 async def read_controller(client: Client) -> ControllerState:
-    """The present state. Takes up to `RENEWAL_S` longer if none leads. Raises as `Client`."""
+    """
+    Returns the controller's current state. API client errors propagate.
+
+    If the Lease looks expired, the call waits up to `RENEWAL_S` for a renewal.
+    """
     namespace = client.access.namespace
     deployment = await get_or_none(client, DEPLOYMENTS, NAME, namespace)
     lease = await _read_lease(client)
@@ -57,12 +69,17 @@ async def read_controller(client: Client) -> ControllerState:
 
 
 async def explain(client: Client, deployment: Object, lease: Object | None) -> ControllerState:
-    """Why no pod of the Deployment leads, unless that is normal for now. `lease` is its `spec`."""
+    """
+    Explains why no pod of the Deployment is the leader. `lease` is the `spec` of the Lease.
+
+    Returns the default state if the Deployment is so new, or the Lease so recent, that a leader is still
+    expected.
+    """
     namespace, pods = client.access.namespace, await read_pods(client, NAME)
     patience_s = PULL_S if any(pod.phase is Phase.STARTING for pod in pods) else CHANGE_S
     if min(abs(seconds_since((lease or {}).get("renewTime"))), age_s(deployment)) < patience_s:
         return ControllerState()
-    pod = max(pods, key=lambda pod: pod.phase.value)  # one is enough to lead
+    pod = max(pods, key=lambda pod: pod.phase.value)  # one working pod is enough for a leader
     if pod.phase is not Phase.RUNNING:
         cure, state = advice(pod, f"deployment/{NAME}", namespace)
         return ControllerState(None, cure, f"its pod {state}")
@@ -78,13 +95,17 @@ def _leading(lease: Object) -> ControllerState:
 
 
 async def _read_lease(client: Client) -> Object | None:
-    """Its `spec`."""
+    """Returns the `spec` of the controller's Lease, or None if there is no Lease."""
     lease = await get_or_none(client, LEASES, NAME, client.access.namespace)
     return None if lease is None else lease.get("spec") or {}
 
 
 async def _renewed(client: Client, before: Object | None) -> Object | None:
-    """The Lease as soon as it is renewed; None if it is not. So a wrong clock causes no finding."""
+    """
+    Waits for a renewal of the Lease, and returns the new `spec`, or None after `RENEWAL_S`.
+
+    A renewal proves that there is a leader even if a clock is wrong, so clock skew causes no finding.
+    """
     clock = asyncio.get_running_loop().time
     until = clock() + RENEWAL_S
     while clock() < until:

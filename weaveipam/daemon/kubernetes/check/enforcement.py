@@ -1,4 +1,8 @@
-"""Finds NetworkPolicies that are not enforced. Functions raise as `Client`."""
+"""
+Finds NetworkPolicies that are not enforced.
+
+The functions in this module propagate the errors of the API client.
+"""
 
 from __future__ import annotations
 
@@ -10,11 +14,11 @@ from weaveipam.kube.objects import only_identity
 
 POLICIES = "policies-not-enforced"
 _FLANNEL, _CALICO = "flannel.alpha.coreos.com/", "projectcalico.org/"
-"""The prefixes of their Node annotations. Canal sets both."""
+"""The prefixes of the Node annotations of Flannel and Calico. Canal sets both."""
 
 
 async def policy_findings(client: Client) -> list[Finding]:
-    """One finding for all policies."""
+    """Returns at most one finding, which covers all NetworkPolicies that are not enforced."""
     namespace = client.access.namespace
     enforcement = await policies.read_enforcement(client, namespace)
     if enforcement.is_ours:
@@ -32,6 +36,7 @@ async def policy_findings(client: Client) -> list[Finding]:
 
 
 async def _enforcer_findings(client: Client, enforcement: policies.Enforcement) -> list[Finding]:
+    """Returns a finding if our enforcer, kube-router, is not ready everywhere or runs on the wrong nodes."""
     namespace = client.access.namespace
     enforcer = await get_or_none(client, DAEMON_SETS, policies.ENFORCER, namespace)
     unprotected = enforcement.ready_daemons

@@ -18,7 +18,11 @@ PENDING = "migration-pending"
 
 
 async def migration_findings(client: Client, pools: Collection[Pool]) -> list[Finding]:
-    """One finding until all nodes and pods have moved. Lists them only in a migration. Raises as `Client`."""
+    """
+    Returns a finding while a migration has nodes or pods left to move. API client errors propagate.
+
+    Nodes and pods are listed only if a migration is in progress.
+    """
     daemons = await get_or_none(client, DAEMON_SETS, DAEMON_SET, client.access.namespace)
     if daemons is None or not is_migrating(spec := daemons["spec"]["template"]["spec"]):
         return []
@@ -42,7 +46,7 @@ async def migration_findings(client: Client, pools: Collection[Pool]) -> list[Fi
 
 
 def _old_pod(pod: Object, pools: Collection[Pool]) -> str:
-    """`NAMESPACE/NAME` if a primary address of the pod is in none of the pools, otherwise empty."""
+    """Returns the pod's `NAMESPACE/NAME` if one of its primary addresses is in no pool, and otherwise ""."""
     for used in addresses_of(pod):
         ranges = (part.range for pool in pools for part in pool.ranges if part.family is used.family)
         if not used.nad and not any(used.address in addresses for addresses in ranges):

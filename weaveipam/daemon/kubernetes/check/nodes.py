@@ -1,4 +1,9 @@
-"""Finds out why nodes have no daemon that answers, so that the advice fits their Nodes and pods."""
+"""
+Determines why some nodes have no responding daemon, so that the advice fits each Node and its pod.
+
+Two groups of nodes are checked: members that are unreachable, and *newcomers*, whose daemon should have
+joined the cluster but has not.
+"""
 
 from __future__ import annotations
 
@@ -19,46 +24,53 @@ from weaveipam.kube.objects import condition_of
 
 DAEMON_MISSING = "daemon-missing"
 LOOKED_MAX = 20
-"""Members, and other nodes, whose objects one check reads. It takes two requests for each."""
+"""
+The maximum number of unreachable members, and of newcomers, that one scan inspects at two requests each.
+"""
 _EFFECT = "weaveipam cannot assign addresses there."
 _PORT = "6783 or your ports.gossip"
 
 
 class Host(Enum):
-    """What Kubernetes knows of a host."""
+    """The state of a host according to Kubernetes."""
 
     UNKNOWN = auto()
-    """Its Node was not read."""
+    """The Node has not been read."""
     NO_NODE = auto()
     OUT_OF_SERVICE = auto()
     SILENT = auto()
-    """Its kubelet does not report."""
+    """The kubelet has stopped reporting its status."""
     RUNS = auto()
 
 
 class NodeState(NamedTuple):
-    """The state of a node. The pod counts only if the host runs."""
+    """The state of a node's host and of its daemon pod. `pod` is meaningful only if the host is running."""
 
     host: Host = Host.UNKNOWN
     pod: PodState = PodState(Phase.MISSING)
 
 
 class Newcomers(NamedTuple):
-    """The nodes that run, and whose daemons should be members by now."""
+    """The running nodes whose daemons should have become members by now, but have not."""
 
     states: Mapping[str, NodeState] = {}
+    """The state of each newcomer, by node name."""
     without_pod: int = 0
-    """The number of further nodes, for which the DaemonSet has no pod."""
+    """The number of additional nodes for which the DaemonSet has no pod."""
 
 
 async def read_nodes(client: Client, names: Sequence[str]) -> dict[str, NodeState]:
-    """The states of the first `LOOKED_MAX` of these nodes. Raises as `Client`."""
+    """Returns the states of the first `LOOKED_MAX` nodes, by name. API client errors propagate."""
     some = names[:LOOKED_MAX]
     return dict(zip(some, await asyncio.gather(*(_read_node(client, name) for name in some)), strict=True))
 
 
 async def read_newcomers(client: Client, members: Collection[str]) -> Newcomers:
-    """Reads the list of all daemons only if the DaemonSet has pods that are not ready. Raises as `Client`."""
+    """
+    Returns the nodes whose daemons are not among `members`. API client errors propagate.
+
+    The daemons are listed only if the DaemonSet has pods that are not ready.
+    """
     namespace = client.access.namespace
     status = (await get_or_none(client, DAEMON_SETS, DAEMON_SET, namespace) or {}).get("status") or {}
     wanted = status.get("desiredNumberScheduled", 0)
@@ -71,13 +83,13 @@ async def read_newcomers(client: Client, members: Collection[str]) -> Newcomers:
         for name, state in states.items()
         if state.host is Host.RUNS and state.pod.phase is not Phase.STARTING
     }
-    # In an upgrade, members have no pod for a moment.
+    # Members count too, because they briefly have no pod during an upgrade.
     known = max(status.get("currentNumberScheduled", 0), len(names.union(members)))
     return Newcomers(late, max(0, wanted - known))
 
 
 async def _read_node(client: Client, name: str) -> NodeState:
-    # Hosts outside Kubernetes can have names that are not allowed in a path.
+    # A host outside Kubernetes can have a name that is not valid in a URL path.
     is_possible = name.replace("-", "").replace(".", "").isalnum()
     node = await get_or_none(client, NODES, name) if is_possible else None
     if node is None:
@@ -96,14 +108,14 @@ def findings(
     has_controller: bool,
 ) -> Iterator[Finding]:
     """
-    One finding for all nodes with the same state, the most frequent state first.
+    Yields one finding for each group of nodes in the same state, starting with the largest group.
 
     Args:
-        silent: The members that do not answer.
-        states: Of these members, as far as they were read.
-        newcomers: The nodes that are no members.
-        namespace: Of the DaemonSet.
-        has_controller: Whether a controller removes the daemons of deleted Nodes.
+        silent: The names of the unreachable members.
+        states: The states of those unreachable members that were inspected, by name.
+        newcomers: The nodes whose daemons are not members.
+        namespace: The namespace of the DaemonSet.
+        has_controller: Whether a controller is running, and so removes the daemons of deleted Nodes.
     """
     known = {**newcomers.states, **(states or dict.fromkeys(silent, NodeState()))}
     alike: dict[object, list[str]] = {}
@@ -127,7 +139,11 @@ def findings(
 
 
 def _about_pods(pod: PodState, nodes: Sequence[str], namespace: str, *, is_member: bool) -> tuple[str, str]:
-    """The cure and the cause for hosts that run. Their pods run too, so their daemons must not be removed."""
+    """
+    Returns the remedy and the cause for hosts that are running.
+
+    The workloads on these hosts are running too, so the remedy must never be to remove their daemons.
+    """
     kubectl, names = f"kubectl -n {namespace}", listed(nodes)
     option = "" if namespace == "kube-system" else f" -n {namespace}"
     plugin = f"kubectl weaveipam{option} --node {nodes[0]}"
@@ -149,7 +165,7 @@ def _about_pods(pod: PodState, nodes: Sequence[str], namespace: str, *, is_membe
 
 
 def _about_hosts(host: Host, names: Sequence[str], *, has_controller: bool) -> tuple[str, str]:
-    """The cure and the cause for hosts that may be off."""
+    """Returns the remedy and the cause for hosts that may be down."""
     words, is_one = shlex.join(names), len(names) == 1
     hosts, nodes_are = ("the host", "its Node is") if is_one else ("the hosts", "their Nodes are")
     remove = f"`weaveipam peer remove {words}`"

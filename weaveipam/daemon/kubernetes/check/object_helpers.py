@@ -1,4 +1,4 @@
-"""Small helpers to read objects for a check."""
+"""Helpers for reading Kubernetes objects and their timestamps, shared by the checks."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from weaveipam.kube.client import Client, Kind, NotFoundError, Object
 
 
 async def get_or_none(client: Client, kind: Kind, name: str, namespace: str | None = None) -> Object | None:
-    """An object; None if it does not exist. Raises the other errors of the client."""
+    """Returns an object, or None if it does not exist. Other API client errors propagate."""
     try:
         return await client.get(kind, name, namespace)
     except NotFoundError:
@@ -18,10 +18,10 @@ async def get_or_none(client: Client, kind: Kind, name: str, namespace: str | No
 
 
 def seconds_since(timestamp: str | None) -> float:
-    """Seconds since a time in an object, by this host's clock. Infinite without a time."""
+    """Returns the seconds since an RFC 3339 timestamp by this host's clock, or infinity if there is none."""
     return time.time() - datetime.fromisoformat(timestamp).timestamp() if timestamp else math.inf
 
 
 def age_s(item: Object | None) -> float:
-    """Seconds since an object was created. Infinite without an object."""
+    """Returns the seconds since an object was created, or infinity if `item` is None."""
     return seconds_since(item["metadata"].get("creationTimestamp") if item else None)

@@ -1,4 +1,8 @@
-"""Finds missing objects, and pools without effect. Functions raise as `Client`."""
+"""
+Checks for a missing key Secret, a missing cluster ConfigMap, and pool changes that were not applied.
+
+The functions in this module propagate the errors of the API client.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,12 @@ _EFFECT = "so new nodes cannot join."
 
 
 async def key_findings(client: Client, keys: SharedKeys | None) -> list[Finding]:
-    """Only for a member. If the Secret is empty, it writes its key back, which is the end of every cure."""
+    """
+    Returns a finding if the Secret cannot give new nodes the cluster's encryption key.
+
+    Call it only on a member. If the Secret is empty, this function writes the member's key back into it,
+    which is why every remedy ends with running the check again.
+    """
     if keys is None or not keys.needs_secret:
         return []
     secret, kubectl = KeySecret(client), f"kubectl -n {client.access.namespace}"
@@ -46,7 +55,7 @@ async def key_findings(client: Client, keys: SharedKeys | None) -> list[Finding]
 
 
 async def cluster_findings(client: Client) -> list[Finding]:
-    """The members fill in an empty ConfigMap."""
+    """Returns a finding if the cluster's ConfigMap is missing. Members fill in an empty ConfigMap."""
     namespace = client.access.namespace
     if await get_or_none(client, CONFIG_MAPS, OBJECT, namespace) is not None:
         return []
@@ -55,7 +64,7 @@ async def cluster_findings(client: Client) -> list[Finding]:
 
 
 async def pool_findings(client: Client) -> list[Finding]:
-    """One finding for all reasons why the controller does not apply the pools of the configuration."""
+    """Returns one finding with all reasons why the controller has not applied the configured pools."""
     state = await get_or_none(client, CONFIG_MAPS, APPLIED_POOLS, client.access.namespace) or {}
     problems = (state.get("data") or {}).get("problems", "").splitlines()
     cure = "Correct the pools in your values or in config.toml, or remove the obstacle."

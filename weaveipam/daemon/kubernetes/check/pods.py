@@ -1,4 +1,4 @@
-"""Finds out why a pod of weaveipam does not work, and what helps."""
+"""Determines why one of weaveipam's own pods is not working, and suggests a remedy."""
 
 from __future__ import annotations
 
@@ -10,40 +10,45 @@ from weaveipam.daemon.kubernetes.check.object_helpers import age_s, seconds_sinc
 from weaveipam.kube.client import ANY_VERSION, PODS, Client, Object
 
 PULL_S = 300.0
-"""Seconds for a new pod to get a node and its image."""
+"""Seconds that a new pod may take to be scheduled and to pull its image."""
 START_S = 45.0
-"""Seconds for a program to start, once its container runs."""
+"""Seconds that a process may take to start once its container is running."""
 
 _IMAGE_ERRORS = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
 _BESIDE = "routes"
-"""The container that the daemon does not need."""
+"""The sidecar container whose state is ignored, because the daemon works without it."""
 
 
 class Phase(Enum):
-    """How far a pod has come, in ascending order."""
+    """How far a pod has progressed towards running, in ascending order."""
 
     MISSING = auto()
     NO_IMAGE = auto()
     CRASHES = auto()
     STUCK = auto()
-    """It has not started in time."""
+    """The pod has taken too long to start or to terminate."""
     STARTING = auto()
     RUNNING = auto()
 
 
 class PodState(NamedTuple):
-    """The state of a pod, with the names that advice needs."""
+    """The state of a pod, with the names that the advice refers to."""
 
     phase: Phase
     name: str = ""
     container: str = ""
-    """The one that crashes."""
+    """The name of the crashing container."""
     image: str = ""
-    """The one that cannot be pulled."""
+    """The image that cannot be pulled."""
 
 
 async def read_pods(client: Client, application: str, node: str = "") -> list[PodState]:
-    """The states of our pods with this label, on one node or on all; the newest first."""
+    """
+    Returns the states of the pods whose `app.kubernetes.io/name` is `application`, newest first.
+
+    If `node` is set, only the pods on that node are read. If there is no pod, the result is a single state
+    with the phase `MISSING`.
+    """
     labels, fields = f"app.kubernetes.io/name={application}", f"spec.nodeName={node}" if node else ""
     namespace = client.access.namespace
     pods = (await client.listing(PODS, namespace, labels=labels, fields=fields, since=ANY_VERSION)).items
@@ -51,7 +56,7 @@ async def read_pods(client: Client, application: str, node: str = "") -> list[Po
 
 
 def state_of(pod: Object) -> PodState:
-    """The state of one pod."""
+    """Classifies a pod by the status of its containers and by its age."""
     name, status = pod["metadata"]["name"], pod.get("status") or {}
     main = [each for each in status.get("containerStatuses") or () if each["name"] != _BESIDE]
     for container in (*(status.get("initContainerStatuses") or ()), *main):
@@ -69,9 +74,10 @@ def state_of(pod: Object) -> PodState:
 
 def advice(pod: PodState, owner: str, namespace: str) -> tuple[str, str]:
     """
-    The cure for a pod that does not run, and its state as the end of a sentence that begins with "its pod".
+    Returns the remedy for a pod that is not running, and a description of its state.
 
-    `owner` is its DaemonSet or Deployment, as kubectl names it.
+    The description completes a sentence that begins with "its pod". `owner` is the pod's DaemonSet or
+    Deployment in kubectl's notation, such as `daemonset/weaveipam`.
     """
     kubectl = f"kubectl -n {namespace}"
     match pod.phase:
@@ -94,4 +100,5 @@ def _state(container: Object, name: str) -> Object:
 
 
 def _runs_s(containers: Sequence[Object]) -> float:
+    """Returns the seconds since the last of these containers started."""
     return min(seconds_since(_state(container, "running").get("startedAt")) for container in containers)

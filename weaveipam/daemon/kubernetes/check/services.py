@@ -1,4 +1,8 @@
-"""Finds our Services that have no address. The controller's finding is here too, as it may be their cause."""
+"""
+Finds the Services that weaveipam should serve, but that have no address.
+
+This module also reports a controller that is down, because that may be the cause.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,9 @@ from weaveipam.kube.service_status import ASSIGNED, FOREIGN_STATUS, LOAD_BALANCE
 
 CONTROLLER_DOWN, PENDING = "controller-down", "service-pending"
 REASONS_MAX = 5
-"""Findings with a message of the controller. One more counts the other Services."""
+"""
+The maximum number of findings that quote the controller. One more finding covers the remaining Services.
+"""
 MESSAGE_CHARACTERS_MAX = 700
 ENABLE = (
     "Set the Helm value services.enabled=true, or run `kubectl apply -k deploy/services` "
@@ -40,16 +46,16 @@ class Pending(NamedTuple):
     name: str
     """`NAMESPACE/NAME`."""
     waits_s: float
-    """Since it was created, or Services were turned on."""
+    """Seconds since the Service was created or Service support was enabled, whichever is later."""
     is_enabled: bool = True
-    """Whether Services are turned on."""
+    """Whether Service support is enabled."""
     reason: str = ""
-    """From the controller. Empty: it has not looked at the Service."""
+    """The reason in the controller's condition. Empty if the controller has not processed the Service."""
     message: str = ""
 
 
 async def read_pending(client: Client) -> list[Pending]:
-    """The Services without an address that only weaveipam would serve; sorted. Raises as `Client`."""
+    """Returns the pending Services that only weaveipam would serve, sorted. API client errors propagate."""
     settings = await get_or_none(client, CONFIG_MAPS, SETTINGS, client.access.namespace)
     classes = {CLASSES[0]} if settings is None else served_classes(settings.get("data") or {})
 
@@ -68,16 +74,25 @@ async def read_pending(client: Client) -> list[Pending]:
 
 
 async def list_load_balancers(client: Client, keep: Keep) -> list[Object]:
-    """The non-empty results of `keep`, which may also get Services of other types. Raises as `Client`."""
+    """
+    Lists the LoadBalancer Services, and returns the non-empty results of applying `keep` to each.
+
+    On older API servers, `keep` also receives Services of other types. API client errors propagate.
+    """
     try:
         listing = await client.listing(SERVICES, fields=LOAD_BALANCERS, keep=keep)
-    except InvalidError:  # before Kubernetes 1.31
+    except InvalidError:  # this field selector needs Kubernetes 1.31
         listing = await client.listing(SERVICES, keep=keep)
     return [item for item in listing.items if item]
 
 
 def findings(controller: ControllerState, pending: Sequence[Pending], namespace: str) -> Iterator[Finding]:
-    """One finding for each cause. Without a controller, its earlier messages about Services may be wrong."""
+    """
+    Yields one finding for each reason why Services are pending or the controller is down.
+
+    While the controller is down, its earlier messages about Services are ignored, because they may be
+    outdated.
+    """
     served = [service for service in pending if service.is_enabled]
     if controller.cure and (controller.is_wanted or served):
         cause = f"No controller works: {controller.why}. Deleted Nodes keep their addresses, and "
@@ -98,7 +113,7 @@ def findings(controller: ControllerState, pending: Sequence[Pending], namespace:
 
 
 def _refused(services: Sequence[Pending]) -> Iterator[Finding]:
-    """The Services for which the controller has given a reason, the most frequent one first."""
+    """Yields the findings for Services that the controller has rejected, most frequent reason first."""
     alike: dict[tuple[str, str], list[Pending]] = {}
     for service in services:
         alike.setdefault((service.reason, service.message), []).append(service)

@@ -1,7 +1,8 @@
 """
-Follows the Services that nodes announce, and their endpoints.
+Watches the Services whose addresses nodes announce, their endpoints, and the API server's addresses.
 
-Without the RBAC permissions of `deploy/services` it reads nothing; see `permissions`.
+The result is a `Snapshot`, which is an input of the election and is also stored on disk. Without the RBAC
+permissions in `deploy/services`, nothing is watched (see `permissions`).
 """
 
 from __future__ import annotations
@@ -52,11 +53,15 @@ from weaveipam.kube.watch import LONGEST_S, Changes, follow
 from weaveipam.system import files
 
 FILE_NAME = "announced-services"
-"""Name of the file in the data directory with the last `Snapshot`, as JSON."""
+"""The file in the data directory that stores the latest `Snapshot`, as JSON."""
 REFUSED_S = 30.0
-"""Seconds of refusals after which the rights count as removed. An API server that starts may refuse too."""
+"""
+Seconds of denied requests after which the permissions count as revoked.
+
+The delay is needed because an API server that is starting may also deny requests.
+"""
 LENGTH_MIN = 8
-"""The shortest prefix on an interface, as in PureLB."""
+"""The minimum prefix length of an address on an interface, as in PureLB."""
 
 _ADVICE = "apply deploy/services to announce the addresses of Services"
 _API_SERVER = f"{SERVICE_NAME}=kubernetes"
@@ -65,23 +70,27 @@ _SLICE_QUERIES = tuple((kind, "") for kind in SLICES)
 
 
 class Snapshot(NamedTuple):
-    """The announced Services and the nodes at one moment."""
+    """The Kubernetes state that the election depends on, at one point in time."""
 
     services: Sequence[AnnouncedService]
     servers: Sequence[str] = ()
     """The addresses of the API server."""
     hosts: Mapping[str, str] = {}
-    """Only on the disk: the address of each member with a profile."""
+    """The address of each member that has a profile, by name. It is set only in the copy on disk."""
     calico: Sequence[CalicoDetection] = ()
-    """Set by `ElectionLoop`. After a reboot, addresses can be added before the Node is read."""
+    """
+    Calico's address autodetection, which `ElectionLoop` fills in.
+
+    It is stored because, after a reboot, addresses can be added before the Node has been read.
+    """
 
 
 class _RefusedError(Exception):
-    """The rights are missing."""
+    """The daemon lacks the RBAC permissions for a watch."""
 
 
 class _UnsupportedError(Exception):
-    """The server does not have this version of a kind, or this field selector."""
+    """The API server does not support this version of a kind, or this field selector."""
 
 
 class ServiceCache:
@@ -89,9 +98,9 @@ class ServiceCache:
     Keeps a `Snapshot` up to date while `follow` runs.
 
     Args:
-        client: With the rights of the daemon's pod.
+        client: The API client, with the RBAC permissions of the daemon's pod.
         changed: Called when `snapshot` or `trouble` may have changed.
-        refused_s: As `REFUSED_S`.
+        refused_s: Seconds of denied requests after which the permissions count as revoked.
     """
 
     def __init__(self, client: Client, changed: Callable[[], None], refused_s: float = REFUSED_S) -> None:
@@ -99,20 +108,20 @@ class ServiceCache:
         self._changed = changed
         self._refused_s = refused_s
         self._objects: dict[str, dict[str, Object]] = {}
-        """By the name of the watch, and by UID. A watch is missing until its first list has arrived."""
+        """The objects of each watch, by watch name and then UID. A watch appears with its first list."""
         self._endpoints = EndpointCache(self._watch_slices, self._names)
         self._allowed = asyncio.Event()
-        """Set when the Services were listed."""
+        """Set once the Services have been listed."""
         self._is_off = False
         self._denied_at = math.inf
-        """Since when the API server says that the rights are missing."""
+        """When the API server started to report that the permissions are missing. Otherwise infinite."""
         self.trouble = "the API server has not answered yet"
-        """Why Services cannot be read; empty if they can."""
+        """Why Services cannot be read, or "" if they can."""
         self.is_refused = False
-        """Whether `trouble` is about missing rights."""
+        """Whether `trouble` is caused by missing permissions."""
 
     def snapshot(self) -> Snapshot | None:
-        """The present state; None until all kinds are listed."""
+        """Returns the current state, or None until all initial lists have arrived."""
         objects = self._objects
         texts = [text for part in objects.get("servers", {}).values() for text in part["addresses"]]
         if self._is_off or objects.get("services") == {}:
@@ -126,7 +135,7 @@ class ServiceCache:
         return Snapshot(services, sorted(set(texts)))
 
     async def follow(self) -> None:
-        """Runs until it is cancelled."""
+        """Runs the watches whenever the daemon has permission for them, until cancelled."""
         reading: asyncio.Task[None] | None = None
 
         async def answered(is_allowed: bool, is_confirmed: bool) -> None:
@@ -156,6 +165,7 @@ class ServiceCache:
             await ServicePermissions(self._client, answered, failed).run()
 
     async def _read(self) -> None:
+        """Runs all watches, and restarts them with an empty cache after the permissions were revoked."""
         while True:
             self._endpoints = EndpointCache(self._watch_slices, self._names)
             self._allowed.clear()
@@ -172,6 +182,7 @@ class ServiceCache:
                 self._turn_off()
 
     def _turn_off(self) -> None:
+        """Drops all cached objects, because the daemon may no longer watch Services."""
         self._objects, self._is_off = {}, True
         self._changed()
 
@@ -233,6 +244,7 @@ class ServiceCache:
 
 
 def _service(item: Object) -> Object:
+    """Reduces a Service to its identity and, if nodes announce its addresses, an `AnnouncedService`."""
     if not is_announced(item):
         return only_identity(item)
     about, spec = item["metadata"], item.get("spec") or {}
@@ -241,14 +253,14 @@ def _service(item: Object) -> Object:
     endpoints = () if spec.get("selector") else ("",)
     is_local = spec.get("externalTrafficPolicy") == "Local"
     name = f"{about['namespace']}/{about['name']}"
-    # Without a rule of kube-proxy, a program of the node would answer at these ports.
+    # Without kube-proxy's rules, a process on the node would receive the traffic for these ports.
     ports = () if unproxied_by(item) else ports_of(item)
     service = AnnouncedService(name, addresses, is_local, endpoints, ports, about["creationTimestamp"])
     return {**only_identity(item), "service": service._replace(announcers=announcers_in(item))}
 
 
 def _checked(announced: Announced) -> Announced | None:
-    """An entry in canonical form; None if it is damaged."""
+    """Returns an announced address in canonical form, or None if the entry is invalid."""
     try:
         address = ip_address(str(announced.address))
         subnet = str(ip_network(str(announced.subnet), strict=False)) if announced.subnet else ""
@@ -262,12 +274,13 @@ def _checked(announced: Announced) -> Announced | None:
 
 
 def _servers(item: Object) -> Object:
+    """Reduces an EndpointSlice of the API server to its identity and its addresses."""
     texts = (text for entry in item.get("endpoints") or () for text in entry["addresses"])
     return {**only_identity(item), "addresses": _addresses(texts)}
 
 
 def _addresses(texts: Iterable[str | None]) -> list[str]:
-    """Those that are addresses and not names, in canonical form."""
+    """Returns the IP addresses among `texts` in canonical form, and skips host names."""
     found = []
     for text in texts:
         with contextlib.suppress(ValueError):
@@ -276,10 +289,10 @@ def _addresses(texts: Iterable[str | None]) -> list[str]:
 
 
 def write_snapshot(file: Path, snapshot: Snapshot) -> None:
-    """Stores a snapshot for a start without the API server. If the disk is full, the last one stays."""
+    """Stores a snapshot for a start without the API server. If the disk is full, the previous one stays."""
     with contextlib.suppress(OSError):
         if snapshot.services:
-            # COMPAT(0.2.0, stored): it expects the pods of the daemons in the second place.
+            # COMPAT(0.2.0, stored): that release expects the daemons' pods as the second element.
             content = json.dumps([snapshot.services, {}, snapshot.servers, snapshot.hosts, snapshot.calico])
             files.replace(file, content.encode(), 0o600)
         else:
@@ -287,7 +300,7 @@ def write_snapshot(file: Path, snapshot: Snapshot) -> None:
 
 
 def read_snapshot(file: Path) -> Snapshot | None:
-    """The snapshot that was stored last; None if the file cannot be read."""
+    """Returns the snapshot that `write_snapshot` stored, or None if the file cannot be read."""
     try:
         stored: Any = json.loads(file.read_bytes())
         services = [
@@ -295,7 +308,8 @@ def read_snapshot(file: Path) -> Snapshot | None:
             for name, addresses, *more in stored[0]
         ]
         services = [service._replace(announcers=announcers_from(service.announcers)) for service in services]
-        servers, hosts, calico = (*stored[2:], (), (), ())[:3]  # COMPAT(0.1.0, stored): it had none of them
+        # COMPAT(0.1.0, stored): that release stored none of these three fields.
+        servers, hosts, calico = (*stored[2:], (), (), ())[:3]
         pods = {name: pod[0][0] for name, pod in stored[1].items() if pod[0]}
         return Snapshot(services, servers and _addresses(servers), dict(hosts) or pods, tuple(calico))
     except (OSError, ValueError, TypeError, LookupError, AttributeError):

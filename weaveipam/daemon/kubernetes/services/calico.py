@@ -1,4 +1,9 @@
-"""Reads how Calico detects this node's addresses, from the Node and the calico-node pod. Without I/O."""
+"""
+Determines how Calico autodetects this node's addresses, from the Node and the calico-node pod.
+
+`weaveipam routes` uses the result to avoid adding a Service address that Calico could mistake for the node's
+own. This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -9,21 +14,23 @@ from weaveipam.client.responses import CalicoDetection
 from weaveipam.kube.client import Object
 
 Environment: TypeAlias = Mapping[str, str | None]
-"""Variables of a calico-node container. None: the value is a reference, which only the kubelet resolves."""
+"""
+A calico-node container's variables, by name. None stands for a reference that only the kubelet can resolve.
+"""
 
 _SWITCHES = {4: "IP", 6: "IP6"}
 _VARIABLES = {name + suffix for name in _SWITCHES.values() for suffix in ("", "_AUTODETECTION_METHOD")}
 
 
 def addresses_of(node: Object) -> dict[int, str]:
-    """The address that Calico currently uses for a Node, by IP version."""
+    """Returns the addresses that Calico currently uses for a Node, by IP version."""
     annotations = node["metadata"].get("annotations") or {}
     texts = {version: annotations.get(f"projectcalico.org/IPv{version}Address") for version in _SWITCHES}
     return {version: text.partition("/")[0] for version, text in texts.items() if text}
 
 
 def environment_of(pod: Object) -> Environment | None:
-    """The autodetection variables of a pod; None unless it runs calico-node in the host's network."""
+    """Returns a pod's autodetection variables, or None unless it runs calico-node on the host network."""
     spec = pod.get("spec") or {}
     if not spec.get("hostNetwork") or (pod.get("status") or {}).get("phase") in {"Succeeded", "Failed"}:
         return None
@@ -45,7 +52,13 @@ def _value_of(entry: Object) -> str | None:
 
 
 def detections(addresses: Mapping[int, str], pods: Iterable[Environment]) -> list[CalicoDetection]:
-    """The autodetections that may run on a node with these `addresses_of` and calico-node pods."""
+    """
+    Returns the autodetections that may run on a node.
+
+    Args:
+        addresses: The result of `addresses_of` for the Node.
+        pods: The result of `environment_of` for each calico-node pod on the node.
+    """
     pods = list(pods)
     if not pods:
         return [CalicoDetection(version=key, method="", address=text) for key, text in addresses.items()]

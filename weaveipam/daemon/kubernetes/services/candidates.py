@@ -1,4 +1,10 @@
-"""Which nodes can announce an address, by their profiles and by the pool of the address. Without I/O."""
+"""
+Determines which nodes can announce a Service address, from their profiles and the address's pool.
+
+A node's *profile* is what its daemon publishes about it through gossip, such as its interfaces (*links*). A
+`local` (layer 2) address needs a node with a link on the address's network segment, whereas a `remote` (BGP)
+address does not. This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -15,39 +21,40 @@ from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence,
 from weaveipam.kube.service_status import Announcers
 
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
-"""The label of nodes that announce nothing."""
+"""The label that excludes a node from announcing any address."""
 _SETTINGS = "the announcers of its pool, or the LBNodeAgents of its group"
 
 
 class Rule(NamedTuple):
-    """The announcers that a pool or group allows, and whether the pool has `fast_failover`."""
+    """The announcers that a pool or service group allows, and whether the pool has `fast_failover`."""
 
     entries: tuple[Announcers, ...] = (Announcers(),)
     is_fast: bool = False
 
     @property
     def labels(self) -> str:
-        """Its selectors, for people. Empty if it selects all nodes."""
+        """The rule's label selectors, formatted for messages. Empty if the rule selects all nodes."""
         selectors = [entry.selector for entry in self.entries]
         return " or ".join(selectors) if all(selectors) else ""
 
     @property
     def names(self) -> str:
-        """Its interfaces, for people."""
+        """The rule's interface name patterns, formatted for messages."""
         return " or ".join(dict.fromkeys(name for entry in self.entries for name in entry.interfaces))
 
     def entry_of(self, node: NodeProfile) -> Announcers | None:
-        """The first entry that selects a node."""
+        """Returns the first entry that selects the node, or None if no entry does."""
         matches = (entry for entry in self.entries if _is_selected(node, entry.selector))
         return next(matches, None)
 
 
 def _is_selected(node: NodeProfile, selector: str) -> bool:
+    """Returns whether a node matches a selector. Its profile lists the CRC-32 of each one that it matches."""
     return not selector or crc32(selector.encode()) in node.selectors
 
 
 def _allows(entry: Announcers, link: Link) -> bool:
-    """Whether an interface may get the addresses, if it is up."""
+    """Returns whether the entry allows addresses on an interface, regardless of whether it is up."""
     is_named = not entry.interfaces or any(_matches(pattern, link.name) for pattern in entry.interfaces)
     return is_named and link.state != "unused"
 
@@ -60,7 +67,13 @@ def _matches(pattern: str, name: str) -> bool:
 
 
 class PoolRules:
-    """The rules of all pools for Services. `others` are the announcers in the status of Services."""
+    """
+    The announcer rules of all Service pools.
+
+    Args:
+        pools: The Service pools.
+        others: The announcers that the status of Services specifies, which come from their service groups.
+    """
 
     def __init__(self, pools: Iterable[Pool] = (), others: Iterable[Announcers] = ()) -> None:
         entries = (
@@ -78,7 +91,12 @@ class PoolRules:
         self._interfaces = {pattern for entry in known for pattern in entry.interfaces}
 
     def of(self, address: Address, others: tuple[Announcers, ...]) -> Rule:
-        """The rule of the pool that has an address, or else that of `others`, or else no limit."""
+        """
+        Returns the rule for an address.
+
+        The announcers of the address's pool take precedence over `others`. If neither restricts the
+        announcers, the rule allows all nodes.
+        """
         number, rule = int(address), Rule(others) if others else Rule()
         for part, entry, is_fast in self._ranges:
             if part.family == address.version and part.range.start <= number < part.range.stop:
@@ -86,7 +104,7 @@ class PoolRules:
         return rule
 
     def applied(self, node: NodeProfile, labels: Mapping[str, str]) -> NodeProfile:
-        """The abilities of this node, with what its labels mean, and without spare interfaces."""
+        """Returns this node's profile with the effects of its labels, and without spare interfaces."""
         matched = sorted(crc32(text.encode()) for text in self._selectors if _selects(text, labels))
         return node._replace(
             links=tuple(filter(self._matters, node.links)),
@@ -95,7 +113,11 @@ class PoolRules:
         )
 
     def _matters(self, link: Link) -> bool:
-        """False for a spare interface. Those of SR-IOV move to pods, and would change the profile."""
+        """
+        Returns False for a spare interface, which is down, unconfigured and not named by any rule.
+
+        Spare SR-IOV interfaces move into pods, so listing them would keep changing the profile.
+        """
         is_spare = link.state == "down" and not (link.addresses or link.is_default)
         return not is_spare or any(_matches(pattern, link.name) for pattern in self._interfaces)
 
@@ -103,30 +125,35 @@ class PoolRules:
 def _selects(text: str, labels: Mapping[str, str]) -> bool:
     try:
         return parse_selector(text).matches(labels)
-    except ValueError:  # as in `_matches`
+    except ValueError:  # selectors are not always validated, like the patterns in `_matches`
         return False
 
 
 class Segment(NamedTuple):
-    """The nodes that can announce some addresses now."""
+    """
+    The nodes that can currently announce the addresses that share a rule and a network segment.
+
+    `nodes`, `answering` and `steady` are increasingly strict subsets, and the election prefers the strictest.
+    """
 
     devices: Mapping[str, str]
-    """The interface of each. Empty texts for remote addresses."""
+    """The name of the interface to use, by node name. The names are empty for remote addresses."""
     nodes: frozenset[str]
+    """The live nodes on which `weaveipam routes` runs and the link is not down."""
     answering: frozenset[str]
-    """Those whose link is not silent."""
+    """The subset of `nodes` whose link has not stopped responding to probes."""
     steady: frozenset[str]
-    """Those of them whose pod is ready, and whose link was not down a moment ago."""
+    """The subset of `answering` whose daemon pod is ready, and whose link has not been down recently."""
     allowed: frozenset[str]
-    """All that could announce if their processes ran."""
+    """The nodes that could announce the addresses if their daemon and `weaveipam routes` were running."""
     why_none: str
-    """If there are none: the first condition that no node meets, and what helps."""
+    """If `nodes` is empty, the first condition that no node meets and its remedy. Otherwise empty."""
     is_sticky: bool
-    """Whether all of `nodes` respect incumbents. One that does not would take their addresses anyway."""
+    """Whether all `nodes` let the current holder keep an address. One that does not would take it anyway."""
 
 
 class Candidates:
-    """The nodes at one moment."""
+    """Computes and caches the candidate nodes for addresses, for one view of the cluster."""
 
     def __init__(self, cluster: ClusterView, presence: Presence) -> None:
         self._presence = presence
@@ -145,26 +172,27 @@ class Candidates:
         self._selections: dict[Rule, dict[str, Announcers]] = {}
 
     def networks_of(self, address: Address) -> tuple[Network, ...]:
-        """The networks of any node that contain an address, the largest first."""
+        """Returns the networks on any node's links that contain an address, from largest to smallest."""
         lengths = (length for version, length in self._lengths if version == address.version)
         around = (ip_network((address, length), strict=False) for length in lengths)
         return tuple(network for network in around if network in self._links)
 
     def local(self, rule: Rule, address: Address) -> Segment:
-        """The nodes for a local address."""
+        """Returns the candidates for a local address."""
         key = (rule, self.networks_of(address))
         if key not in self._segments:
             self._segments[key] = self._segment(rule, self._places(*key))
         return self._segments[key]
 
     def remote(self, rule: Rule) -> Segment:
-        """The nodes for a remote address."""
+        """Returns the candidates for a remote address."""
         if (rule, None) not in self._segments:
             places = dict.fromkeys(self._selected(rule), Link(""))
             self._segments[rule, None] = self._segment(rule, places)
         return self._segments[rule, None]
 
     def _selected(self, rule: Rule) -> dict[str, Announcers]:
+        """Returns the nodes that a rule selects, each with the first entry that selects it."""
         if rule not in self._selections:
             found = ((name, rule.entry_of(node)) for name, node in self._profiles.items())
             self._selections[rule] = {name: entry for name, entry in found if entry is not None}
@@ -172,9 +200,10 @@ class Candidates:
 
     def _places(self, rule: Rule, networks: Sequence[Network]) -> dict[str, Link]:
         """
-        The interface of each selected node that has one, also if that is down.
+        Returns the interface that each selected node would use, by node name, even if it is down.
 
-        Only if none of them is in the network of the address, any interface can be on its segment.
+        Interfaces in one of `networks` are preferred. Only if no selected node has such an interface are the
+        uplinks assumed to be on the address's segment.
         """
         selected = self._selected(rule)
         inside = (entry for network in reversed(networks) for entry in self._links[network])
@@ -190,7 +219,7 @@ class Candidates:
         return places
 
     def _uplinks(self, entry: Announcers, name: str) -> list[Link]:
-        """The interfaces of a node for an address outside its networks, the best first."""
+        """Returns the interfaces that a node can use for an address outside its networks, best first."""
         host = self._hosts.get(name)
         links = [link for link in self._profiles[name].links if link.hardware and _allows(entry, link)]
         main = [link for link in links if link.is_default]
@@ -198,6 +227,7 @@ class Candidates:
         return [*main, *links] if entry.interfaces else main
 
     def _segment(self, rule: Rule, places: Mapping[str, Link]) -> Segment:
+        """Filters the nodes in `places` condition by condition, and records which condition leaves none."""
         nodes = self._profiles
         included = [name for name in places if not nodes[name].is_excluded]
         live = [name for name in included if name in self._live]

@@ -1,8 +1,14 @@
 """
-Chooses the nodes that announce the addresses of Services. It has no I/O.
+Elects the nodes that announce each Service address.
 
-Daemons with the same input choose the same node. The node that holds a local address, its incumbent,
-keeps it while it is eligible, because a move resets connections.
+Every daemon runs the election on its own, and daemons with the same input choose the same node. One node
+announces a `local` (layer 2) address, whereas all eligible nodes announce a `remote` (BGP) address.
+
+The node that holds a local address is its *incumbent*. It keeps the address while it is eligible, because
+moving an address resets connections. If two nodes hold an address, the higher *term* wins (see `terms`).
+Without an incumbent, rendezvous hashing chooses a node, preferably one with a ready endpoint.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -24,7 +30,7 @@ from weaveipam.kube.service_status import Announced, Announcers
 _TAKE_OUT = "Take it out of the pool, and give the Service another address"
 _PROXY = "If that host is a router with proxy ARP, set routes.probe = false instead"
 _parsed = lru_cache(maxsize=1 << 14)(ip_address)
-"""For the addresses that each election reads."""
+"""A cached `ip_address`, because every election parses the same addresses."""
 _first = Rendezvous().first
 
 
@@ -32,22 +38,22 @@ class AnnouncedService(NamedTuple):
     """A Service with addresses to announce."""
 
     name: str
-    """`NAMESPACE/NAME`."""
+    """The Service, as `NAMESPACE/NAME`."""
     addresses: Sequence[Announced]
     is_local: bool
-    """Whether its `externalTrafficPolicy` is `Local`: nodes without an endpoint drop its packets."""
+    """Whether `externalTrafficPolicy` is `Local`, so that nodes without an endpoint drop its packets."""
     endpoints: Collection[str]
-    """The nodes of its ready endpoints. An empty name stands for endpoints outside the cluster."""
+    """The nodes that have a ready endpoint. An empty name stands for endpoints outside the cluster."""
     ports: Sequence[str] | None = None
-    """Such as `80/TCP`. COMPAT(0.1.0, stored): None if the stored Service lacks them."""
+    """The Service's ports, such as `80/TCP`. COMPAT(0.1.0, stored): None if the stored Service lacks them."""
     created: str = ""
-    """Its `creationTimestamp`."""
+    """The Service's `creationTimestamp`."""
     announcers: tuple[Announcers, ...] = ()
-    """Those of its group. A pool's own settings come first."""
+    """The announcers that the Service's group allows. The settings of the address's pool take precedence."""
 
 
 class NodeChoice(NamedTuple):
-    """The node that announces one address. `answers.Announcement` describes the fields."""
+    """The result of the election for one address. `responses.Announcement` describes the fields."""
 
     address: str
     services: Sequence[str]
@@ -69,7 +75,7 @@ class NodeChoice(NamedTuple):
     rechecks: bool = False
 
     def document(self) -> responses.Announcement:
-        """The choice in answers."""
+        """Returns the choice in the format of the HTTP API."""
         return {
             "address": self.address,
             "services": list(self.services),
@@ -93,7 +99,7 @@ class NodeChoice(NamedTuple):
 
 
 class NodeElection:
-    """The choices of the daemon `me` at one moment."""
+    """The election that the daemon `me` runs for one view of the cluster."""
 
     def __init__(self, me: str, cluster: ClusterView, rules: PoolRules) -> None:
         self._me = me
@@ -109,11 +115,14 @@ class NodeElection:
             **dict.fromkeys(gateways, "the gateway of a node"),
             **dict.fromkeys(cluster.servers, "an address of the API server"),
         }
+        """A description of each gateway address and API server address. Services must not use them."""
         self._strict = frozenset(name for name, node in profiles.items() if node.needs_endpoints)
+        """The nodes that announce a remote address only while its Service has a ready endpoint."""
         self._remote_nodes: dict[Rule, frozenset[str]] = {}
         self._failures: dict[Address, dict[str, str]] = {}
+        """Why nodes have failed to add an address, by address and then node name."""
         self._terms: dict[str, dict[str, int]] = {}
-        """The nodes that hold each address, with their terms."""
+        """The term of each node that holds an address, by address and then node name."""
         for name, node in profiles.items():
             for text, term in (node.terms or {}).items():
                 self._terms.setdefault(text, {})[name] = term
@@ -122,9 +131,9 @@ class NodeElection:
 
     def in_use(self) -> dict[str, str]:
         """
-        The addresses that the controller must not assign, each with its role.
+        Returns the addresses that the controller must not assign, each with a description of its role.
 
-        Those of nodes are left out: kube-proxy serves them without an announcement.
+        Node addresses are omitted, because kube-proxy serves them without an announcement.
         """
         return {
             str(address): role
@@ -133,7 +142,7 @@ class NodeElection:
         }
 
     def with_previous(self, choice: NodeChoice, node: str | None) -> NodeChoice:
-        """The choice with `previous`, if the address comes here from a node that can still serve it."""
+        """Sets `previous` if the address moves here from `node`, and `node` can still serve it."""
         if not choice.here or node is None or node not in self._profiles:
             return choice
         version, links = _parsed(choice.address).version, self._profiles[self._me].links
@@ -148,7 +157,7 @@ class NodeElection:
         return choice._replace(previous=next(found, None))
 
     def disturbances(self) -> list[object]:
-        """Changes, as JSON, whenever two nodes may have had one address."""
+        """Returns a JSON value that changes whenever two nodes may have held the same address."""
         hearings = ((name, node.probe_results) for name, node in self._profiles.items())
         counts = sorted(
             (name, probe_results.silences) for name, probe_results in hearings if probe_results.silences
@@ -157,7 +166,7 @@ class NodeElection:
         return [sorted(self._cluster.live), sorted(self._presence.absent), unheard, counts]
 
     def watched(self, choices: Collection[NodeChoice]) -> list[WatchedLink]:
-        """The links of other hosts that this node asks, after these choices."""
+        """Returns the links of other hosts that this node probes, given the results of the election."""
         chosen = {(choice.chosen, choice.device) for choice in choices if choice.chosen}
         fast = {choice.node for choice in choices if choice.is_fast}
         return self._circles.watched(chosen, fast) if chosen else []
@@ -167,7 +176,7 @@ class NodeElection:
         return Circles(self._me, self._cluster, self._presence)
 
     def choices(self, services: Iterable[AnnouncedService]) -> list[NodeChoice]:
-        """One choice for each address, in the order of the Services' names."""
+        """Returns the choice for each address, in the order of the Services' names."""
         sharers: dict[str, tuple[Announced, list[AnnouncedService]]] = {}
         for service in sorted(services, key=lambda service: service.name):
             for announced in service.addresses:
@@ -175,6 +184,7 @@ class NodeElection:
         return [self._choice(announced, users) for announced, users in sharers.values()]
 
     def _choice(self, announced: Announced, services: Sequence[AnnouncedService]) -> NodeChoice:
+        """Returns the choice for one address, which all of `services` share."""
         address = ip_address(announced.address)
         mode = announced.mode
         if mode == "auto":
@@ -185,7 +195,8 @@ class NodeElection:
             announced.address, names, mode, announced.length, announced.skips_dad, _ports(services)
         )
         owner = self._owners.get(address)
-        if owner and address not in self._failures:  # a node fails if its kubelet took a Service's address
+        # A node reports a failure if its kubelet has taken a Service address as the node's own.
+        if owner and address not in self._failures:
             return self._at_owner(choice._replace(owner=owner), owner, services)
         if role := f"the address of the node {owner}" if owner else self._roles.get(address):
             return choice._replace(why=f"it is {role}. {_TAKE_OUT}", reason="AddressInUse", owner=owner)
@@ -200,7 +211,7 @@ class NodeElection:
         return self._local(choice, rule, services)
 
     def _at_owner(self, choice: NodeChoice, owner: str, services: Sequence[AnnouncedService]) -> NodeChoice:
-        """The choice for a node's own address, which kube-proxy serves there without an announcement."""
+        """Completes the choice for a node's own address, which kube-proxy serves without an announcement."""
         why, required = f"it is the address of the node {owner}", _required(services)
         if not any(service.endpoints for service in services):
             return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
@@ -211,6 +222,7 @@ class NodeElection:
         return choice._replace(announced=True, why=why)
 
     def _local(self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]) -> NodeChoice:
+        """Completes the choice for a local address by electing one node."""
         address = ip_address(choice.address)
         segment = self._candidates.local(rule, address)
         failures = self._failures.get(address, {})
@@ -226,7 +238,12 @@ class NodeElection:
     def _incumbents(
         self, terms: Mapping[str, int], segment: Segment, services: Sequence[AnnouncedService]
     ) -> dict[str, int]:
-        """The holders that may keep an address. A drained node hands it over before it is shut down."""
+        """
+        Returns the holders that may keep an address, with their terms.
+
+        A cordoned node without an endpoint is omitted, so that a drained node hands over the address before
+        it is shut down.
+        """
         if not segment.is_sticky:
             return {}
         return {
@@ -239,9 +256,10 @@ class NodeElection:
         self, address: str, services: Sequence[AnnouncedService], segment: Segment, holder: str, node: str
     ) -> bool:
         """
-        Whether the chosen `node` leaves an address with a holder that answers its probes.
+        Returns whether the elected `node` leaves an address with a `holder` that responds to its probes.
 
-        Either the holder is absent and would be chosen when it returns, or its latest profile is on its way.
+        It does so if the holder would win the election against it, and either the holder is only temporarily
+        absent, or the profile that lists the address has not arrived yet.
         """
         terms = self._terms.get(address, {})
         is_late = segment.is_sticky and holder in segment.steady and not terms.keys() & {holder, node}
@@ -255,7 +273,7 @@ class NodeElection:
     def _placed(
         self, choice: NodeChoice, node: str, segment: Segment, services: Sequence[AnnouncedService]
     ) -> NodeChoice:
-        """Where a local address is, by the probes of its chosen node."""
+        """Completes the choice for a local address, using the probe results of the elected `node`."""
         address, presence, is_me = _parsed(choice.address), self._presence, node == self._me
         is_isolated = is_me and choice.device in presence.own.probe_results.isolated
         if is_isolated and address not in presence.own.held:
@@ -278,6 +296,7 @@ class NodeElection:
         return choice._replace(node=node, here=is_me, why=why, second=holder)
 
     def _remote(self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]) -> NodeChoice:
+        """Completes the choice for a remote address, which all eligible nodes announce."""
         segment = self._candidates.remote(rule)
         failures = self._failures.get(ip_address(choice.address), {})
         if rule not in self._remote_nodes:
@@ -301,9 +320,10 @@ class NodeElection:
 
 class _Strangers:
     """
-    The nodes whose profile a daemon has not learnt yet, just after its start. It knows only their addresses.
+    The nodes whose profiles a daemon has not received yet, shortly after it has started.
 
-    If one of them may be the chosen node or the incumbent, this daemon leaves the address to it.
+    The daemon knows only the addresses of these nodes. If one of them may be the elected node or the
+    incumbent of a Service address, the daemon leaves that address to it.
     """
 
     def __init__(self, me: str, cluster: ClusterView) -> None:
@@ -311,25 +331,34 @@ class _Strangers:
         self._live = frozenset(name for name in cluster.live if name in nodes and not nodes[name].is_excluded)
         self._ready = frozenset(name for name in self._live if nodes[name].is_ready)
         self.nodes = self._live.difference(cluster.profiles, [me])
-        """The live nodes without a profile, except excluded ones."""
+        """The live nodes that have no profile and are not excluded."""
         self._met = self.nodes.intersection(cluster.hosts)
-        """Those that gossip knows, so that their profiles are about to arrive."""
+        """
+        The subset of `nodes` that gossip already knows, and whose profiles are therefore about to arrive.
+        """
         links = cluster.profiles.get(me, NodeProfile()).links
         self._links = [link.networks for link in links if link.state != "unused"]
         self._all = frozenset(nodes)
         self._segments: dict[tuple[Network, ...], frozenset[str]] = {}
         self._ranks: dict[frozenset[str], tuple[frozenset[str], frozenset[str]]] = {}
-        """The ready and the live nodes of each segment."""
+        """The ready nodes and the live nodes of each segment, by the set of all its nodes."""
 
     def segment_of(self, announced: Announced) -> frozenset[str]:
-        """The nodes on the segment of an address, by all networks of this node's interface there."""
+        """
+        Returns the nodes on the segment of an address.
+
+        If this node has an interface on that segment, all networks of the interface identify the segment.
+        Otherwise, the address's subnet does.
+        """
         address = ip_address(announced.address)
         found = [(net.prefixlen, link) for link in self._links for net in link if address in net]
-        if found:  # on a second interface they count all nodes
+        # If no known node address is in these networks, this is a secondary interface, and all nodes count.
+        if found:
             return self._inside(max(found, key=lambda entry: entry[0])[1]) or self._all
         return self._inside((ip_network(announced.subnet),)) if announced.subnet else frozenset()
 
     def _inside(self, networks: tuple[Network, ...]) -> frozenset[str]:
+        """Returns the nodes that have an address in one of these networks."""
         if networks not in self._segments:
             self._segments[networks] = frozenset(
                 name
@@ -339,7 +368,7 @@ class _Strangers:
         return self._segments[networks]
 
     def announcer(self, announced: Announced, services: Sequence[AnnouncedService]) -> str | None:
-        """The node without a profile that announces a local address, if there is one."""
+        """Returns the node without a profile that presumably announces a local address, or None."""
         if not self.nodes:
             return None
         sets = [
@@ -354,7 +383,7 @@ class _Strangers:
 
 
 def _owners(me: str, cluster: ClusterView) -> dict[Address, str]:
-    """The node of each address that a node has as its own."""
+    """Returns the name of the node to which each node address belongs."""
     links = ((name, link) for name, node in cluster.profiles.items() for link in node.links)
     return {
         **{own.ip: name for name, link in links for own in link.addresses},
@@ -365,7 +394,7 @@ def _owners(me: str, cluster: ClusterView) -> dict[Address, str]:
 
 
 def _ports(services: Sequence[AnnouncedService]) -> list[str] | None:
-    """The ports that answer at the address of these Services; None if some are not known."""
+    """Returns the ports of all Services that share an address, or None if any of them are unknown."""
     if any(service.ports is None for service in services):
         return None
     return sorted({port for service in services for port in service.ports or ()})
@@ -378,7 +407,19 @@ def _best(
     ranks: Iterable[frozenset[str]],
     incumbents: Mapping[str, int],
 ) -> str | None:
-    """The node for an address, from the first set that has one: an incumbent, or one with an endpoint."""
+    """
+    Elects the node for a local address, or returns None if no node is eligible.
+
+    Among the candidates, the incumbents with the highest term come first, then nodes with an endpoint.
+    Rendezvous hashing breaks ties.
+
+    Args:
+        address: The address to announce.
+        services: The Services that share the address.
+        required: The only nodes that are eligible, or None if there is no such restriction.
+        ranks: Sets of candidates, best first. The first set with an eligible node is used.
+        incumbents: The term of each node that holds the address and may keep it.
+    """
     endpoints = frozenset(node for service in services for node in service.endpoints)
     for rank in ranks:
         nodes = rank
@@ -400,7 +441,7 @@ def _why(node: str, services: Sequence[AnnouncedService]) -> str:
 
 
 def _why_none(failures: Mapping[str, str]) -> str:
-    """Why none of the nodes that can announce other addresses has this one."""
+    """Explains why no node announces this address, although its segment has candidates."""
     if failures:
         return f"{min(failures)} cannot hold it: {failures[min(failures)]}"
     return "externalTrafficPolicy is Local, and no node that can announce it has a ready endpoint"
@@ -408,10 +449,10 @@ def _why_none(failures: Mapping[str, str]) -> str:
 
 def _required(services: Sequence[AnnouncedService]) -> frozenset[str] | None:
     """
-    The nodes that can serve all Services with the policy `Local`; None if any node can.
+    Returns the nodes that can serve all Services with the `Local` traffic policy, or None if any node can.
 
-    A Service takes the address from no other one: not if it has no endpoints, and not if they are on other
-    nodes than those of older Services.
+    A Service must not break the other Services that share its address. It is therefore ignored if it has no
+    endpoints, or if none of them is on a node that can serve the older Services.
     """
     required: frozenset[str] | None = None
     for service in sorted(services, key=lambda service: (service.created, service.name)):

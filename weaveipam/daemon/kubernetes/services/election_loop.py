@@ -1,4 +1,9 @@
-"""Gives the election its inputs when they change, and answers `GET /v1/announcements`."""
+"""
+Reruns the Service election whenever its inputs change, and serves `GET /v1/announcements`.
+
+This is the I/O layer around `ElectionState`. The local `weaveipam routes` process long-polls the endpoint for
+the result, and sends *reports* that describe the node's interfaces and probe results.
+"""
 
 from __future__ import annotations
 
@@ -30,24 +35,24 @@ from weaveipam.daemon.kubernetes.services.outages import Announcing, OutageTimer
 from weaveipam.kube.client import Client
 
 PAUSE_FACTOR = 4
-"""The pause after an election is this many times its processor time, unless a report comes."""
+"""The pause after an election, as a multiple of the CPU time that it took. A new report ends the pause."""
 AGAIN_S = 10.0
-"""Seconds until the Services are read again after a bug."""
+"""Seconds before the Service watches are restarted after an unexpected exception."""
 STORE_S = 5.0
-"""Least seconds between two writes of the snapshot to the disk."""
+"""Minimum seconds between two writes of the snapshot to disk."""
 
 
 class ElectionLoop:
     """
-    Keeps the answer up to date while `follow` runs.
+    Keeps the result of the election up to date while `follow` runs.
 
     Args:
-        client: With the rights of the daemon's pod.
-        name: Of this node.
+        client: The API client, with the RBAC permissions of the daemon's pod.
+        name: The name of this node.
         data_dir: The daemon's data directory.
-        ask: Sends requests to the node.
+        ask: Sends a request to the daemon's node.
         reported: Returns the addresses that the kubelet reports for this node.
-        is_ready: Returns whether the pod of this daemon is ready.
+        is_ready: Returns whether this daemon's pod is ready.
         is_cordoned: Returns whether this node is cordoned.
     """
 
@@ -73,42 +78,55 @@ class ElectionLoop:
         self._unstored = asyncio.Event()
         self._services = ServiceCache(client, self._note_change)
         self._has_changed = False
-        """Whether the Services may differ from `_snapshot`. Collecting them takes long in a large cluster."""
+        """Whether the Services may differ from `_snapshot`. A new snapshot is slow in a large cluster."""
         stored = read_snapshot(self._file)
         self._snapshot = stored and stored._replace(hosts={})
         self._state = ElectionState(name, stored.hosts if stored else {}, time.monotonic())
         self._report: tuple[NodeProfile | None, float] = None, -math.inf
-        """The last one of `weaveipam routes`, and its time."""
+        """The latest report from `weaveipam routes`, and when it arrived."""
         self._inputs = Inputs(None, None)
-        """Those of `_answer`."""
+        """The inputs from which `_answer` was computed."""
         self._answer = encoded_response(name, why=self._services.trouble)
         self._answered = asyncio.Condition()
         self._outages = OutageTimer()
 
     def has(self, address: str) -> bool:
-        """Whether an address, in canonical form, belongs to a Service."""
+        """Returns whether an address, in canonical form, belongs to a Service."""
         services = self._snapshot.services if self._snapshot else ()
         return any(entry.address == address for service in services for entry in service.addresses)
 
     def outages(self) -> int | None:
-        """The number of `EncodedResponse.outages` in the latest answer. None if it is not known."""
+        """Returns the number of unannounced addresses in the latest election, or None if it is unknown."""
         return None if self._answer.outages is None else len(self._answer.outages)
 
     def announcing(self) -> Announcing:
-        """The state of the announcements, for a check."""
+        """Returns the state of the announcements, for `weaveipam check`."""
         return Announcing(self._outages.lasting(time.monotonic()), self._services.is_refused)
 
     def wake(self) -> None:
-        """Call it when the result of `reported`, `is_ready`, `is_cordoned` or `calico` has changed."""
+        """Schedules an election. Call it when `reported`, `is_ready`, `is_cordoned` or `calico` changes."""
         self._due.set()
 
     def note_revision(self) -> None:
-        """Call it when `Node.revision` has changed. Without Services, the next report is soon enough."""
+        """
+        Schedules an election after `Node.revision` has changed.
+
+        Without any Services, the election can wait for the next report.
+        """
         if self._has_services or self._inputs.members is None:
             self._due.set()
 
     async def answer(self, report: NodeProfile | None, after: str | None, wait_s: float) -> EncodedResponse:
-        """See `weaveipam.daemon.http.announcements.PollAnnouncements`."""
+        """
+        Records a report from `weaveipam routes`, and long-polls for the result of the election.
+
+        The response always reflects the latest report.
+
+        Args:
+            report: The node's profile as `weaveipam routes` sees it, or None to keep the previous report.
+            after: The version of the response that the client already has.
+            wait_s: Seconds to wait for a response with a different version.
+        """
         if report is not None:
             self._report = report, time.monotonic()
             self._reported_anew.set()
@@ -122,7 +140,7 @@ class ElectionLoop:
         return self._answer
 
     async def follow(self) -> None:
-        """Runs until it is cancelled."""
+        """Watches the Services, runs the elections and stores the snapshots, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._read())
             group.create_task(self._store())
@@ -143,11 +161,11 @@ class ElectionLoop:
         self._due.set()
 
     async def _read(self) -> None:
-        """Follows the Services. After a bug, failover goes on with the last snapshot."""
+        """Keeps the Service watches running. After a bug, failover continues with the last snapshot."""
         while True:
             try:
                 await self._services.follow()
-            except Exception as error:  # noqa: BLE001 - the log gets it
+            except Exception as error:  # noqa: BLE001  # the exception is logged
                 message = "the daemon failed to read the Services, and tries again"
                 asyncio.get_running_loop().call_exception_handler({"message": message, "exception": error})
             await asyncio.sleep(AGAIN_S)
@@ -176,13 +194,14 @@ class ElectionLoop:
             await asyncio.sleep(STORE_S)
 
     async def _look(self) -> float:
-        """Makes one step of the election, and publishes its outcome. Returns when the next one is due."""
+        """Runs one step of the election and publishes its outcome. Returns when the next step is due."""
         self._take_snapshot()
         is_on = self._has_services or not self._services.is_refused
         pools = await self._ask(GetServicePools())
         inputs = Inputs(
             self._snapshot,
-            await self._members() if is_on or self._inputs.is_on else (),  # once more, to end the profile
+            # After Services are disabled, fetch the members once more to withdraw this node's profile.
+            await self._members() if is_on or self._inputs.is_on else (),
             pools if isinstance(pools, ServicePools) else self._inputs.pools,
             *self._report,
             is_ready=self._is_ready(),
@@ -204,6 +223,7 @@ class ElectionLoop:
         return outcome.wake_at
 
     async def _members(self) -> list[MemberView] | None:
+        """Returns the members that have not left or been removed. None if this daemon has no cluster."""
         node, response = await self._ask(GetForming()), await self._ask(GetMembers())
         if not isinstance(node, Forming) or not node.cluster_id or not isinstance(response, MemberList):
             return None

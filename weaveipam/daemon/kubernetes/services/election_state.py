@@ -1,7 +1,11 @@
 """
-Repeats the election as its inputs change, and as time passes. Without I/O or a clock.
+Holds the state that the Service election needs between runs, and applies its timeouts.
 
-The same inputs at the same times give the same outcomes.
+Each step takes the Services, the members and the latest *report* from the local `weaveipam routes` process.
+It returns the result of the election, and the *profile* that this daemon publishes to the other members
+through gossip. A profile describes a node's interfaces, its probe results and the addresses that it holds.
+
+This module performs no I/O and reads no clock, so the same inputs at the same times give the same outcomes.
 """
 
 from __future__ import annotations
@@ -31,43 +35,51 @@ from weaveipam.daemon.kubernetes.services.presence import (
 from weaveipam.daemon.kubernetes.services.terms import BASE, advance_terms
 
 SUSPECT_S = 3.0
-"""Seconds after which a suspect loses its addresses. A member that runs refutes much sooner."""
+"""
+Seconds after which a suspected member loses its addresses. A running member refutes suspicion much sooner.
+"""
 MEETING_S = 5.0
-"""Seconds for which a daemon that has just started counts nodes as alive that it has not heard of."""
+"""Seconds for which a newly started daemon assumes that the nodes it has not heard from are alive."""
 ALONE_S = 60.0
-"""The same if it has heard of none. Its link may not pass packets yet."""
+"""Replaces `MEETING_S` if the daemon has heard from no node, because its link may not carry packets yet."""
 STARTING_S = 3.0
-"""Seconds after its start until a daemon publishes that `weaveipam routes` has not reported."""
+"""
+Seconds that a newly started daemon waits for a report before it publishes that `weaveipam routes` is down.
+"""
 LATE_S = 7.0
-"""The same after a change of the answer, which that process follows with a report."""
+"""Seconds that `weaveipam routes` has to report after the election result changes, or it counts as down."""
 ABSENT_S = 40.0
-"""The same after its last report. It reports every 30 seconds at least, and its addresses last longer."""
+"""
+Seconds without any report after which `weaveipam routes` counts as down.
+
+That process reports at least every 30 seconds, and the addresses that it adds have a longer lifetime.
+"""
 UNREADY_S = 60.0
-"""Seconds for which a node keeps its addresses while its pod is not ready, as in an upgrade."""
+"""Seconds for which a node keeps its addresses while its pod is not ready, as during an upgrade."""
 ABANDON_S = 60.0
-"""Seconds after the death of a member when its addresses have ended, unless it is only cut off."""
+"""Seconds after a member's death by which its addresses have expired, unless it is merely partitioned."""
 _LIMITS_S = {MemberState.SUSPECT: SUSPECT_S, MemberState.DEAD: ABANDON_S}
 
 
 class Inputs(NamedTuple):
-    """All that the election depends on, besides the time."""
+    """Everything that the election depends on, apart from the time."""
 
     snapshot: Snapshot | None
-    """None until the Services are read."""
+    """The Services and their endpoints. None until they have been read."""
     members: Sequence[MemberView] | None
-    """Those that have not left, and were not removed. None if this daemon is in no cluster."""
+    """The members that have neither left nor been removed. None if this daemon belongs to no cluster."""
     pools: ServicePools = ServicePools((), ())
     report: NodeProfile | None = None
-    """The last one of `weaveipam routes`."""
+    """The latest report from `weaveipam routes`, or None if there has been none."""
     reported_at: float = -math.inf
     is_ready: bool = True
-    """Whether the pod of this daemon is ready."""
+    """Whether this daemon's pod is ready."""
     node_addresses: Sequence[str] = ()
-    """As the kubelet reports them."""
+    """The addresses that the kubelet reports for this node."""
     is_on: bool = True
-    """False if the daemon may not read Services, and has none."""
+    """False if the daemon lacks permission to read Services, and has none cached."""
     trouble: str = ""
-    """Why it cannot read them."""
+    """Why the daemon cannot read Services, or "" if it can."""
     is_cordoned: bool = False
 
 
@@ -76,24 +88,26 @@ class Outcome(NamedTuple):
 
     response: EncodedResponse
     profile: bytes | None
-    """The daemon publishes it. None: the last one stays."""
+    """The profile that the daemon must publish, or None to keep the current one."""
     wake_at: float
-    """When the outcome may change although the inputs do not."""
+    """When the outcome may change even if the inputs do not."""
 
 
 class _Moment(NamedTuple):
-    """The facts that follow from the members and the time."""
+    """The election's time-dependent inputs. If they and the other inputs are unchanged, so is the result."""
 
     own: NodeProfile | None
+    """This node's profile. None if it is not known yet, or if Services are disabled."""
     live: frozenset[str]
     abandoned: frozenset[str]
     strangers: Mapping[str, str]
+    """The address of each node whose profile has not arrived since this daemon started, by name."""
     members: Sequence[tuple[str, str, bytes]] | None
-    """Name, address and profile of each."""
+    """The name, address and encoded profile of each member. None if this daemon belongs to no cluster."""
 
 
 def live_names(members: Iterable[MemberView]) -> frozenset[str]:
-    """The members that can announce addresses."""
+    """Returns the members that can announce addresses: those alive, or suspected only briefly."""
     return frozenset(
         member.peer.name
         for member in members
@@ -104,9 +118,11 @@ def live_names(members: Iterable[MemberView]) -> frozenset[str]:
 
 def abandoned_names(members: Collection[MemberView]) -> frozenset[str]:
     """
-    The members that have been dead for long. None if this daemon may be the one that is cut off.
+    Returns the members that have been dead for so long that no node waits for them any more.
 
-    A node that still runs renews its addresses for ever, although it may reach no pod of another node.
+    This limit is needed because a partitioned node renews its addresses indefinitely, although it may be
+    unable to reach the pods on other nodes. The result is empty unless a majority is alive, because this
+    daemon may otherwise be the partitioned one.
     """
     if 2 * len(live_names(members)) <= len(members):
         return frozenset()
@@ -115,36 +131,46 @@ def abandoned_names(members: Collection[MemberView]) -> frozenset[str]:
 
 
 class ElectionState:
-    """The election of the daemon `name`, which starts at `now`. `hosts` are as in `Snapshot`."""
+    """
+    The election state of one daemon.
+
+    Args:
+        name: The name of the daemon.
+        hosts: The address of each member with a profile, from the stored `Snapshot`.
+        now: The time at which the daemon starts.
+    """
 
     def __init__(self, name: str, hosts: Mapping[str, str], now: float) -> None:
         self._name = name
         self.hosts = hosts
-        """They stay as stored until this daemon has met the members."""
+        """The address of each member with a profile. The stored value stays until the members are known."""
         self._started_at = now
         self._meeting_until = self._unready_at = math.inf
         self._when_deaf: Mapping[str, bytes] | None = None
-        """The profiles of the others when no pings were answered any more. Empty after any has changed."""
+        """
+        The other members' profiles when pings stopped getting responses. Emptied once any of them changes.
+        """
         self._reported: tuple[float, str] = -math.inf, ""
-        """The time of the last report, and the version of the answer to it."""
+        """The time of the latest report, and the version of the response to it."""
         self._changed_at = math.inf
-        """Since when the answer has another version."""
+        """When the response started to differ from the one in `_reported`. Otherwise infinite."""
         self._last: tuple[object, EncodedResponse, bytes] | None = None
-        """The arguments and results of `_choose`."""
+        """The arguments and the results of the latest call to `_choose`."""
         self._election: tuple[object, NodeElection] | None = None
-        """With its input. It stays while only Services and their endpoints change."""
+        """The cached election and its inputs. It is reused while only Services and their endpoints change."""
         self._others: dict[str, str | None] = {}
-        """The last other node that announced each address."""
+        """The last node other than this one that announced each address."""
         self._terms: Mapping[str, int] | None = None
-        """As `NodeProfile.terms`. None until `weaveipam routes` has reported."""
+        """The term of each address that this node holds. None until `weaveipam routes` has reported."""
         self._decoded: dict[bytes, NodeProfile | None] = {}
-        """The current profiles of the members, by their content."""
+        """The members' current profiles, by their encoded form."""
 
     def step(self, inputs: Inputs, now: float) -> Outcome:
-        """Call it when the inputs have changed, and at the `wake_at` of the last outcome."""
+        """Runs the election. Call it when the inputs change, and at the `wake_at` of the last outcome."""
         members, is_reported = inputs.members or (), inputs.reported_at != self._reported[0]
         until = min(self._meeting_until, now + (MEETING_S if len(members) > 1 else ALONE_S))
-        # Members publish their profiles when they get the rights.
+        # Members publish their profiles only once they may watch Services, so the wait for profiles starts
+        # then.
         self._meeting_until = until if members and inputs.is_on else math.inf
         self._unready_at = math.inf if inputs.is_ready else min(self._unready_at, now)
         self._changed_at = math.inf if is_reported else self._changed_at
@@ -175,6 +201,7 @@ class ElectionState:
         return min((at for at in deadlines if at > now), default=math.inf)
 
     def _absent_at(self, inputs: Inputs) -> float:
+        """Returns when `weaveipam routes` will count as down unless it reports again."""
         return min(inputs.reported_at + ABSENT_S, self._changed_at + LATE_S)
 
     def _moment(self, inputs: Inputs, published: NodeProfile | None, now: float) -> _Moment:
@@ -182,7 +209,8 @@ class ElectionState:
         views = [(view.peer.name, view.endpoint.host, view.profile) for view in members]
         live, strangers = live_names(members), {}
         if now < self._meeting_until:
-            # Nodes without a profile count as alive and ready, or this daemon would take their addresses.
+            # Nodes without a profile count as alive and ready, because this daemon would otherwise take their
+            # addresses.
             met = {name: host for name, host, _ in views}
             known = {name for name, _, profile in views if profile} | {self._name}
             strangers = {name: host for name, host in {**self.hosts, **met}.items() if name not in known}
@@ -195,7 +223,7 @@ class ElectionState:
         return _Moment(own, live, abandoned, strangers, None if inputs.members is None else views)
 
     def _own(self, inputs: Inputs, published: NodeProfile | None, now: float) -> NodeProfile | None:
-        """The abilities of this node. None just after a start, while the last process's profile counts."""
+        """Returns this node's profile. None just after a start, while the previous profile still applies."""
         report = inputs.report
         if report is not None and inputs.snapshot is not None:
             return report._replace(
@@ -209,12 +237,17 @@ class ElectionState:
             )
         if now < self._started_at + STARTING_S:
             return None
-        # Others know the node by its links when it answers for an address.
+        # Keep the links, because other nodes use them to recognize this node when it responds for an address.
         last = report or NodeProfile(published.links if published else ())
         return last._replace(is_running=False, is_ready=inputs.is_ready)
 
     def _is_deaf(self, report: NodeProfile, members: Iterable[MemberView]) -> bool:
-        """Whether this node gets no IP packets. If news of a member arrives, a firewall drops only pings."""
+        """
+        Returns whether this node has stopped receiving IP packets.
+
+        Failed pings suggest this. But if a member's profile has changed since then, gossip still works, and a
+        firewall is dropping only the pings.
+        """
         if not report.probe_results.is_deaf:
             self._when_deaf = None
             return False
@@ -223,7 +256,7 @@ class ElectionState:
         return bool(self._when_deaf)
 
     def _choose(self, inputs: Inputs, moment: _Moment) -> tuple[EncodedResponse, bytes]:
-        """The answer, and this daemon's profile."""
+        """Runs the election for all Services, and returns the response and this daemon's encoded profile."""
         snapshot, why = inputs.snapshot, inputs.trouble
         election, profile = self._prepare(inputs, moment)
         write = partial(encoded_response, self._name, in_use=election.in_use())
@@ -244,7 +277,7 @@ class ElectionState:
         return write(documents, digest[:16], why, watched=watched, calico=snapshot.calico), profile
 
     def _prepare(self, inputs: Inputs, moment: _Moment) -> tuple[NodeElection, bytes]:
-        """The election among the present nodes, and this daemon's profile."""
+        """Returns the election for the current view of the cluster, and this daemon's encoded profile."""
         known, members, pools = inputs.snapshot or Snapshot(()), moment.members or (), inputs.pools
         decoded = {
             content: self._decoded.get(content) or decode_profile(content) for _, _, content in members
@@ -267,7 +300,8 @@ class ElectionState:
             terms = self._update_terms(own, cluster, has_report=inputs.report is not None)
             profile = content_of(own._replace(terms=terms), CONTENT_BYTES_MAX)
             shown = decode_profile(profile) or own
-            # Use what the others see, so that all choose alike. They wait for a node that holds.
+            # Use the profile as the other daemons see it, so that all choose the same node. A node that still
+            # holds addresses counts as ready, because the others wait for it.
             own = own._replace(links=shown.links, terms=shown.terms, is_ready=own.is_ready or own.is_holding)
             cluster = cluster._replace(profiles={**cluster.profiles, self._name: own})
         cluster = cluster._replace(nodes=_nodes_of(cluster, moment.strangers))
@@ -276,7 +310,7 @@ class ElectionState:
         return self._election[1], profile
 
     def _update_terms(self, own: NodeProfile, cluster: ClusterView, *, has_report: bool) -> Mapping[str, int]:
-        """Returns the terms to publish. After a restart, they continue from the last process's profile."""
+        """Returns the terms to publish. After a restart, they continue from the previous profile."""
         others = dict(cluster.profiles)
         published = others.pop(self._name, NodeProfile()).terms or {}
         if not has_report:
@@ -290,7 +324,7 @@ class ElectionState:
 
 
 def _until_reported(published: bytes, *, is_ready: bool) -> bytes:
-    """The profile of the last process, corrected if the new pod is not ready."""
+    """Returns the previous process's profile, marked as not ready if the new pod is not ready."""
     last = decode_profile(published)
     if last is None or is_ready or not last.is_ready:
         return published
@@ -298,7 +332,11 @@ def _until_reported(published: bytes, *, is_ready: bool) -> bytes:
 
 
 def _nodes_of(cluster: ClusterView, strangers: Mapping[str, str]) -> dict[str, DaemonPod]:
-    """The pods of the daemons as gossip shows them. Each has the addresses of the interface of its daemon."""
+    """
+    Returns each node's daemon pod as gossip describes it, by node name.
+
+    A pod's addresses are those of the interface that has the daemon's advertised address.
+    """
     nodes = {name: DaemonPod([host] if _address(host) else []) for name, host in strangers.items()}
     for name, profile in cluster.profiles.items():
         host = cluster.hosts.get(name)
@@ -310,7 +348,7 @@ def _nodes_of(cluster: ClusterView, strangers: Mapping[str, str]) -> dict[str, D
 
 @lru_cache(maxsize=1 << 13)
 def _address(text: str) -> Address | None:
-    """None for a name."""
+    """Parses an IP address. Returns None for a host name."""
     try:
         return ip_address(text)
     except ValueError:

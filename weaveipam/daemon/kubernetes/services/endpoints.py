@@ -21,12 +21,21 @@ from weaveipam.kube.watch import Changes
 SERVICE_NAME = "kubernetes.io/service-name"
 """The label that links an EndpointSlice to its Service, also for kube-proxy."""
 NAMES_MAX = 100
-"""Service names in one watch. This keeps the URL below 8 kB, and limits what a new Service lists again."""
+"""
+The maximum number of Service names in one watch.
+
+This keeps the URL below 8 kB, and limits how many EndpointSlices are listed again when a Service is added.
+"""
 PAUSE_S = 1.0
 """Minimum seconds between two replacements of a watch, so that a burst of new Services shares one list."""
 
 Watch: TypeAlias = Callable[[str, str, Callable[[Changes], None]], Coroutine[None, None, None]]
-"""Takes a label selector, the oldest acceptable resource version, and a callback for `reduce_slice` items."""
+"""
+A function that runs a watch of EndpointSlices.
+
+Its arguments are a label selector, the oldest acceptable resource version, and a callback that receives the
+changes, with each item reduced by `reduce_slice`.
+"""
 
 
 @dataclass(slots=True)
@@ -34,14 +43,20 @@ class _Batch:
     """The Service names that share one watch."""
 
     names: frozenset[str] = frozenset()
-    """Those that `slices` covers."""
+    """The Service names whose EndpointSlices are in `slices`."""
     slices: dict[str, Object] = field(default_factory=dict)
     version: str = ANY_VERSION
     task: asyncio.Task[None] | None = None
 
 
 class EndpointCache:
-    """Keeps the endpoints up to date while `follow` runs. `wanted` returns `NAMESPACE/NAME` of Services."""
+    """
+    Keeps the endpoints of some Services up to date while `follow` runs.
+
+    Args:
+        watch: Runs one watch of EndpointSlices.
+        wanted: Returns the Services to watch, as `NAMESPACE/NAME`.
+    """
 
     def __init__(self, watch: Watch, wanted: Callable[[], Iterable[str]]) -> None:
         self._watch = watch
@@ -49,10 +64,10 @@ class EndpointCache:
         self._batches: list[_Batch] = []
         self._due = asyncio.Event()
         self._initial: Collection[str] | None = None
-        """The names that were wanted at the start, until all of them are listed."""
+        """The initial Service names whose endpoints have not been listed yet. None until `follow` has run."""
 
     def wake(self) -> None:
-        """Call it when the result of `wanted` may have changed."""
+        """Schedules an update of the watches. Call it when the result of `wanted` may have changed."""
         self._due.set()
 
     def attach(self, services: Iterable[AnnouncedService]) -> list[AnnouncedService] | None:
@@ -80,7 +95,7 @@ class EndpointCache:
         ]
 
     async def follow(self) -> None:
-        """Runs until it is cancelled. Start it after the Services are listed."""
+        """Keeps the watches in line with `wanted` until cancelled. Start it after the Services are listed."""
         async with asyncio.TaskGroup() as group:
             while await self._due.wait():
                 self._due.clear()
@@ -96,14 +111,22 @@ class EndpointCache:
         return {name for batch in self._batches for name in batch.names}
 
     def _drop_unused(self, wanted: frozenset[str]) -> None:
-        """A single unused name stays in its selector, because removing it would cost a list."""
+        """
+        Cancels the watches that cover no wanted Service.
+
+        An unused name in another watch stays in its selector, because removing it would cost a new list.
+        """
         for batch in self._batches:
             if batch.task is not None and not batch.names & wanted:
                 batch.task.cancel()
         self._batches = [batch for batch in self._batches if batch.names & wanted]
 
     async def _add(self, group: asyncio.TaskGroup, missing: list[str], wanted: frozenset[str]) -> None:
-        """Replaces the watches that have room. Their slices stay in use until the new list has arrived."""
+        """
+        Adds the `missing` names by replacing watches that have room, or by starting new ones.
+
+        The EndpointSlices of a replaced watch stay in use until the new list has arrived.
+        """
         while missing:
             batch = next((batch for batch in self._batches if len(batch.names & wanted) < NAMES_MAX), None)
             if batch is None:

@@ -1,4 +1,4 @@
-"""Tracks for how long no node has announced each Service address, for the finding `service-unannounced`."""
+"""Tracks how long each Service address has been unannounced, for the finding `service-unannounced`."""
 
 from __future__ import annotations
 
@@ -13,23 +13,23 @@ class Announcing(NamedTuple):
     """What one daemon knows about the announcements of the whole cluster."""
 
     outages: Sequence[Announcement] = ()
-    """The result of `OutageTimer.lasting`."""
+    """The addresses that have been unannounced for longer than a failover takes."""
     is_forbidden: bool = False
     """Whether the daemon lacks the permission to watch Services."""
 
 
 class OutageTimer:
-    """The addresses that have a ready endpoint, but that no node announces."""
+    """Times the outages of addresses that have a ready endpoint, but that no node announces."""
 
     def __init__(self) -> None:
         self._entries: Sequence[Announcement] = ()
         self._since: dict[str, float] = {}
 
     def update(self, entries: Sequence[Announcement], now: float) -> None:
-        """Takes the unannounced addresses of the latest election."""
+        """Records which addresses are unannounced after the latest election."""
         self._entries = entries
         self._since = {entry["address"]: self._since.get(entry["address"], now) for entry in entries}
 
     def lasting(self, now: float) -> list[Announcement]:
-        """The addresses that have been unannounced for longer than a failover takes."""
+        """Returns the addresses that have been unannounced for longer than a failover takes."""
         return [entry for entry in self._entries if now - self._since[entry["address"]] >= OUTAGE_S]

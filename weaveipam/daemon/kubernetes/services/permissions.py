@@ -1,9 +1,10 @@
 """
-Follows whether the daemon may watch Services, without a request that the API server refuses.
+Tracks whether the daemon may watch Services, without sending requests that the API server would deny.
 
-The daemon asks the API server whether it has the right, which every account may do. It asks again when the
-binding in `deploy/services` comes or goes. An operator's own role may not let it watch that binding, or may
-grant the permission through another one, so the daemon also asks at a long interval.
+The daemon uses an access review, which every account may request. It repeats the review whenever the
+ClusterRoleBinding in `deploy/services` is created or deleted. An operator's custom role may not let the
+daemon watch that binding, or may grant the permission through another binding, so the daemon also repeats the
+review at a long interval.
 """
 
 from __future__ import annotations
@@ -23,22 +24,22 @@ from weaveipam.kube.watch import FIRST_S, LONGEST_S
 BINDINGS = Kind("clusterrolebindings", "rbac.authorization.k8s.io")
 BINDING = "weaveipam-announce"
 UNWATCHED_S = 300.0
-"""Most seconds between two questions without the watch of the binding."""
+"""Maximum seconds between two access reviews if the binding cannot be watched."""
 WATCHED_S = 1200.0
-"""The same with it."""
+"""Maximum seconds between two access reviews while the binding is watched."""
 GROWTH = 4
-"""Each pause is this many times as long as the one before. The server applies a binding a moment later."""
+"""The backoff factor between reviews. They start fast because a binding takes effect after a short delay."""
 
 
 class ServicePermissions:
     """
-    Asks for the right while `run` runs.
+    Checks the permission to watch Services repeatedly while `run` runs.
 
     Args:
-        client: With the rights of the daemon's pod.
-        answered: Gets each answer, and whether the binding confirms it. A server that starts can deny any
-            right for a moment.
-        failed: Gets each failure to ask.
+        client: The API client, with the RBAC permissions of the daemon's pod.
+        answered: Called with the result of each review, and with whether the presence of the binding confirms
+            it. An API server that is starting can briefly deny any permission.
+        failed: Called with the error of each review that fails.
     """
 
     def __init__(
@@ -57,7 +58,7 @@ class ServicePermissions:
         self._watch: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
-        """Runs until it is cancelled."""
+        """Repeats the access review until cancelled."""
         pause_s, before = FIRST_S, None
         with self._binding.subscribed(lambda _: self._changed.set()):
             async with asyncio.TaskGroup() as group:
@@ -66,7 +67,7 @@ class ServicePermissions:
                         await self._watch_binding(group)
                         self._changed.clear()
                         is_allowed = await self._client.may("watch", SERVICES)
-                    except ForbiddenError:  # it may not even ask, so it has to try
+                    except ForbiddenError:  # even the review is denied, so just try the watch
                         await self._answered(True, False)
                         pause_s = min(pause_s, UNWATCHED_S)
                     except (ApiError, ConfigError) as error:
@@ -82,7 +83,7 @@ class ServicePermissions:
                     pause_s = FIRST_S if await self._changes_within(pause_s) else GROWTH * pause_s
 
     async def _watch_binding(self, group: asyncio.TaskGroup) -> None:
-        """Starts the watch once it is allowed, and waits a moment for its list."""
+        """Starts to watch the binding once that is permitted, and waits briefly for the initial list."""
         if self._watch is None and await self._client.may("watch", BINDINGS, BINDING):
             self._watch = group.create_task(self._binding.run())
             with contextlib.suppress(TimeoutError):
@@ -90,6 +91,7 @@ class ServicePermissions:
                     await self._binding.answered.wait()
 
     async def _changes_within(self, seconds: float) -> bool:
+        """Waits for a change of the binding, with a jittered timeout. Returns whether there was one."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds * random.uniform(0.8, 1)):
                 await self._changed.wait()
@@ -97,4 +99,4 @@ class ServicePermissions:
 
 
 def _ignore(_error: ApiError | ConfigError) -> None:
-    """The questions go on without the watch."""
+    """Ignores an error of the binding's watch, because the periodic reviews continue without it."""

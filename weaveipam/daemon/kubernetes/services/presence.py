@@ -1,4 +1,10 @@
-"""What one daemon knows about the nodes, and which of them may still have addresses. Without I/O."""
+"""
+Derives from one daemon's view which nodes are reachable, and which may still hold Service addresses.
+
+Besides gossip, the view contains probe results: each node's links are probed by other nodes, its *watchers*.
+A link that stops responding first becomes *quiet*, and later *silent*. A *deaf* link still responds to ARP or
+NDP, but not to pings. This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -9,23 +15,25 @@ from weaveipam.core.protocol.node_profile import Address, Link, NodeProfile
 
 
 class DaemonPod(NamedTuple):
-    """The pod of the DaemonSet on one node."""
+    """The weaveipam DaemonSet's pod on one node."""
 
     addresses: Sequence[str]
     is_ready: bool = True
-    """Whether that pod is ready, which includes its process `weaveipam routes`."""
+    """Whether the pod is ready, including its `weaveipam routes` process."""
     is_excluded: bool = False
 
 
 class ClusterView(NamedTuple):
-    """The nodes as one daemon knows them, by their names."""
+    """The nodes as one daemon sees them. All mappings are keyed by node name."""
 
     nodes: Mapping[str, DaemonPod]
-    """Those with a profile, and just after the start of this daemon also those that may have one."""
+    """
+    The nodes that have a profile. Just after this daemon's start, also those whose profile may yet arrive.
+    """
     live: Collection[str]
     """The members that are alive."""
     profiles: Mapping[str, NodeProfile]
-    """Also of dead members."""
+    """The published profiles, including those of dead members."""
     hosts: Mapping[str, Address] = {}
     """The address that each member advertises."""
     servers: Collection[Address] = ()
@@ -33,27 +41,27 @@ class ClusterView(NamedTuple):
     reported: Collection[Address] = ()
     """The addresses that the kubelet reports for this node."""
     gateways: Collection[Address] = ()
-    """Those of this node, also before it has a profile."""
+    """The gateways of this node, which are known even before it has a profile."""
     abandoned: Collection[str] = ()
-    """Members for which no node waits any more, even if they still answer for an address."""
+    """The members that no node waits for any more, even if they still respond for an address."""
 
 
 class Presence:
-    """The state of the nodes in the view of the daemon `me`."""
+    """The reachability of all nodes, as the daemon `me` sees it."""
 
     def __init__(self, me: str, cluster: ClusterView) -> None:
         profiles, live = cluster.profiles, cluster.live
         self.own = profiles.get(me, NodeProfile())
         watchers = [node.probe_results for name, node in profiles.items() if node.is_running and name in live]
         self.unheard = frozenset(address for found in watchers for address in (*found.quiet, *found.silent))
-        """The addresses of nodes that a watcher asks in vain."""
-        # A node does not give way for its own silence: the link of the watcher may be the broken one.
+        """The node addresses that any watcher reports as quiet or silent."""
+        # A node ignores reports about itself, because the watcher's link may be the broken one.
         self.quiet = self.unheard - {own.ip for link in self.own.links for own in link.addresses}
-        """Those of other nodes. They lose their fast addresses."""
+        """The subset of `unheard` that belongs to other nodes, which lose their `fast_failover` addresses."""
         self.silent = self.quiet.intersection(address for found in watchers for address in found.silent)
-        """Those that lose all addresses."""
+        """The subset of `quiet` that is reported as silent. Those nodes lose all their Service addresses."""
         self.names = names_by_hardware(profiles)
-        """The node of each hardware address."""
+        """The name of the node that has each MAC address."""
         deaf = {address for found in watchers for address in found.deaf}
         lost = profiles.keys() - live
         self.absent = frozenset(
@@ -62,23 +70,27 @@ class Presence:
             if name not in cluster.abandoned
             if (not _has_link(node, deaf) if name in lost else _pauses(node) or _has_link(node, self.quiet))
         )
-        """The nodes that are not chosen now, but whose kernels may still serve addresses."""
+        """The nodes that are not currently elected, but whose kernels may still serve addresses."""
         self._is_deaf = bool(lost) and self.own.probe_results.is_deaf
         self.is_outside = self._is_deaf or has_lost_majority(cluster)
-        """Whether the others may have given this node up: it gets no IP packets, or has lost most nodes."""
+        """Whether the others may consider this node dead, because it is deaf or has lost most nodes."""
 
     def gives_way_to(self, holder: str) -> bool:
-        """Whether this node leaves an address to a node that has it, although it chooses itself."""
+        """Returns whether this node, although it has elected itself, leaves an address with `holder`."""
         return self._is_deaf or (self.is_outside and holder in self.absent)
 
 
 def has_lost_majority(cluster: ClusterView) -> bool:
-    """Whether more than half of the nodes are not alive, as on the smaller side of a network partition."""
+    """Returns whether more than half of the nodes are not alive, as on the minority side of a partition."""
     return 2 * len(cluster.profiles.keys() - cluster.live) > len(cluster.profiles)
 
 
 def _pauses(node: NodeProfile) -> bool:
-    """Whether a live node has no `weaveipam routes`, or keeps its addresses while its pod is replaced."""
+    """
+    Returns whether `weaveipam routes` is down on a live node, or its pod is being replaced.
+
+    A node whose pod is being replaced is not ready, but still holds its addresses.
+    """
     return not node.is_running or (node.is_holding and not node.is_ready)
 
 
@@ -87,20 +99,21 @@ def _has_link(node: NodeProfile, addresses: Collection[Address]) -> bool:
 
 
 def has_any(link: Link, addresses: Collection[Address]) -> bool:
-    """Whether a link has one of these addresses."""
+    """Returns whether a link has any of these addresses."""
     return bool(addresses) and any(own.ip in addresses for own in link.addresses)
 
 
 def names_by_hardware(profiles: Mapping[str, NodeProfile]) -> dict[str, str]:
-    """The node of each hardware address."""
+    """Returns the name of the node that has each MAC address."""
     return {link.hardware: name for name, node in profiles.items() for link in node.links if link.hardware}
 
 
 def with_relevant_conflicts(node: NodeProfile, cluster: ClusterView) -> NodeProfile:
     """
-    The abilities of a node, without conflicts between an address that it has and a host that is no node.
+    Returns a node's profile without conflicts between an address that it holds and a host that is not a node.
 
-    These would end the announcement. And a bond of a node can answer with the hardware address of a port.
+    Such a conflict would end the announcement. It may also be spurious, because a node's bond can respond
+    with the MAC address of one of its ports.
     """
     if not node.conflicts:
         return node

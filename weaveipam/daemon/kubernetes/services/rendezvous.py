@@ -1,4 +1,8 @@
-"""Rendezvous hashing: all daemons choose the same node, and addresses spread evenly. Without I/O."""
+"""
+Rendezvous hashing, with which all daemons choose the same node for an address and addresses spread evenly.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -6,21 +10,22 @@ import hashlib
 from functools import lru_cache
 
 ADDRESSES_MAX = 1 << 14
-"""Addresses whose last choice is kept."""
+"""The maximum number of addresses whose last choice is cached."""
 
 
 class Rendezvous:
-    """Chooses nodes. The result depends only on the arguments; earlier calls only save work."""
+    """Chooses a node for each address. Earlier choices are cached, but never affect the result."""
 
     def __init__(self) -> None:
         self._last: dict[str, tuple[frozenset[str], str]] = {}
-        """The candidates of each address at the last call, and the first of them."""
+        """The candidates and the winner of the last call, by address."""
         self.hashes = 0
-        """How many were computed."""
+        """The number of hashes computed so far."""
 
     def first(self, address: str, nodes: frozenset[str]) -> str:
-        """The node with the lowest hash for an address. There must be one."""
+        """Returns the node with the lowest hash for an address. `nodes` must not be empty."""
         before, node = self._last.get(address, (frozenset(), ""))
+        # If the previous winner is still a candidate, only a newly added node can beat it.
         names = [node, *_added(before, nodes)] if node in nodes and before else [*nodes]
         if len(names) > 1:
             self.hashes += len(names)

@@ -1,7 +1,8 @@
 """
-Numbers the local addresses that this node holds, so that all daemons agree on the incumbent. Without I/O.
+Assigns a term to each local address that this node holds, so that all daemons agree on its incumbent.
 
-If two nodes hold one address, as after a network partition, the higher term keeps it.
+A *term* is a number that every takeover increments. If two nodes hold the same address, as after a network
+partition, the node with the higher term keeps it. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -11,22 +12,24 @@ from collections.abc import Collection, Iterable, Mapping
 from weaveipam.core.protocol.node_profile import NodeProfile
 
 YIELDING = 0
-"""The term of a contested address on a node that was cut off, because clients probably use the other node."""
+"""
+The term of a contested address on an isolated node, which yields because clients probably use the other node.
+"""
 BASE = 1
-"""The term of an address whose history is unknown. Any takeover has a higher one."""
+"""The term of an address whose history is unknown. Any takeover gets a higher term."""
 
 
 def advance_terms(
     terms: Mapping[str, int], held: Collection[str], others: Iterable[NodeProfile], *, is_cut_off: bool
 ) -> dict[str, int]:
     """
-    Returns the term of each held address, sorted by address.
+    Returns the new term of each address that this node holds, sorted by address.
 
     Args:
-        terms: The previous result.
+        terms: The result of the previous call.
         held: The addresses in this node's kernel.
         others: The profiles of the other members, including dead ones.
-        is_cut_off: Whether this node has lost its gateway or most other nodes.
+        is_cut_off: Whether this node has lost contact with its gateway or with most other nodes.
     """
     rivals: dict[str, int] = {}
     for node in others:

@@ -1,4 +1,10 @@
-"""Which hosts `weaveipam routes` asks whether they have power. Without I/O."""
+"""
+Chooses the hosts that `weaveipam routes` probes to detect power failures.
+
+The nodes on each network segment form a *circle*, in which every node is a *watcher* of its predecessors. A
+watcher also probes *witnesses*, whose responses show that the watcher itself is not isolated. This module
+performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -11,11 +17,11 @@ from weaveipam.core.protocol.node_profile import Address, Link, Network
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence, has_any
 
 WATCHERS = 2
-"""Nodes that ask each link. So one of them can be off or late too."""
+"""The number of nodes that probe each link. With two, a failure is detected even if one is down or slow."""
 
 
 class WatchedLink(NamedTuple):
-    """A link of another host that this node asks. `answers.WatchedLink` describes the fields."""
+    """A link of another host that this node probes. `responses.WatchedLink` describes the fields."""
 
     node: str
     address: str
@@ -26,7 +32,7 @@ class WatchedLink(NamedTuple):
     is_fast: bool = False
 
     def document(self) -> responses.WatchedLink:
-        """The link in answers."""
+        """Returns the link in the format of the HTTP API."""
         return {
             "node": self.node,
             "address": self.address,
@@ -39,7 +45,7 @@ class WatchedLink(NamedTuple):
 
 
 class _Place(NamedTuple):
-    """A link in the circle of its segment. The first field gives the order."""
+    """A node's link in the circle of its segment. The circle is ordered by `position`."""
 
     position: int
     node: str
@@ -49,9 +55,10 @@ class _Place(NamedTuple):
 
 class Circles:
     """
-    The nodes of each segment of the node `me`, in a circle. Each watches those before it.
+    The circles of all segments that the node `me` shares with other nodes.
 
-    A lost node keeps its place until it is abandoned. So a node that is cut off goes on asking the same ones.
+    An unreachable node keeps its place until it is abandoned, so an isolated node keeps probing the same
+    nodes.
     """
 
     def __init__(self, me: str, cluster: ClusterView, presence: Presence) -> None:
@@ -64,7 +71,8 @@ class Circles:
                 continue
             for link in node.links:
                 if found := _main_address(link):
-                    # Nodes with similar names often share a rack, and so their power.
+                    # Order by hash, because nodes with similar names often share a rack, and so a power
+                    # supply.
                     circles.setdefault(found[0], []).append(
                         _Place(crc32(name.encode()), name, link, found[1])
                     )
@@ -78,11 +86,13 @@ class Circles:
         self, chosen: Collection[tuple[str | None, str | None]], fast: Collection[str | None]
     ) -> list[WatchedLink]:
         """
-        The links that this node asks.
+        Returns the links that this node probes.
+
+        A segment is probed only if one of its links is elected for an address, or has stopped responding.
 
         Args:
-            chosen: The node and interface of each local address.
-            fast: The nodes with an address of a pool with `fast_failover`.
+            chosen: The elected node and interface of each local address.
+            fast: The nodes that announce an address from a pool with `fast_failover`.
         """
         return [
             link
@@ -95,7 +105,7 @@ class Circles:
     def _asked(
         self, network: Network, circle: Sequence[_Place], fast: Collection[str | None]
     ) -> Iterator[WatchedLink]:
-        """The watched nodes of one segment, and then the witnesses: another node, and the gateway."""
+        """Yields the watched links of one segment, and then the witnesses: another node and the gateway."""
         at, own = next((at, place) for at, place in enumerate(circle) if place.node == self._me)
         others = [place for place in (*circle[at:], *circle[:at]) if place.node != self._me]
         here = own.link.name, str(own.address)
@@ -113,7 +123,11 @@ class Circles:
 
 
 def _main_address(link: Link) -> tuple[Network, Address] | None:
-    """The network that stands for the segment of a link, and its address there. None: it cannot be asked."""
+    """
+    Returns the network that identifies a link's segment, and the link's address in that network.
+
+    Returns None if the link cannot be probed.
+    """
     if not link.hardware or link.state not in {"up", "recovering"}:
         return None
     inside = (own for own in link.addresses if own.network.prefixlen < own.max_prefixlen)

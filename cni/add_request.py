@@ -122,29 +122,29 @@ def _with_pools(request: AddRequest, choice: Choice) -> AddRequest:
     ipam = request.ipam
     # Pools that are chosen for one family must provide an address of that family. Pools that are chosen for
     # both provide whichever families they have.
-    strict = {
+    single_family = {
         family: setting.values for family, setting in choice.pools.items() if len(setting.families) == 1
     }
-    loose = next((setting.values for setting in choice.pools.values() if len(setting.families) > 1), ())
+    dual_family = next((setting.values for setting in choice.pools.values() if len(setting.families) > 1), ())
 
-    def moved(want: Want) -> Want:
+    def redirect(want: Want) -> Want:
         assert want.family is not None
-        names = strict.get(want.family, loose)
+        names = single_family.get(want.family, dual_family)
         if not names:
             return want
         is_requested = (want.family, want.within[0].start) in ipam.requested if want.within else False
         return Want(want.family, names, want.within if is_requested else ())
 
-    wants = [moved(want) for want in request.wants if want.family is not None]
+    wants = [redirect(want) for want in request.wants if want.family is not None]
     # The configured gateway belongs to the pools that the annotation has replaced.
-    plain = replace(ipam, gateway=None) if ipam.gateway and ipam.gateway[0] in choice.pools else ipam
-    request = request._replace(ipam=plain)
+    adjusted = replace(ipam, gateway=None) if ipam.gateway and ipam.gateway[0] in choice.pools else ipam
+    request = request._replace(ipam=adjusted)
     if ipam.families or ipam.range_sets or ipam.fixed:
         return request._replace(wants=tuple(wants))
-    present = {want.family for want in wants}
-    wants += [Want(family, names) for family, names in strict.items() if family not in present]
+    covered = {want.family for want in wants}
+    wants += [Want(family, names) for family, names in single_family.items() if family not in covered]
     return request._replace(
-        wants=tuple(sorted(wants, key=lambda want: want.family or Family.V4)) or (Want(pools=loose),),
+        wants=tuple(sorted(wants, key=lambda want: want.family or Family.V4)) or (Want(pools=dual_family),),
         other_families=True,
-        other_pools=loose or ipam.pools,
+        other_pools=dual_family or ipam.pools,
     )

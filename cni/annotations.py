@@ -22,7 +22,7 @@ from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import did_you_mean
 from weaveipam.daemon.kubernetes.pod_cache import Found, Pod
 
-OWN = "weaveipam.io/"
+OWN_PREFIX = "weaveipam.io/"
 """The prefix of weaveipam's annotations. For a secondary interface, it becomes `INTERFACE.weaveipam.io/`."""
 FIRST = "eth0"
 """The name of a pod's primary interface, which the kubelet requests."""
@@ -43,20 +43,20 @@ class Syntax(NamedTuple):
     """A description of the syntax for error messages. It completes a sentence that begins with "write"."""
 
 
-def _separated(text: str) -> list[str]:
+def _split_commas(text: str) -> list[str]:
     return [part.strip() for part in text.split(",")]
 
 
-def _stickiness(text: str) -> list[str] | None:
+def _parse_sticky(text: str) -> list[str] | None:
     return [text.lower()] if text in ("true", "false") or text.lower() == TIED else None
 
 
-def _families(text: str) -> object:
+def _parse_families(text: str) -> object:
     value = json.loads(text)
     return value if isinstance(value, list) and all(each in ("IPv4", "IPv6") for each in value) else None
 
 
-def _member(name: str) -> Callable[[str], object]:
+def _member_parser(name: str) -> Callable[[str], object]:
     """Returns a parser that extracts the member `name` from a JSON object."""
 
     def read(text: str) -> object:
@@ -66,13 +66,13 @@ def _member(name: str) -> Callable[[str], object]:
     return read
 
 
-NAMES = Syntax(_separated, "names of pools, separated by commas: fast,slow")
+NAMES = Syntax(_split_commas, "names of pools, separated by commas: fast,slow")
 NAME = Syntax(lambda text: [text], "the name of a pool: fast")
 NAMES_JSON = Syntax(json.loads, 'names or CIDRs of pools as a JSON list: ["fast"]')
-ADDRESSES = Syntax(_separated, "addresses, separated by commas: 10.32.0.9,fd00::9")
+ADDRESSES = Syntax(_split_commas, "addresses, separated by commas: 10.32.0.9,fd00::9")
 ADDRESSES_JSON = Syntax(json.loads, 'addresses as a JSON list: ["10.32.0.9"]')
-FAMILIES = Syntax(_families, 'address families as a JSON list: ["IPv4", "IPv6"]')
-STICKINESS = Syntax(_stickiness, f'"true" or "false", or "{TIED}" for addresses that end with it')
+FAMILIES = Syntax(_parse_families, 'address families as a JSON list: ["IPv4", "IPv6"]')
+STICKINESS = Syntax(_parse_sticky, f'"true" or "false", or "{TIED}" for addresses that end with it')
 _SPIDERPOOL = 'names of pools as JSON: {"ipv4": ["fast"], "ipv6": ["fast6"]}'
 
 BOTH = (Family.V4, Family.V6)
@@ -93,9 +93,9 @@ class Annotation:
 
 
 ANNOTATIONS = (
-    Annotation(f"{OWN}pools", "pools", NAMES),
-    Annotation(f"{OWN}addresses", "addresses", ADDRESSES, on=("pod",)),
-    Annotation(f"{OWN}sticky", "sticky", STICKINESS),
+    Annotation(f"{OWN_PREFIX}pools", "pools", NAMES),
+    Annotation(f"{OWN_PREFIX}addresses", "addresses", ADDRESSES, on=("pod",)),
+    Annotation(f"{OWN_PREFIX}sticky", "sticky", STICKINESS),
     # Calico
     Annotation("cni.projectcalico.org/ipv4pools", "pools", NAMES_JSON, V4),
     Annotation("cni.projectcalico.org/ipv6pools", "pools", NAMES_JSON, V6),
@@ -109,12 +109,18 @@ ANNOTATIONS = (
     Annotation("ipam.antrea.io/ippools", "pools", NAMES),
     Annotation("ipam.antrea.io/pod-ips", "addresses", ADDRESSES, on=("pod",)),
     # Spiderpool
-    Annotation("ipam.spidernet.io/ippool", "pools", Syntax(_member("ipv4"), _SPIDERPOOL), V4, ("pod",)),
-    Annotation("ipam.spidernet.io/ippool", "pools", Syntax(_member("ipv6"), _SPIDERPOOL), V6, ("pod",)),
+    Annotation(
+        "ipam.spidernet.io/ippool", "pools", Syntax(_member_parser("ipv4"), _SPIDERPOOL), V4, ("pod",)
+    ),
+    Annotation(
+        "ipam.spidernet.io/ippool", "pools", Syntax(_member_parser("ipv6"), _SPIDERPOOL), V6, ("pod",)
+    ),
     Annotation("ipam.spidernet.io/default-ipv4-ippool", "pools", NAMES_JSON, V4, ("namespace",)),
     Annotation("ipam.spidernet.io/default-ipv6-ippool", "pools", NAMES_JSON, V6, ("namespace",)),
 )
-_OWN_NAMES = tuple(each.key.removeprefix(OWN) for each in ANNOTATIONS if each.key.startswith(OWN))
+_OWN_NAMES = tuple(
+    each.key.removeprefix(OWN_PREFIX) for each in ANNOTATIONS if each.key.startswith(OWN_PREFIX)
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,7 +177,7 @@ def read_annotations(found: Found, interface: str) -> Choice:
     """
     pools: dict[Family, AnnotationValue] = {}
     others: dict[str, AnnotationValue] = {}
-    for annotation, setting in _settings(found, interface):
+    for annotation, setting in _annotation_values(found, interface):
         if annotation.chooses == "pools":
             if setting.owner == "namespace" and "addresses" in others:
                 continue  # the pod's static IPs can be in any pool
@@ -197,7 +203,7 @@ def _applies(sticky: AnnotationValue, pod: Pod | None) -> bool:
     return sticky.values == ("false",) or pod is None or pod.name_returns
 
 
-def _settings(found: Found, interface: str) -> Iterator[tuple[Annotation, AnnotationValue]]:
+def _annotation_values(found: Found, interface: str) -> Iterator[tuple[Annotation, AnnotationValue]]:
     """Yields the non-empty annotations for an interface with their values, in order of precedence."""
     prefix = "" if interface == FIRST else f"{interface}."
     owners: list[tuple[str, str, Mapping[str, str]]] = []
@@ -206,16 +212,16 @@ def _settings(found: Found, interface: str) -> Iterator[tuple[Annotation, Annota
     if found.namespace is not None:
         owners.append(("namespace", found.namespace.name, found.namespace.annotations))
     for kind, name, values in owners:
-        _refuse_unknown(values, prefix, f"{kind} {name}")
+        _reject_misspelled(values, prefix, f"{kind} {name}")
         for annotation in ANNOTATIONS:
-            is_own = annotation.key.startswith(OWN)
+            is_own = annotation.key.startswith(OWN_PREFIX)
             key = f"{prefix}{annotation.key}"
             value = values.get(key, "").strip()
             if not value or (prefix and not is_own):
                 continue
             text = f"annotation {key} of {kind} {name} is {value[:SHOWN_MAX]}"
             if kind in annotation.on:
-                if chosen := _read(annotation.form, value, text):
+                if chosen := _parse_value(annotation.form, value, text):
                     yield annotation, AnnotationValue(text, chosen, kind, annotation.families)
             elif is_own:
                 raise AnnotationValue(text, (), kind).wrong(
@@ -223,7 +229,7 @@ def _settings(found: Found, interface: str) -> Iterator[tuple[Annotation, Annota
                 )
 
 
-def _read(form: Syntax, value: str, text: str) -> tuple[str, ...]:
+def _parse_value(form: Syntax, value: str, text: str) -> tuple[str, ...]:
     try:
         values = form.read(value)
     except (ValueError, RecursionError):
@@ -233,9 +239,9 @@ def _read(form: Syntax, value: str, text: str) -> tuple[str, ...]:
     return tuple(values)
 
 
-def _refuse_unknown(annotations: Mapping[str, str], prefix: str, owner: str) -> None:
+def _reject_misspelled(annotations: Mapping[str, str], prefix: str, owner: str) -> None:
     """Rejects misspelled annotations, because ignoring them would give the pod the wrong addresses."""
-    start = f"{prefix}{OWN}"
+    start = f"{prefix}{OWN_PREFIX}"
     for key in annotations:
         name = key.removeprefix(start)
         if key.startswith(start) and name not in _OWN_NAMES and (meant := did_you_mean(name, _OWN_NAMES)):

@@ -35,10 +35,10 @@ def attached_pods(
     """
     plugins = [PROGRAM, WHEREABOUTS] if any(map(_replaces_whereabouts, bin_dirs)) else [PROGRAM]
     caches = [RESULTS, MULTUS_RESULTS] if with_multus else [RESULTS]
-    uses_us = re.compile(rf'"type"\s*:\s*"({"|".join(plugins)})"'.encode(), re.IGNORECASE)
+    type_pattern = re.compile(rf'"type"\s*:\s*"({"|".join(plugins)})"'.encode(), re.IGNORECASE)
     directories = filter(Path.is_dir, (root / cache.relative_to("/") for cache in caches))
     paths = [path for directory in directories for path in directory.iterdir()]
-    return sorted({name for path in paths if (name := _pod_of(path, root, uses_us)) is not None})
+    return sorted({name for path in paths if (name := _pod_of(path, root, type_pattern)) is not None})
 
 
 def _replaces_whereabouts(bin_dir: Path) -> bool:
@@ -46,13 +46,13 @@ def _replaces_whereabouts(bin_dir: Path) -> bool:
     return ours.exists() and alias.exists() and filecmp.cmp(ours, alias, shallow=False)
 
 
-def _pod_of(path: Path, root: Path, uses_us: re.Pattern[bytes]) -> str | None:
+def _pod_of(path: Path, root: Path, type_pattern: re.Pattern[bytes]) -> str | None:
     """Returns the pod of a cached result, or None if it does not use weaveipam or no longer exists."""
     try:
         cached: Any = json.loads(path.read_bytes())
-        if not uses_us.search(base64.b64decode(cached["config"])):
+        if not type_pattern.search(base64.b64decode(cached["config"])):
             return None
-        places = [
+        sandboxes = [
             interface["sandbox"]
             for interface in cached["result"].get("interfaces", ())
             if interface.get("sandbox")
@@ -62,7 +62,7 @@ def _pod_of(path: Path, root: Path, uses_us: re.Pattern[bytes]) -> str | None:
     except (OSError, ValueError, LookupError, TypeError, AttributeError, binascii.Error):
         return None
     # If a runtime loses its state, the cached result remains although the network namespace is gone.
-    if places and not any(_host_path(place, root).exists() for place in places):
+    if sandboxes and not any(_host_path(sandbox, root).exists() for sandbox in sandboxes):
         return None
     name = arguments.get("K8S_POD_NAME")
     return f"{arguments.get('K8S_POD_NAMESPACE', 'default')}/{name}" if name else container

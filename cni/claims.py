@@ -46,8 +46,8 @@ def claim_of(pod: Pod, interface: str) -> IpamClaim | None:
     Raises:
         CniError: code 7; the annotation contains an invalid claim name.
     """
-    is_first = interface == FIRST
-    key = FIRST_NETWORK if is_first else NETWORKS
+    is_primary = interface == FIRST
+    key = FIRST_NETWORK if is_primary else NETWORKS
     try:
         elements = json.loads(pod.annotations.get(key, ""))
     except (ValueError, RecursionError):
@@ -57,7 +57,7 @@ def claim_of(pod: Pod, interface: str) -> IpamClaim | None:
     for number, element in enumerate(elements, 1):
         if not isinstance(element, dict):
             continue
-        if is_first or (element.get("interface") or f"net{number}") == interface:
+        if is_primary or (element.get("interface") or f"net{number}") == interface:
             name = element.get("ipam-claim-reference")
             if not name or not isinstance(name, str):
                 return None
@@ -85,17 +85,18 @@ def wants_again(
     Returns:
         One request for each family, or an empty tuple if there is nothing to restore.
     """
-    before = dict(shown)
+    previous = dict(shown)
     given = {assigned.family: assigned for assigned in allocation.given}
     asks_for_addresses = any(want.within for want in request.wants)
     if asks_for_addresses or all(
-        before.get(family, assigned.range.start) == assigned.range.start for family, assigned in given.items()
+        previous.get(family, assigned.range.start) == assigned.range.start
+        for family, assigned in given.items()
     ):
         return ()
     pools = {want.family: want.pools for want in request.wants if want.pools}
     return tuple(
         exactly(
-            (family, before.get(family, assigned.range.start)),
+            (family, previous.get(family, assigned.range.start)),
             pools.get(family) or pools.get(None) or (assigned.pool,),
         )
         for family, assigned in given.items()

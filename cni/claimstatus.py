@@ -65,35 +65,35 @@ class ClaimStatuses:
 
     def allocated(self, claim: Key, pod: str, allocation: Allocation) -> None:
         """Starts to record in a claim's status that a pod has received its addresses."""
-        self._begin(claim, ClaimStatus(pod, _addresses(allocation)))
+        self._start_write(claim, ClaimStatus(pod, _addresses(allocation)))
 
     def failed(self, claim: Key, pod: str, error: CniError) -> None:
         """Starts to record in a claim's status that an ADD has failed, if an operator needs to act."""
         reason = REASONS.get(error.code)
         if reason and claim not in self._tasks:
             condition = Condition("IPsAllocated", is_true=False, reason=reason, message=error.message)
-            self._begin(claim, ClaimStatus(pod, (), condition))
+            self._start_write(claim, ClaimStatus(pod, (), condition))
 
     async def resume(self) -> None:
         """Starts to write the statuses that a previous process of this daemon may have left unwritten."""
-        names = await self._ask(GetAllocations())
-        if not isinstance(names, Allocations):
+        response = await self._ask(GetAllocations())
+        if not isinstance(response, Allocations):
             return
-        for allocation in names.allocations:
+        for allocation in response.allocations:
             claim = claim_of_name(allocation.name)
             if claim is not None and not allocation.waits and claim not in self._tasks:
                 pod = dict(allocation.labels).get("pod", "")
-                self._begin(claim, ClaimStatus(pod, _addresses(allocation)), resumes=True)
+                self._start_write(claim, ClaimStatus(pod, _addresses(allocation)), resumes=True)
 
     def close(self) -> None:
         """Cancels all status writes in progress."""
         for task in self._tasks.values():
             task.cancel()
 
-    def _begin(self, claim: Key, outcome: ClaimStatus, *, resumes: bool = False) -> None:
+    def _start_write(self, claim: Key, outcome: ClaimStatus, *, resumes: bool = False) -> None:
         """Starts a status write in the background, and cancels any earlier write for the same claim."""
-        if before := self._tasks.pop(claim, None):
-            before.cancel()
+        if earlier := self._tasks.pop(claim, None):
+            earlier.cancel()
         task = asyncio.get_running_loop().create_task(self._write(claim, outcome, resumes=resumes))
         self._tasks[claim] = task
         task.add_done_callback(lambda _: self._tasks.get(claim) is task and self._tasks.pop(claim))

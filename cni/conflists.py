@@ -106,7 +106,7 @@ class Example(NamedTuple):
 
     def content(self) -> bytes:
         """Returns the content of the configuration file."""
-        return _encoded(self.document())
+        return _encode(self.document())
 
 
 def read_example(content: bytes) -> Example | None:
@@ -124,7 +124,7 @@ def read_example(content: bytes) -> Example | None:
         for example in (*(Example(socket, pools, network, mtu) for network in NetworkKind), offering):
             if content == example.content():
                 return example
-        if content == _encoded({"cniVersions": None} | offering.document()):
+        if content == _encode({"cniVersions": None} | offering.document()):
             return offering._replace(offers_1_1=False)
     except (ValueError, LookupError, TypeError, AttributeError):
         pass
@@ -144,5 +144,5 @@ def _document(version: str, *plugins: Mapping[str, Any]) -> dict[str, Any]:
     return {"cniVersion": version, "name": PROGRAM, "plugins": list(plugins)}
 
 
-def _encoded(document: Mapping[str, Any]) -> bytes:
+def _encode(document: Mapping[str, Any]) -> bytes:
     return (json.dumps(document, indent=2) + "\n").encode()

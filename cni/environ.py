@@ -37,7 +37,7 @@ _LABELS: Mapping[str, str] = {
     "K8S_POD_UID": "uid",
 }
 _KNOWN_ARGS = frozenset({*_LABELS, "IgnoreUnknown", "IP", "K8S_POD_INFRA_CONTAINER_ID"})
-_TRUTHS = {"1": True, "true": True, "0": False, "false": False}
+_BOOLEANS = {"1": True, "true": True, "0": False, "false": False}
 
 
 class Verb(StrEnum):
@@ -92,7 +92,7 @@ def parse_environment(environ: Mapping[str, str]) -> Environment:
         raise CniError(
             Code.BAD_ENVIRONMENT, f"CNI_COMMAND={command} is not a CNI command", f"one of {wanted}"
         )
-    problems = list(_problems(verb, environ))
+    problems = list(_find_problems(verb, environ))
     args = Arguments()
     if verb is Verb.ADD:
         try:
@@ -101,13 +101,13 @@ def parse_environment(environ: Mapping[str, str]) -> Environment:
             problems.append(f"CNI_ARGS: {error}")
     if problems:
         raise CniError(Code.BAD_ENVIRONMENT, "; ".join(problems), "the runtime sets these variables")
-    _refuse_own_namespace(verb, environ)
+    _reject_host_namespace(verb, environ)
     attached = verb in (Verb.ADD, Verb.DEL, Verb.CHECK)
     container_id = environ["CNI_CONTAINERID"] if attached else ""
     return Environment(verb, container_id, environ["CNI_IFNAME"] if attached else "", args)
 
 
-def _problems(verb: Verb, environ: Mapping[str, str]) -> list[str]:
+def _find_problems(verb: Verb, environ: Mapping[str, str]) -> list[str]:
     """Returns a message for each variable that is missing or invalid."""
     problems: list[str] = []
     if verb in (Verb.ADD, Verb.DEL, Verb.CHECK):
@@ -133,7 +133,7 @@ def is_ifname(text: str) -> bool:
     return size <= IFNAME_BYTES_MAX and text not in (".", "..") and _IFNAME.fullmatch(text) is not None
 
 
-def _refuse_own_namespace(verb: Verb, environ: Mapping[str, str]) -> None:
+def _reject_host_namespace(verb: Verb, environ: Mapping[str, str]) -> None:
     """
     Rejects an ADD that would put addresses on the host itself, as libcni's skel does.
 
@@ -173,7 +173,7 @@ def parse_args(text: str) -> Arguments:
         if not key or not equals or "=" in value:
             raise ValueError(f"{part!r} is not KEY=VALUE")
         pairs[key] = value
-    ignore = _TRUTHS.get(pairs.get("IgnoreUnknown", "0").lower())
+    ignore = _BOOLEANS.get(pairs.get("IgnoreUnknown", "0").lower())
     if ignore is None:
         raise ValueError(f"IgnoreUnknown={pairs['IgnoreUnknown']} is neither true nor false")
     unknown = sorted(pairs.keys() - _KNOWN_ARGS)

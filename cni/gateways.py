@@ -28,10 +28,12 @@ def link_settings(ipam: Ipam, given: Assigned) -> tuple[int, int | None]:
     prefix_length, gateway = given.prefix_length, given.gateway
     configured = ipam.link_settings(given.family, address)
     if configured is not None:
-        prefix_length, own = configured
+        prefix_length, configured_gateway = configured
         host_bits = given.family.bits - prefix_length
-        if own is not None or (gateway is not None and gateway >> host_bits != address >> host_bits):
-            gateway = own  # the pool's gateway is useless in another subnet
+        if configured_gateway is not None or (
+            gateway is not None and gateway >> host_bits != address >> host_bits
+        ):
+            gateway = configured_gateway  # the pool's gateway is useless in another subnet
     if ipam.gateway is not None and ipam.gateway[0] is given.family:
         gateway = ipam.gateway[1]
     if gateway is None and ipam.needs_gateways:
@@ -78,7 +80,7 @@ def used_gateways(network: str, ipam: Ipam) -> Gateways:
     Raises:
         CniError: code 7; the call requests one of the gateways as a static IP.
     """
-    named = tuple(dict.fromkeys(_named(ipam)))
+    named = tuple(dict.fromkeys(_configured_gateways(ipam)))
     requested = (*ipam.requested, *((fixed.family, fixed.addresses.start) for fixed in ipam.fixed))
     for address in requested:
         if address in named:
@@ -86,7 +88,7 @@ def used_gateways(network: str, ipam: Ipam) -> Gateways:
     return Gateways(network, named, ipam.needs_gateways)
 
 
-def _named(ipam: Ipam) -> Iterator[tuple[Family, int]]:
+def _configured_gateways(ipam: Ipam) -> Iterator[tuple[Family, int]]:
     """Yields the gateways that the configuration specifies or implies."""
     if ipam.gateway is not None:
         yield ipam.gateway

@@ -27,7 +27,7 @@ WHEREABOUTS = "whereabouts"
 SUFFIXES = (".conf", ".conflist", ".json")
 """The suffixes of the files that containerd and CRI-O read as network configurations."""
 
-_PROGRAMS = Path(__file__).parent / "bin"
+_BINARIES_DIR = Path(__file__).parent / "bin"
 _ARCHITECTURES: Mapping[str, str] = {
     "x86_64": "x86_64",
     "amd64": "x86_64",
@@ -50,7 +50,7 @@ def program_path(machine: str | None = None) -> Path:
     """
     machine = machine or platform.machine()
     architecture = _ARCHITECTURES.get(machine.lower(), machine)
-    path = _PROGRAMS / f"{PROGRAM}-{architecture}"
+    path = _BINARIES_DIR / f"{PROGRAM}-{architecture}"
     if not path.is_file():
         raise ConfigError(
             f"this installation has no CNI program for {machine}: install weaveipam from source there, or "
@@ -157,10 +157,10 @@ def withdraw_1_1(conf_dir: Path) -> bool:
 
     Returns whether the file was changed.
     """
-    present = installed_example(conf_dir)
-    if present is None or b'"cniVersions"' not in conflist_path(conf_dir).read_bytes():
+    installed = installed_example(conf_dir)
+    if installed is None or b'"cniVersions"' not in conflist_path(conf_dir).read_bytes():
         return False
-    install_conflist(conf_dir, present._replace(offers_1_1=False))
+    install_conflist(conf_dir, installed._replace(offers_1_1=False))
     return True
 
 

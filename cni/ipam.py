@@ -116,46 +116,48 @@ class Ipam:
         Raises:
             CniError: code 7; a static IP is in no range, or its family was not requested.
         """
-        left = list(self.requested)
+        unused = list(self.requested)
         if self.range_sets:
-            wants = self._wants_of_ranges(left)
+            wants = self._wants_of_ranges(unused)
         elif self.fixed:
-            wants, left = [exactly(address, self.pools) for address in left], []
+            wants, unused = [exactly(address, self.pools) for address in unused], []
         else:
-            wants = self._wants_of_families(left)
+            wants = self._wants_of_families(unused)
         wants += [Want(fixed.family, self.pools, (fixed.addresses,)) for fixed in self.fixed]
-        if left:
-            names = ", ".join(format_address(*address) for address in left)
+        if unused:
+            names = ", ".join(format_address(*address) for address in unused)
             wrong("ips", f"no range gives {names}; a range set gives one address and never its gateway")
         if not wants and self.pools:
             wants = [Want(pools=self.pools)]
         # All nodes share the configuration, so it may list a pool for each rack.
         return tuple(replace(want, local_first=len(self.pools) > 1) for want in wants)
 
-    def _wants_of_ranges(self, left: list[tuple[Family, int]]) -> list[Want]:
-        """Returns one request for each range set, and removes the static IPs that it uses from `left`."""
+    def _wants_of_ranges(self, unused: list[tuple[Family, int]]) -> list[Want]:
+        """Returns one request for each range set, and removes the static IPs that it uses from `unused`."""
         wants: list[Want] = []
         for range_set in self.range_sets:
             family = range_set[0].family
-            requested = next((place for place in left if any(span.gives(*place) for span in range_set)), None)
+            requested = next(
+                (address for address in unused if any(span.gives(*address) for span in range_set)), None
+            )
             if requested is None:
                 free = tuple(free for span in range_set for free in span.free)
                 wants.append(Want(family, self.pools, free, ranged=True, shared=self.shared_ranges))
             else:
-                left.remove(requested)
+                unused.remove(requested)
                 wants.append(exactly(requested, self.pools))
         return wants
 
-    def _wants_of_families(self, left: list[tuple[Family, int]]) -> list[Want]:
-        """Returns the requests for each family, and removes the static IPs that it uses from `left`."""
+    def _wants_of_families(self, unused: list[tuple[Family, int]]) -> list[Want]:
+        """Returns the requests for each family, and removes the static IPs that it uses from `unused`."""
         wants: list[Want] = []
         for family in self.families or Family:
-            requested = [address for address in left if address[0] is family]
+            requested = [address for address in unused if address[0] is family]
             wants += [exactly(address, self.pools) for address in requested]
             if not requested and self.families:
                 wants.append(Want(family, self.pools))
             for address in requested:
-                left.remove(address)
+                unused.remove(address)
         return wants
 
 
@@ -194,42 +196,42 @@ def read_ipam(network: Network, args: Arguments) -> Ipam:
     if not ipam.values:
         wrong("ipam", "missing")
     refuse_unknown(ipam, IPAM)
-    runtime, inner = document.table("runtimeConfig"), document.table("args").table("cni")
+    runtime, cni_args = document.table("runtimeConfig"), document.table("args").table("cni")
     range_sets = read_range_sets(ipam, runtime, read_whereabouts(ipam))
-    needs = needs_gateways(document)
+    needs_gateway = needs_gateways(document)
     if ipam.get("exclude") and not any(ipam.get(key) for key in ("subnet", "range", "ipRanges")):
         ipam.wrong("exclude", "has no meaning without ipam.range or ipam.subnet; in ranges it stands in each")
     ipam.switch("skipDad")  # only validated here, because the CNI binary uses it
-    requested = (*runtime.texts("ips"), *inner.texts("ips"))
-    fixed = () if requested else _fixed(ipam)
+    requested = (*runtime.texts("ips"), *cni_args.texts("ips"))
+    fixed = () if requested else _read_static_addresses(ipam)
     return Ipam(
         pools=tuple(ipam.texts("pools")),
-        range_sets=without_gateways(range_sets) if needs else range_sets,
+        range_sets=without_gateways(range_sets) if needs_gateway else range_sets,
         fixed=fixed,
         # The specification says that `args` overrides `IP` of CNI_ARGS.
-        requested=_requested(requested if inner.get("ips") else requested + args.ips),
-        families=_families(ipam, alone=not range_sets and not fixed),
+        requested=_parse_requested(requested if cni_args.get("ips") else requested + args.ips),
+        families=_read_families(ipam, alone=not range_sets and not fixed),
         all_families=ipam.get("family") == "all",
         gateway=None if range_sets else ipam.address("gateway"),
-        routes=_routes(ipam),
-        dns=_dns(ipam, runtime),
+        routes=_read_routes(ipam),
+        dns=_read_dns(ipam, runtime),
         resolv_conf=ipam.text("resolvConf"),
-        sticky=_sticky(ipam),
-        needs_gateways=needs,
+        sticky=_read_sticky(ipam),
+        needs_gateways=needs_gateway,
         shared_ranges=bool(ipam.get("range") or ipam.get("ipRanges")),
-        network=_network(ipam),
+        network=_read_network(ipam),
         network_name=ipam.text("network_name"),
     )
 
 
-def _network(ipam: Block) -> str:
+def _read_network(ipam: Block) -> str:
     name = ipam.text("network")
     if name and not NAME.fullmatch(name):
         ipam.wrong("network", f"{name!r} is not the name of a network; a CIDR belongs in subnet or range")
     return name
 
 
-def _families(ipam: Block, *, alone: bool) -> tuple[Family, ...]:
+def _read_families(ipam: Block, *, alone: bool) -> tuple[Family, ...]:
     family = ipam.get("family")
     if family is None:
         return ()
@@ -241,7 +243,7 @@ def _families(ipam: Block, *, alone: bool) -> tuple[Family, ...]:
     return families
 
 
-def _fixed(ipam: Block) -> tuple[Span, ...]:
+def _read_static_addresses(ipam: Block) -> tuple[Span, ...]:
     """Parses `addresses`, in the format of the static plugin."""
     found: list[Span] = []
     for entry in ipam.tables("addresses"):
@@ -257,20 +259,20 @@ def _fixed(ipam: Block) -> tuple[Span, ...]:
     return tuple(found)
 
 
-def _sticky(ipam: Block) -> tuple[str, ...]:
+def _read_sticky(ipam: Block) -> tuple[str, ...]:
     value = ipam.get("sticky")
     if isinstance(value, bool):
         return ("*",) if value else ()
     return tuple(ipam.texts("sticky"))
 
 
-def _requested(texts: tuple[str, ...]) -> tuple[tuple[Family, int], ...]:
+def _parse_requested(texts: tuple[str, ...]) -> tuple[tuple[Family, int], ...]:
     if len(texts) > 3 * IPS_MAX:
         wrong("ips", f"at most {IPS_MAX} addresses can be requested")
     return tuple(dict.fromkeys(interface_of(ip, "ips", needs_length=False)[:2] for ip in texts))
 
 
-def _routes(ipam: Block) -> tuple[Route, ...]:
+def _read_routes(ipam: Block) -> tuple[Route, ...]:
     routes: list[Route] = []
     for route in ipam.tables("routes"):
         refuse_unknown(route, ROUTE)
@@ -285,7 +287,7 @@ def _routes(ipam: Block) -> tuple[Route, ...]:
     return tuple(routes)
 
 
-def _dns(ipam: Block, runtime: Block) -> Attributes | None:
+def _read_dns(ipam: Block, runtime: Block) -> Attributes | None:
     """Returns the runtime's DNS settings, or else those in the `ipam` block, or None if neither has any."""
     settings = runtime.table("dns")
     requested = Attributes(

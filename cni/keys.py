@@ -18,13 +18,13 @@ def attachment_key(network: str, container_id: str, ifname: str) -> str:
         ValueError: the plugin would reject one of the names in a call.
     """
     if not IDENTIFIER.fullmatch(network) or len(network) > NAME_CHARACTERS_MAX:
-        raise ValueError(f"{_short(network)} is not the name of a CNI network")
+        raise ValueError(f"{_quote(network)} is not the name of a CNI network")
     if not IDENTIFIER.fullmatch(container_id) or len(container_id) > CONTAINER_ID_MAX:
-        raise ValueError(f"{_short(container_id)} is not a container id")
+        raise ValueError(f"{_quote(container_id)} is not a container id")
     if not is_ifname(ifname):
-        raise ValueError(f"{_short(ifname)} is not an interface name")
+        raise ValueError(f"{_quote(ifname)} is not an interface name")
     return Network(network, VERSIONS[-1], Block({})).key(container_id, ifname)
 
 
-def _short(text: str) -> str:
+def _quote(text: str) -> str:
     return ascii(text[:SHOWN_CHARACTERS_MAX])

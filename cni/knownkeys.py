@@ -19,7 +19,7 @@ from functools import lru_cache
 
 from cni.fields import Block
 
-ALIKE = 0.8
+SIMILARITY_MIN = 0.8
 """The minimum similarity, from 0 to 1, at which a key counts as a misspelling of a known key."""
 
 NAME_CHARACTERS_MAX = 64
@@ -115,25 +115,25 @@ def refuse_unknown(block: Block, keys: KnownKeys) -> None:
         CniError: code 7; the message gives the key and the closest known key.
     """
     for name, value in block.values.items():
-        if value is not None and name not in keys.known and (meant := _meant(name, keys)):
+        if value is not None and name not in keys.known and (meant := _suggest_key(name, keys)):
             block.wrong(name, f"there is no such key; the nearest one is {meant}")
 
 
 @lru_cache(NAMES_MAX)
-def _meant(name: str, keys: KnownKeys) -> str:
+def _suggest_key(name: str, keys: KnownKeys) -> str:
     """Returns the known key that was probably meant, or "" if `name` is known, harmless or unrelated."""
     known, words, folded = {key.lower(): key for key in keys.known}, keys.words or {}, name.lower()
     if len(name) > NAME_CHARACTERS_MAX or not name[:1].isalnum():
         return ""
     if folded in known or folded in keys.harmless:
         return ""
-    alike = max(known, key=lambda candidate: SequenceMatcher(None, folded, candidate).ratio())
-    if SequenceMatcher(None, folded, alike).ratio() >= ALIKE:
-        return known[alike]
+    closest = max(known, key=lambda candidate: SequenceMatcher(None, folded, candidate).ratio())
+    if SequenceMatcher(None, folded, closest).ratio() >= SIMILARITY_MIN:
+        return known[closest]
     if folded.removesuffix("s") == "ip" and "addresses" in known:
         return "addresses"
     for word in reversed(_WORD.findall(name)):  # the last word is the most significant
         found = words.get(word.lower()) or words.get(word.lower().removesuffix("s"))
         if found:
-            return found if found.lower() in known else known[alike]
+            return found if found.lower() in known else known[closest]
     return ""

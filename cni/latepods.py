@@ -66,7 +66,7 @@ class LatePods:
     """A queue of pod warnings, which are verified and written once the API server responds."""
 
     def __init__(self, directory: PodCache) -> None:
-        self._directory = directory
+        self._pod_cache = directory
         self._waiting: asyncio.Queue[LatePod] = asyncio.Queue(WAITING_MAX)
 
     def note(self, pod: LatePod) -> None:
@@ -77,21 +77,21 @@ class LatePods:
     async def run(self) -> None:
         """Processes the queued warnings in order until cancelled, retrying with backoff."""
         while True:
-            pod, pauses = await self._waiting.get(), Backoff(FIRST_S, LONGEST_S)
-            while not await self._settle(pod):  # noqa: ASYNC110  # only a request detects the recovery
-                await asyncio.sleep(pauses.next_s())
+            pod, backoff = await self._waiting.get(), Backoff(FIRST_S, LONGEST_S)
+            while not await self._process(pod):  # noqa: ASYNC110  # only a request detects the recovery
+                await asyncio.sleep(backoff.next_s())
 
-    async def _settle(self, late: LatePod) -> bool:
+    async def _process(self, late: LatePod) -> bool:
         """Writes a pod's warning event if it is needed. Returns False if the attempt must be retried."""
-        found = await self._directory.look_up(late.namespace, late.name, late.uid)
+        found = await self._pod_cache.look_up(late.namespace, late.name, late.uid)
         if found is None:
             return False
         if found.pod is None or (late.is_wrong is not None and not await late.is_wrong(found)):
             return True
-        about = {"namespace": late.namespace, "name": late.name, "uid": found.pod.uid}
-        client, node = self._directory.client, self._directory.node
+        reference = {"namespace": late.namespace, "name": late.name, "uid": found.pod.uid}
+        client, node = self._pod_cache.client, self._pod_cache.node
         try:
-            await write_event(client, PODS, about, late.event, component="weaveipam", host=node)
+            await write_event(client, PODS, reference, late.event, component="weaveipam", host=node)
         except (ApiError, ConfigError) as error:
             return isinstance(error, ForbiddenError)
         return True

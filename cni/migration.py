@@ -107,9 +107,9 @@ class NetworkSwitch:
 
     def _roll_back(self) -> None:
         first = self._conf_dir / FIRST_CONFLIST
-        present = config_files(self._conf_dir)
+        configs = config_files(self._conf_dir)
         # Without any conflist, the runtime could neither start nor delete pods.
-        if first not in present or len(present) == 1:
+        if first not in configs or len(configs) == 1:
             return
         if is_example(first.read_bytes()):
             first.unlink()

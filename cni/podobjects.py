@@ -32,21 +32,21 @@ class PodObjects:
     """Checks this node's allocations against its Pod objects."""
 
     def __init__(self, directory: PodCache, ask: Ask, report: Callable[[Report], None]) -> None:
-        self._directory = directory
+        self._pod_cache = directory
         self._ask = ask
         self._report = report
-        self._before: frozenset[UnallocatedPod] = frozenset()
+        self._suspected: frozenset[UnallocatedPod] = frozenset()
         """The unallocated pods that the last check found in the cache, without confirmation."""
-        self._certain: frozenset[UnallocatedPod] = frozenset()
+        self._confirmed: frozenset[UnallocatedPod] = frozenset()
         """The unallocated pods that two consecutive checks found, and that a fresh list confirmed."""
 
     def without_pod(self, allocations: Iterable[Allocation]) -> list[Allocation]:
         """Returns the allocations whose pods are not in the cache."""
-        return _without(allocations, self._directory.pods())
+        return _find_orphans(allocations, self._pod_cache.pods())
 
     async def still_without_pod(self, allocations: Iterable[Allocation]) -> list[Allocation]:
         """Returns the allocations whose pods are not in a fresh list. Empty if the API server fails."""
-        return _without(allocations, await self._list())
+        return _find_orphans(allocations, await self._list_pods())
 
     async def unallocated(self, allocations: Iterable[Allocation]) -> tuple[UnallocatedPod, ...]:
         """
@@ -56,20 +56,20 @@ class PodObjects:
         later than the node does.
         """
         allocated = _by_address(allocations)
-        found = await self._unallocated(self._directory.pods(), allocated)
-        twice, self._before = found & self._before, found
-        if twice - self._certain:
-            twice &= self._certain | await self._unallocated(await self._list(), allocated)
-        for pod, address, holder in sorted(twice - self._certain):
+        found = await self._find_unallocated(self._pod_cache.pods(), allocated)
+        twice, self._suspected = found & self._suspected, found
+        if twice - self._confirmed:
+            twice &= self._confirmed | await self._find_unallocated(await self._list_pods(), allocated)
+        for pod, address, holder in sorted(twice - self._confirmed):
             detail = (
                 f"this address is allocated to {holder or 'nobody'}, so another pod can have it too. Delete "
                 "the pod: it gets another address when it is created again"
             )
             self._report(Report.warning("pod-unallocated", pod=pod, address=address, detail=detail))
-        self._certain = twice
+        self._confirmed = twice
         return tuple(sorted(twice))
 
-    async def _unallocated(
+    async def _find_unallocated(
         self, pods: Iterable[Pod], allocated: Mapping[Address, Sequence[Allocation]]
     ) -> frozenset[UnallocatedPod]:
         found = set()
@@ -79,34 +79,34 @@ class PodObjects:
             for text in pod.addresses:
                 address = parse_address(text)
                 holders = allocated.get(address, ())
-                if any(_is_of(holder, pod) for holder in holders):
+                if any(_belongs_to(holder, pod) for holder in holders):
                     continue
                 # In another network, the same address may belong to an unrelated VLAN.
                 allocation = next((each for each in holders if each.network == DEFAULT_NETWORK), None)
                 if allocation is None and isinstance(await self._ask(Lookup(address=address)), LookupResult):
                     found.add(UnallocatedPod(f"{pod.namespace}/{pod.name}", text))
-                elif allocation is not None and _is_of(allocation, pod) is False:
+                elif allocation is not None and _belongs_to(allocation, pod) is False:
                     found.add(UnallocatedPod(f"{pod.namespace}/{pod.name}", text, allocation.key))
         if any(not each.holder for each in found):
-            parts = await self._ranges()
+            parts = await self._pool_ranges()
             found = {each for each in found if each.holder or not _is_reserved(each.address, parts)}
         return frozenset(found)
 
-    async def _ranges(self) -> list[PoolRange]:
+    async def _pool_ranges(self) -> list[PoolRange]:
         """Returns the ranges of all pools in the default network."""
         response = await self._ask(GetPools())
         pools = [use.pool for use in response.pools] if isinstance(response, PoolList) else []
         return [part for pool in pools if pool.network == DEFAULT_NETWORK for part in pool.ranges]
 
-    async def _list(self) -> tuple[Pod, ...]:
+    async def _list_pods(self) -> tuple[Pod, ...]:
         """Returns a fresh list of the node's pods. Empty after an API error; the next check retries."""
         try:
-            return await self._directory.list_pods()
+            return await self._pod_cache.list_pods()
         except (ApiError, ConfigError):
             return ()
 
 
-def _without(allocations: Iterable[Allocation], pods: Sequence[Pod]) -> list[Allocation]:
+def _find_orphans(allocations: Iterable[Allocation], pods: Sequence[Pod]) -> list[Allocation]:
     """
     Returns the CNI allocations whose pods are not among `pods`.
 
@@ -144,7 +144,7 @@ def _is_reserved(text: str, parts: Iterable[PoolRange]) -> bool:
     )
 
 
-def _is_of(allocation: Allocation, pod: Pod) -> bool | None:
+def _belongs_to(allocation: Allocation, pod: Pod) -> bool | None:
     """Returns whether an allocation belongs to a pod, or None if it names no pod or is shared by several."""
     labels = {} if allocation.shared else dict(allocation.labels)
     if uid := labels.get("uid"):

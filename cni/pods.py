@@ -65,7 +65,7 @@ def plugin_of_host(  # noqa: PLR0913 - most arguments are optional
         claims = ClaimStatuses(directory.client, boots.ask, report)
         stack.callback(claims.close)
     vanished = Vanished(boots.ask, report, interval_s=interval_s, pods=pods)
-    run_beside(stack, _watch(boots, vanished, claims, report, settled_s), "pods")
+    run_beside(stack, _run_checks(boots, vanished, claims, report, settled_s), "pods")
     if pod_warnings is not None:
         run_beside(stack, pod_warnings.run(), "late pods")
     return Plugin(
@@ -80,7 +80,7 @@ def plugin_of_host(  # noqa: PLR0913 - most arguments are optional
     )
 
 
-async def _watch(
+async def _run_checks(
     boots: Boots,
     vanished: Vanished,
     claims: ClaimStatuses | None,
@@ -125,8 +125,8 @@ class Boots:
         self._report = report
         self._boot = boot
         """The current boot ID. If it is empty, nothing is recorded or released."""
-        self._begun = not boot
-        self._beginning = asyncio.Lock()
+        self._has_released = not boot
+        self._release_lock = asyncio.Lock()
 
     async def ask(self, request: Request) -> Response:
         """
@@ -134,7 +134,9 @@ class Boots:
 
         The first request that is not part of a DEL releases the addresses from earlier boots beforehand.
         """
-        if not self._begun and not isinstance(request, Release | GetAllocations):  # the requests of a DEL
+        if not self._has_released and not isinstance(
+            request, Release | GetAllocations
+        ):  # the requests of a DEL
             await self.begin()
         if isinstance(request, Allocate) and self._boot:
             request = replace(request, boot=self._boot)
@@ -142,13 +144,13 @@ class Boots:
 
     async def begin(self) -> None:
         """Releases the addresses of pods from earlier boots, unless that has already been done."""
-        async with self._beginning:
-            if self._begun:
+        async with self._release_lock:
+            if self._has_released:
                 return
             response = await self._ask(Collect(CNI, (), network=None, boot=self._boot))
             if not isinstance(response, Released):
                 return  # the next call tries again
-            self._begun = True
+            self._has_released = True
             if response.allocations:
                 detail = "pods of earlier boots are gone; their addresses were released"
                 self._report(

@@ -74,9 +74,9 @@ def read_range_sets(ipam: Block, runtime: Block, more: Sequence[RangeSet] = ()) 
         CniError: code 7; a range is invalid, or two ranges overlap.
     """
     sets = (
-        *_sets(runtime, "ipRanges"),
-        *_single(ipam),
-        *_sets(ipam, "ranges"),
+        *_read_sets(runtime, "ipRanges"),
+        *_read_single_range(ipam),
+        *_read_sets(ipam, "ranges"),
         *more,
     )
     spans = [span for range_set in sets for span in range_set]
@@ -84,13 +84,13 @@ def read_range_sets(ipam: Block, runtime: Block, more: Sequence[RangeSet] = ()) 
         wrong("ipam.ranges", f"{len(spans)} ranges; at most {RANGES_MAX} are allowed")
     spans.sort(key=lambda span: (span.family, span.addresses))
     for before, other in pairwise(spans):
-        both = before.addresses.meet(other.addresses)
-        if before.family is other.family and both is not None:
-            wrong("ipam.ranges", f"two of them hold {format_range(before.family, both)}")
+        overlap = before.addresses.meet(other.addresses)
+        if before.family is other.family and overlap is not None:
+            wrong("ipam.ranges", f"two of them hold {format_range(before.family, overlap)}")
     return sets
 
 
-def read_excluded(block: Block, of: Family) -> tuple[Range, ...]:
+def read_excluded(block: Block, family: Family) -> tuple[Range, ...]:
     """
     Parses `exclude`, and returns the ranges of one family.
 
@@ -102,21 +102,21 @@ def read_excluded(block: Block, of: Family) -> tuple[Range, ...]:
     texts = block.texts("exclude")
     if len(texts) > RANGES_MAX:
         block.wrong("exclude", f"{len(texts)} entries; at most {RANGES_MAX} are allowed")
-    places = [interface_of(text, f"{block.place}exclude", needs_length=False) for text in texts]
-    return tuple(link_of(*place) for place in places if place[0] is of)
+    entries = [interface_of(text, f"{block.place}exclude", needs_length=False) for text in texts]
+    return tuple(link_of(*entry) for entry in entries if entry[0] is family)
 
 
-def _single(ipam: Block) -> list[RangeSet]:
+def _read_single_range(ipam: Block) -> list[RangeSet]:
     """Parses the legacy format, which has a single range directly in the `ipam` block."""
     if ipam.text("subnet"):
-        return [(_span(ipam),)]
+        return [(_read_span(ipam),)]
     for key in ("rangeStart", "rangeEnd"):
         if ipam.get(key):
             ipam.wrong(key, "has no meaning without ipam.subnet")
     return []
 
 
-def _sets(block: Block, key: str) -> list[RangeSet]:
+def _read_sets(block: Block, key: str) -> list[RangeSet]:
     value = block.get(key) or []
     if not isinstance(value, list) or not all(isinstance(ranges, list) for ranges in value):
         block.wrong(key, "expected a list of lists of objects")
@@ -125,7 +125,7 @@ def _sets(block: Block, key: str) -> list[RangeSet]:
     sets: list[RangeSet] = []
     for index, ranges in enumerate(value):
         place = f"{key}[{index}]"
-        spans = tuple(map(_span, Block({place: ranges}, block.place).tables(place)))
+        spans = tuple(map(_read_span, Block({place: ranges}, block.place).tables(place)))
         if not spans:
             block.wrong(place, "a range set must have at least one range")
         if len({span.family for span in spans}) > 1:
@@ -134,7 +134,7 @@ def _sets(block: Block, key: str) -> list[RangeSet]:
     return sets
 
 
-def _span(block: Block) -> Span:
+def _read_span(block: Block) -> Span:
     """
     Parses one range, with host-local's defaults.
 
@@ -204,10 +204,10 @@ def needs_gateways(document: Block) -> bool:
 
 def without_gateways(range_sets: tuple[RangeSet, ...]) -> tuple[RangeSet, ...]:
     """Excludes the subnet's first address from each range without a gateway, as it becomes the gateway."""
-    return tuple(tuple(map(_without_first, range_set)) for range_set in range_sets)
+    return tuple(tuple(map(_exclude_first_address, range_set)) for range_set in range_sets)
 
 
-def _without_first(span: Span) -> Span:
+def _exclude_first_address(span: Span) -> Span:
     first = first_of_link(span.family, span.addresses.start, span.prefix_length)
     if span.gateway is not None or first is None:
         return span

@@ -46,13 +46,13 @@ def read_resolv_conf(path: str, environ: Mapping[str, str]) -> Attributes:
     content = environ.get(CONTENT_VARIABLE)
     try:
         if content is not None:
-            return _parsed(content.encode("utf-8", "surrogateescape"))
-        return _parsed(_read_regular(path))
+            return _parse(content.encode("utf-8", "surrogateescape"))
+        return _parse(_read_regular(path))
     except (OSError, ValueError) as error:
         wrong("ipam.resolvConf", f"cannot read {path!r}: {error}")
 
 
-def _parsed(content: bytes) -> Attributes:
+def _parse(content: bytes) -> Attributes:
     nameservers: list[str] = []
     domain = ""
     search: list[str] = []

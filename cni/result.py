@@ -26,11 +26,11 @@ def added(network: Network, ipam: Ipam, dns: Attributes, allocation: Allocation)
     result: dict[str, Any] = {"cniVersion": network.version}
     routes = _usable_routes(ipam, allocation) or _routes_of(allocation)
     if network.version in ONE_OF_EACH_FAMILY:
-        result.update(_by_family(ipam, routes, allocation))
+        result.update(_format_by_family(ipam, routes, allocation))
     else:
-        result["ips"] = [_ip(network.version, ipam, assigned) for assigned in allocation.given]
+        result["ips"] = [_format_ip(network.version, ipam, assigned) for assigned in allocation.given]
         if routes:
-            result["routes"] = [_route(route) for route in routes]
+            result["routes"] = [_format_route(route) for route in routes]
     # The configured DNS settings take precedence, followed by those of the first address whose pool has any.
     tables = (
         attributes_table(attributes)
@@ -42,14 +42,14 @@ def added(network: Network, ipam: Ipam, dns: Attributes, allocation: Allocation)
     return json.dumps(result, indent=4).encode()
 
 
-def _by_family(ipam: Ipam, routes: Sequence[Route], allocation: Allocation) -> dict[str, Any]:
+def _format_by_family(ipam: Ipam, routes: Sequence[Route], allocation: Allocation) -> dict[str, Any]:
     """Returns the addresses in the CNI 0.2.0 format: one per family, with routes but no route attributes."""
     found: dict[str, Any] = {}
     for assigned in sorted(allocation.given, key=lambda each: each.family):
-        entry = _address(ipam, assigned, "ip")
+        entry = _format_address(ipam, assigned, "ip")
         own = [route for route in routes if (":" in route.dst) is (assigned.family is Family.V6)]
         if own:
-            entry["routes"] = [_route(replace(route, numbers=())) for route in own]
+            entry["routes"] = [_format_route(replace(route, numbers=())) for route in own]
         found[f"ip{int(assigned.family)}"] = entry
     return found
 
@@ -80,46 +80,46 @@ def _routes_of(allocation: Allocation) -> tuple[Route, ...]:
     return tuple(Route(route.destination, route.gateway, ()) for route in routes)
 
 
-def _address(ipam: Ipam, given: Assigned, key: str) -> dict[str, Any]:
+def _format_address(ipam: Ipam, given: Assigned, key: str) -> dict[str, Any]:
     """Returns an object with the address and its prefix length under `key`, and with any gateway."""
     prefix_length, gateway = link_settings(ipam, given)
     address = {key: f"{format_address(given.family, given.range.start)}/{prefix_length}"}
     return address if gateway is None else {**address, "gateway": format_address(given.family, gateway)}
 
 
-def _ip(version: str, ipam: Ipam, given: Assigned) -> dict[str, Any]:
+def _format_ip(version: str, ipam: Ipam, given: Assigned) -> dict[str, Any]:
     family = {"version": str(int(given.family))} if version < "1.0.0" else {}
-    return {**family, **_address(ipam, given, "address")}
+    return {**family, **_format_address(ipam, given, "address")}
 
 
-def _route(route: Route) -> dict[str, Any]:
+def _format_route(route: Route) -> dict[str, Any]:
     """
     Returns a route in the CNI library's format, which is unchanged since CNI 0.3.0.
 
     Attributes with the value 0 are omitted, except where 0 is meaningful.
     """
-    printed: dict[str, Any] = {"dst": route.dst}
+    document: dict[str, Any] = {"dst": route.dst}
     if route.gw:
-        printed["gw"] = route.gw
-    printed.update((name, value) for name, value in route.numbers if value or name in ("table", "scope"))
-    return printed
+        document["gw"] = route.gw
+    document.update((name, value) for name, value in route.numbers if value or name in ("table", "scope"))
+    return document
 
 
 def versions(version: str) -> bytes:
     """Returns the output of VERSION."""
-    return _printed({"cniVersion": version, "supportedVersions": list(VERSIONS)})
+    return _encode({"cniVersion": version, "supportedVersions": list(VERSIONS)})
 
 
 def failed(version: str, error: CniError) -> bytes:
     """Returns the output for an error, in the format of the specification."""
-    printed = {"cniVersion": version, "code": int(error.code), "msg": error.message}
+    document = {"cniVersion": version, "code": int(error.code), "msg": error.message}
     if error.details:
         # Runtimes print both as `msg; details`.
-        printed["msg"] = error.message.removesuffix(".")
-        printed["details"] = error.details
-    return _printed(printed)
+        document["msg"] = error.message.removesuffix(".")
+        document["details"] = error.details
+    return _encode(document)
 
 
-def _printed(document: dict[str, Any]) -> bytes:
+def _encode(document: dict[str, Any]) -> bytes:
     """Encodes a document as ASCII-only JSON, which every runtime can read."""
     return json.dumps(document).encode() + b"\n"

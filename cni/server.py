@@ -30,8 +30,8 @@ BACKLOG = 512
 CLOSE_TIMEOUT_S = 1.0
 """Seconds allowed for sending the remaining replies when the server closes."""
 
-_CROWDED = CniError(Code.TRY_LATER, "too many CNI calls are in progress on this node")
-_UNFINISHED = CniError(Code.TRY_LATER, "an earlier DEL of the container is pending", "see the daemon's log")
+_OVERLOADED = CniError(Code.TRY_LATER, "too many CNI calls are in progress on this node")
+_DEL_PENDING = CniError(Code.TRY_LATER, "an earlier DEL of the container is pending", "see the daemon's log")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,7 +74,7 @@ class CniServer:
         self._report = report
         self.limits = limits
         self._refusals = refusals
-        self._draining = asyncio.Lock()
+        self._drain_lock = asyncio.Lock()
         self.connections: set[_Connection] = set()
         self._closing = False
         self._inode = 0
@@ -101,17 +101,17 @@ class CniServer:
             ConfigError: the socket cannot be created (see `listen_unix`).
             OSError: the spool directory cannot be created.
         """
-        made = cls(path, plugin, spool, report, limits, refusals or RefusalTracker())
+        server = cls(path, plugin, spool, report, limits, refusals or RefusalTracker())
         path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
         spool.prepare()
         listener = listen_unix(path)
-        made._inode = listener.inode
+        server._inode = listener.inode
         loop = asyncio.get_running_loop()
-        made._server = await loop.create_unix_server(
-            lambda: _Connection(made), sock=listener.socket, backlog=BACKLOG
+        server._server = await loop.create_unix_server(
+            lambda: _Connection(server), sock=listener.socket, backlog=BACKLOG
         )
-        made._drainer = asyncio.create_task(made._keep_draining())  # noqa: TID251  # cancelled by close
-        return made
+        server._drainer = asyncio.create_task(server._keep_draining())  # noqa: TID251  # cancelled by close
+        return server
 
     def retire(self) -> None:
         """Tells all future callers to try again, because the daemon is stopping."""
@@ -141,11 +141,11 @@ class CniServer:
             detail = f"{calls_count} calls are under way: another one was told to try again"
             self._report(Report.warning("cni-crowded", detail=detail))
             with suppress(FramingError):
-                self._record(decode_request(request), _CROWDED)
+                self._record(decode_request(request), _OVERLOADED)
             return False
         return not self._closing
 
-    def complain(self, detail: str) -> None:
+    def report_bad_request(self, detail: str) -> None:
         """Logs a connection that did not send a valid request in time."""
         self._report(Report.warning("cni-bad-frame", detail=detail))
 
@@ -154,10 +154,10 @@ class CniServer:
         try:
             call = decode_request(request)
         except FramingError as error:
-            self.complain(str(error))
+            self.report_bad_request(str(error))
             return encode_reply(AGAIN, b"")
-        reply = await self._answer(call)
-        self._record(call, _UNFINISHED if reply is None else reply.error)
+        reply = await self._handle_call(call)
+        self._record(call, _DEL_PENDING if reply is None else reply.error)
         command = call.environ.get("CNI_COMMAND")
         if reply is None or (reply.again and (command == "DEL" or self._closing)):
             return encode_reply(AGAIN, b"")
@@ -168,7 +168,7 @@ class CniServer:
         if call.environ.get("CNI_COMMAND") == "ADD":
             asyncio.get_running_loop().call_soon(record_add, self._refusals, call, error)
 
-    async def _answer(self, call: Call) -> CniReply | None:
+    async def _handle_call(self, call: Call) -> CniReply | None:
         """
         Replays spooled deletions, and then passes a call to the plugin.
 
@@ -187,18 +187,18 @@ class CniServer:
         except Exception as error:  # noqa: BLE001  # reply to this caller, and keep serving others
             self._report(Report.error("cni-call-failed", detail=repr(error)))
             problem = "the daemon has failed to answer. See its log"
-        later = CniError(Code.TRY_LATER, problem, "see `weaveipam status`, then try again")
-        return CniReply(1, failed(version_of(call.stdin), later), again=True, error=later)
+        retry_error = CniError(Code.TRY_LATER, problem, "see `weaveipam status`, then try again")
+        return CniReply(1, failed(version_of(call.stdin), retry_error), again=True, error=retry_error)
 
     async def _drain(self) -> None:
         if self._spool.waiting() or self._spool.unfinished:
-            async with self._draining:
+            async with self._drain_lock:
                 await self._spool.drain(self._plugin)
 
     async def _keep_draining(self) -> None:
         while True:
             try:
-                async with self._draining:
+                async with self._drain_lock:
                     self._spool.tidy()
                 await self._drain()
                 self._plugin.refresh_routes()
@@ -225,7 +225,7 @@ class _Connection(asyncio.Protocol):
         self._server.connections.add(self)
         timeout_s = self._server.limits.request_timeout_s
         self._deadline = asyncio.get_running_loop().call_later(
-            timeout_s, self._refuse, f"no complete request arrived within {timeout_s:g} s"
+            timeout_s, self._reject, f"no complete request arrived within {timeout_s:g} s"
         )
 
     def data_received(self, data: bytes) -> None:
@@ -236,7 +236,7 @@ class _Connection(asyncio.Protocol):
             try:
                 self._size = request_size(bytes(self._request[: HEAD.size]))
             except FramingError as error:
-                self._refuse(str(error))
+                self._reject(str(error))
                 return
         if self._size is not None and len(self._request) >= self._size:
             request = bytes(self._request)
@@ -249,8 +249,8 @@ class _Connection(asyncio.Protocol):
                 return
             self.task = asyncio.create_task(self._serve(request))  # noqa: TID251  # held here
 
-    def _refuse(self, detail: str) -> None:
-        self._server.complain(detail)
+    def _reject(self, detail: str) -> None:
+        self._server.report_bad_request(detail)
         self._transport.abort()
 
     async def _serve(self, request: bytes) -> None:

@@ -89,7 +89,7 @@ class Spool:
         Returns:
             The number of completed deletions.
         """
-        carried_out = 0
+        replayed = 0
         unfinished: set[str] = set()
         for path in self.waiting():
             call = self._read(path)
@@ -97,17 +97,17 @@ class Spool:
                 continue
             error = await self._replay(plugin, call)
             if error is None:
-                self._forget(path)
-                carried_out += 1
+                self._remove_file(path)
+                replayed += 1
             elif error:
                 self._set_aside(path, error)
             else:
                 unfinished.add(call.environ.get("CNI_CONTAINERID", ""))
         self.unfinished = frozenset(unfinished)
-        if carried_out:
+        if replayed:
             self._sync()
-            self._report(Report.info("cni-spool-drained", deletions=carried_out))
-        return carried_out
+            self._report(Report.info("cni-spool-drained", deletions=replayed))
+        return replayed
 
     def tidy(self) -> None:
         """
@@ -127,7 +127,7 @@ class Spool:
     def _read(self, path: Path) -> Call | None:
         """Returns the call in a file. If the file is invalid, sets it aside and returns None."""
         try:
-            return _deletion(path)
+            return _read_deletion(path)
         except (OSError, FramingError) as error:
             self._set_aside(path, str(error))
             return None
@@ -148,7 +148,7 @@ class Spool:
             return None
         return "" if reply.again else reply.stdout.decode()
 
-    def _forget(self, path: Path) -> None:
+    def _remove_file(self, path: Path) -> None:
         try:
             path.unlink()
         except OSError as error:
@@ -173,7 +173,7 @@ class Spool:
                 files.sync(directory)
 
 
-def _deletion(path: Path) -> Call:
+def _read_deletion(path: Path) -> Call:
     """
     Reads the DEL call in a spool file.
 

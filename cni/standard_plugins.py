@@ -64,10 +64,10 @@ def copy_plugins(bin_dir: Path, found: Mapping[str, Path]) -> list[Path]:
     """
     contents = {name: path.read_bytes() for name, path in found.items()}
     copies = {(name, _checksum(content)) for name, content in contents.items()}
-    if copies - _recorded(bin_dir):
+    if copies - _read_record(bin_dir):
         # The record is written before the copies, so that after a power failure it lists each plugin with
         # either its old or its new checksum.
-        _record(bin_dir, copies | _recorded(bin_dir))
+        _write_record(bin_dir, copies | _read_record(bin_dir))
     for name, content in contents.items():
         files.put(bin_dir / name, content, 0o755)
     return [bin_dir / name for name in list_copies(bin_dir)]
@@ -75,29 +75,29 @@ def copy_plugins(bin_dir: Path, found: Mapping[str, Path]) -> list[Path]:
 
 def list_copies(bin_dir: Path) -> list[str]:
     """Returns the names of the plugins that `copy_plugins` has copied, and that have not been replaced."""
-    names = dict.fromkeys(name for name, _ in sorted(_recorded(bin_dir)))
+    names = dict.fromkeys(name for name, _ in sorted(_read_record(bin_dir)))
     return [name for name in names if _is_copy(bin_dir, name)]
 
 
 def forget_copies(bin_dir: Path) -> None:
     """Drops removed or replaced plugins from the record file, and deletes the file if none remain."""
-    left = {(name, checksum) for name, checksum in _recorded(bin_dir) if _is_copy(bin_dir, name)}
-    if left:
-        _record(bin_dir, left)
+    remaining = {(name, checksum) for name, checksum in _read_record(bin_dir) if _is_copy(bin_dir, name)}
+    if remaining:
+        _write_record(bin_dir, remaining)
     else:
         (bin_dir / RECORD).unlink(missing_ok=True)
 
 
 def _is_copy(bin_dir: Path, name: str) -> bool:
     path = bin_dir / name
-    return path.is_file() and (name, _checksum(path.read_bytes())) in _recorded(bin_dir)
+    return path.is_file() and (name, _checksum(path.read_bytes())) in _read_record(bin_dir)
 
 
 def _checksum(content: bytes) -> str:
     return sha256(content).hexdigest()
 
 
-def _recorded(bin_dir: Path) -> set[tuple[str, str]]:
+def _read_record(bin_dir: Path) -> set[tuple[str, str]]:
     """Returns the pairs of plugin name and checksum in the record file."""
     record = bin_dir / RECORD
     if not record.is_file():
@@ -105,6 +105,6 @@ def _recorded(bin_dir: Path) -> set[tuple[str, str]]:
     return {(match[2], match[1]) for match in _LINE.finditer(record.read_text(errors="replace"))}
 
 
-def _record(bin_dir: Path, copies: AbstractSet[tuple[str, str]]) -> None:
+def _write_record(bin_dir: Path, copies: AbstractSet[tuple[str, str]]) -> None:
     lines = [f"{checksum}  {name}\n" for name, checksum in sorted(copies)]
     files.put(bin_dir / RECORD, "".join(lines).encode(), 0o644)

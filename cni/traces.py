@@ -80,10 +80,12 @@ def keys_without_result(keys: Iterable[str], names: Collection[str]) -> list[str
     >>> keys_without_result(["cni/net/c1/eth0", "cni/net/c2/eth0", "cni/x/c3/eth0", "vm"], ["net-c1-eth0"])
     ['cni/net/c2/eth0']
     """
-    attachments = {key: place for key in keys if (place := attachment_of(key)) is not None}
-    cached = {key for key, place in attachments.items() if place.result in names}
+    attachments = {key: attachment for key in keys if (attachment := attachment_of(key)) is not None}
+    cached = {key for key, attachment in attachments.items() if attachment.result in names}
     networks = {attachments[key].network for key in cached}
-    return [key for key, place in attachments.items() if key not in cached and place.network in networks]
+    return [
+        key for key, attachment in attachments.items() if key not in cached and attachment.network in networks
+    ]
 
 
 def look(results: Path, known: Collection[str], paths: Iterable[str]) -> Evidence:
@@ -95,23 +97,28 @@ def look(results: Path, known: Collection[str], paths: Iterable[str]) -> Evidenc
         known: The file names of results that do not have to be read again.
         paths: The network namespaces to check, in addition to those in new results.
     """
-    names = _names(results)
-    fresh = {name: cached for name in sorted(names.difference(known)) if (cached := _cached(results / name))}
+    names = _list_names(results)
+    fresh = {
+        name: cached for name in sorted(names.difference(known)) if (cached := _read_cached(results / name))
+    }
     wanted = {*paths, *(result.netns for result in fresh.values())}
     namespaces = {path: exists for path in sorted(wanted) if (exists := _exists(path)) is not None}
-    return Evidence(names, fresh, namespaces, _others(wanted))
+    return Evidence(names, fresh, namespaces, _other_namespaces(wanted))
 
 
-def _others(paths: Iterable[str]) -> frozenset[str]:
+def _other_namespaces(paths: Iterable[str]) -> frozenset[str]:
     """Returns the files that are in the same directories as `paths`, but are not among them."""
-    places = {_place(path) for path in paths if path.startswith("/") and not path.startswith("/proc/")}
-    directories = {Path(place).parent for place in places}
+    visible = {
+        _visible_path(path) for path in paths if path.startswith("/") and not path.startswith("/proc/")
+    }
+    directories = {Path(each).parent for each in visible}
     return (
-        frozenset(f"{directory}/{name}" for directory in directories for name in _names(directory)) - places
+        frozenset(f"{directory}/{name}" for directory in directories for name in _list_names(directory))
+        - visible
     )
 
 
-def _place(path: str) -> str:
+def _visible_path(path: str) -> str:
     """
     Returns the path at which this process sees a file of the host.
 
@@ -124,7 +131,7 @@ def _place(path: str) -> str:
     return f"{found}/{name}"
 
 
-def _names(directory: Path) -> frozenset[str]:
+def _list_names(directory: Path) -> frozenset[str]:
     """Returns the file names in a directory, or an empty set if it cannot be read."""
     try:
         return frozenset(os.listdir(directory))  # noqa: PTH208  # only the names are needed
@@ -136,11 +143,13 @@ def _exists(path: str) -> bool | None:
     """Returns whether a network namespace exists, or None if that cannot be determined."""
     # A missing file is evidence only if its directory has other entries. For a path in /proc, /proc itself is
     # checked instead, because a process's directory disappears when it exits.
-    place = Path(path if path.startswith("/proc/") else _place(path))
-    if not path.startswith("/") or not _names(Path("/proc") if path.startswith("/proc/") else place.parent):
+    visible = Path(path if path.startswith("/proc/") else _visible_path(path))
+    if not path.startswith("/") or not _list_names(
+        Path("/proc") if path.startswith("/proc/") else visible.parent
+    ):
         return None
     try:
-        place.lstat()
+        visible.lstat()
     except (FileNotFoundError, NotADirectoryError):
         return False
     except OSError:
@@ -148,7 +157,7 @@ def _exists(path: str) -> bool | None:
     return True
 
 
-def _cached(path: Path) -> Cached | None:
+def _read_cached(path: Path) -> Cached | None:
     """Reads a cached result. Returns None if the file has another format, or is still being written."""
     try:
         # Reading a pipe could block forever.

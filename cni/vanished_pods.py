@@ -96,12 +96,12 @@ class Vanished:
         """The attachments that are being tracked, by the file name of their cached result."""
         self._netns: dict[str, str] = {}
         """The path of each container's network namespace, from its last ADD or from a cached result."""
-        self._lately: set[str] = set()
+        self._recently_added: set[str] = set()
         """The containers that were attached since the last check, whose results may not be cached yet."""
         self._pods = pods
         self._allocated: frozenset[str] = frozenset()
         """The containers that had addresses in the last check. Empty outside Kubernetes."""
-        self._seen: frozenset[str] = frozenset()
+        self._seen_namespaces: frozenset[str] = frozenset()
         """The paths of the network namespaces that existed in an earlier check."""
         self._ended, self._gone = ConsecutiveMatches(), ConsecutiveMatches()
         """The keys whose container and Pod object are both gone, and all keys that appear to be leaked."""
@@ -111,7 +111,7 @@ class Vanished:
     def added(self, container_id: str, netns: str) -> None:
         """Records that a container is being attached, which invalidates all earlier checks of it."""
         self._netns[container_id] = netns
-        self._lately.add(container_id)
+        self._recently_added.add(container_id)
         for attachment in self._attachments.values():
             if attachment.cached.container_id == container_id:
                 attachment.missing = 0
@@ -139,18 +139,20 @@ class Vanished:
             if cached.netns:  # an imported container's only cached result is from its old network
                 self._netns.setdefault(cached.container_id, cached.netns)
         for name, attachment in list(self._attachments.items()):
-            self._weigh(name, attachment, evidence)
-        watched = {attachment.cached.container_id for attachment in self._attachments.values()} | self._lately
+            self._update_attachment(name, attachment, evidence)
+        watched = {
+            attachment.cached.container_id for attachment in self._attachments.values()
+        } | self._recently_added
         watched |= self._allocated
         self._netns = {name: path for name, path in self._netns.items() if name in watched}
-        self._lately.clear()
+        self._recently_added.clear()
         for name, attachment in list(self._attachments.items()):
             if attachment.missing >= CHECKS:
                 await self._release(name, attachment)
         if evidence.names or self._pods is not None:
             await self._compare(evidence)
-        exist = {path for path, exists in evidence.namespaces.items() if exists}
-        self._seen = (self._seen | exist).intersection(self._netns.values())
+        existing = {path for path, exists in evidence.namespaces.items() if exists}
+        self._seen_namespaces = (self._seen_namespaces | existing).intersection(self._netns.values())
 
     async def _compare(self, evidence: Evidence) -> None:
         """Compares the allocations of this daemon with the traces on the host, and with the API server."""
@@ -158,16 +160,18 @@ class Vanished:
         if not isinstance(response, Allocations):
             return
         allocations = {allocation.key: allocation for allocation in response.allocations}
-        doubtful = set(keys_without_result(allocations, evidence.names))
+        suspects = set(keys_without_result(allocations, evidence.names))
         unallocated: tuple[UnallocatedPod, ...] = ()
         if self._pods is not None:
-            places = map(attachment_of, allocations)
-            self._allocated = frozenset(place.container_id for place in places if place is not None)
+            attachment_ids = map(attachment_of, allocations)
+            self._allocated = frozenset(
+                attachment_id.container_id for attachment_id in attachment_ids if attachment_id is not None
+            )
             without_pod = self._pods.without_pod(response.allocations)
             await self._release_ended(self._pods, without_pod, evidence)
-            doubtful.update(allocation.key for allocation in without_pod)
+            suspects.update(allocation.key for allocation in without_pod)
             unallocated = await self._pods.unallocated(response.allocations)
-        gone = self._gone.note(key for key in sorted(doubtful) if self._has_ended(key, evidence) is not False)
+        gone = self._gone.note(key for key in sorted(suspects) if self._has_ended(key, evidence) is not False)
         if gone or unallocated or self._has_reported:
             await self._ask(ReportVanished(gone, unallocated))
             self._has_reported = bool(gone or unallocated)
@@ -182,7 +186,7 @@ class Vanished:
             return  # saves a request to the API server
         for allocation in await pods.still_without_pod(certain):
             detail = "its pod was deleted, its network namespace is gone, and DEL was never called"
-            await self._free(allocation.key, detail, partial(self._ended.is_certain, allocation.key))
+            await self._release_key(allocation.key, detail, partial(self._ended.is_certain, allocation.key))
 
     def _has_ended(self, key: str, evidence: Evidence) -> bool | None:
         """
@@ -191,18 +195,20 @@ class Vanished:
         A container has terminated if it has no cached result and its network namespace has disappeared. If
         that namespace was never seen, every namespace on the host must belong to another container.
         """
-        place = attachment_of(key)
-        assert place is not None, "these are keys of attachments"
-        attachment = self._attachments.get(place.result)
-        path = self._netns.get(place.container_id) or (attachment.cached.netns if attachment else "")
+        attachment_id = attachment_of(key)
+        assert attachment_id is not None, "these are keys of attachments"
+        attachment = self._attachments.get(attachment_id.result)
+        path = self._netns.get(attachment_id.container_id) or (attachment.cached.netns if attachment else "")
         exists = evidence.namespaces.get(path)
         if exists:
             return False
-        if place.result in evidence.names:
+        if attachment_id.result in evidence.names:
             return None
-        if path in self._seen:
+        if path in self._seen_namespaces:
             return True if exists is False else None
-        return True if not evidence.others and self._sees_namespaces(place.network, evidence) else None
+        return (
+            True if not evidence.others and self._sees_namespaces(attachment_id.network, evidence) else None
+        )
 
     def _sees_namespaces(self, network: str, evidence: Evidence) -> bool:
         """Returns whether this daemon can see a network's namespaces, judging by another container in it."""
@@ -214,7 +220,7 @@ class Vanished:
             if name in evidence.names
         )
 
-    def _weigh(self, name: str, attachment: SeenAttachment, evidence: Evidence) -> None:
+    def _update_attachment(self, name: str, attachment: SeenAttachment, evidence: Evidence) -> None:
         """Updates an attachment's counters with the evidence of one check."""
         exists = evidence.namespaces.get(
             self._netns.get(attachment.cached.container_id) or attachment.cached.netns
@@ -230,10 +236,10 @@ class Vanished:
     async def _release(self, name: str, attachment: SeenAttachment) -> None:
         """Releases the addresses of a missing attachment. Most had a normal DEL, and so have none left."""
         detail = "its network namespace and its cached CNI result are gone, and DEL was never called"
-        if await self._free(attachment.cached.key, detail, lambda: attachment.missing >= CHECKS):
+        if await self._release_key(attachment.cached.key, detail, lambda: attachment.missing >= CHECKS):
             self._attachments.pop(name, None)
 
-    async def _free(self, key: str, why: str, is_certain: Callable[[], bool]) -> bool:
+    async def _release_key(self, key: str, why: str, is_certain: Callable[[], bool]) -> bool:
         """
         Releases the addresses of a key unless they are durable, and returns whether nothing is left to do.
 

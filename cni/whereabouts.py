@@ -87,7 +87,7 @@ def read_whereabouts(ipam: Block) -> tuple[RangeSet, ...]:
     gateway = ipam.address("gateway")
     found: list[RangeSet] = []
     if ipam.get("range"):
-        found.append((_span(ipam, gateway),))
+        found.append((_read_span(ipam, gateway),))
     else:
         for key in ("range_start", "range_end"):
             if ipam.get(key):
@@ -97,13 +97,13 @@ def read_whereabouts(ipam: Block) -> tuple[RangeSet, ...]:
         ipam.wrong("ipRanges", "expected objects with a range; lists of subnets are called ranges")
     for block in ipam.tables("ipRanges"):
         refuse_unknown(block, WHEREABOUTS_RANGE)
-        span = _span(block, gateway)
-        everywhere = read_excluded(ipam, span.family)
-        found.append((not_empty(replace(span, excluded=(*span.excluded, *everywhere)), block),))
+        span = _read_span(block, gateway)
+        globally_excluded = read_excluded(ipam, span.family)
+        found.append((not_empty(replace(span, excluded=(*span.excluded, *globally_excluded)), block),))
     return tuple(found)
 
 
-def _span(block: Block, gateway: tuple[Family, int] | None) -> Span:
+def _read_span(block: Block, gateway: tuple[Family, int] | None) -> Span:
     text, where = block.text("range"), f"{block.place}range"
     first, dash, cidr = text.rpartition("-")
     family, address, length = interface_of(cidr, where)

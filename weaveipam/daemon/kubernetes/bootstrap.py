@@ -40,7 +40,7 @@ from weaveipam.system import files
 
 PEERS_NAME = "kubernetes-peers"
 """The file in the data directory that stores the most recently listed peers, one per line."""
-SAY_S = 5.0
+WAIT_REASON_INTERVAL_S = 5.0
 """Minimum seconds between two updates of the wait reason, because each update writes a log line."""
 
 
@@ -66,17 +66,17 @@ class Bootstrap:
     ) -> None:
         self._discovery = Discovery(client)
         self._namespace = client.access.namespace
-        self._peers = config.data_dir / PEERS_NAME
-        self._listed = read_peers(self._peers)
+        self._peers_file = config.data_dir / PEERS_NAME
+        self._listed_peers = read_peers(self._peers_file)
         self._ask = ask
         self._report = report
         self._join = join
         self._may_form = config.options["init"].source == "default"
         self._formation = FormationPlanner(Random(), may_form=self._may_form)
         self._last_join: tuple[object, ...] = ()
-        self._waiting: tuple[object, ...] = ()
-        self._waiting_at = -math.inf
-        self._events: set[str] = set()
+        self._wait_reason: tuple[object, ...] = ()
+        self._wait_reason_at = -math.inf
+        self._active_warnings: set[str] = set()
         """The warnings that have been logged and whose problem persists."""
 
     async def run(self, keys: SharedKeys | None) -> None:
@@ -90,17 +90,17 @@ class Bootstrap:
                 await asyncio.sleep(PAUSE_S)
                 continue
             step = self._formation.next_step(node)
-            await self._tell(node)
+            await self._update_peers(node)
             if isinstance(step, Pause):
-                await self._say_why(node)
+                await self._update_wait_reason(node)
                 await asyncio.sleep(step.seconds)
                 continue
             try:
-                await self._do(step, node)
+                await self._perform(step, node)
             except (ApiError, ConfigError) as error:
                 self._formation.failed(str(error))
 
-    async def _do(self, step: Step, node: Forming) -> None:
+    async def _perform(self, step: Step, node: Forming) -> None:
         """Performs one step, and passes its result back to the planner."""
         formation, discovery = self._formation, self._discovery
         match step:
@@ -117,44 +117,44 @@ class Bootstrap:
                 self._report(Report.info("forms-cluster", founder=str(node.peer)))
                 await self._ask(SetInit((node.peer.name,), is_first=True))
 
-    async def _tell(self, node: Forming) -> None:
+    async def _update_peers(self, node: Forming) -> None:
         """Sends the node the peers to contact if they have changed, stores them, and logs any problems."""
         listed = self._formation.endpoints(node)
-        if listed and listed != self._listed:
-            self._listed = listed
-            await asyncio.to_thread(write_peers, self._peers, listed)
+        if listed and listed != self._listed_peers:
+            self._listed_peers = listed
+            await asyncio.to_thread(write_peers, self._peers_file, listed)
         join = self._join()
-        wanted = (node.peer, self._listed, join)
-        if self._listed and wanted != self._last_join:
+        wanted = (node.peer, self._listed_peers, join)
+        if self._listed_peers and wanted != self._last_join:
             self._last_join = wanted
-            await self._ask(SetJoin(tuple(dict.fromkeys((*self._listed, *join)))))
-        self._warn(node)
+            await self._ask(SetJoin(tuple(dict.fromkeys((*self._listed_peers, *join)))))
+        self._report_problems(node)
 
-    async def _say_why(self, node: Forming) -> None:
+    async def _update_wait_reason(self, node: Forming) -> None:
         """Updates the node's wait reason, which appears in its status and its log."""
-        if node.cluster_id or not self._may_form or node.now < self._waiting_at + SAY_S:
+        if node.cluster_id or not self._may_form or node.now < self._wait_reason_at + WAIT_REASON_INTERVAL_S:
             return
         waiting = (node.peer, why_waiting(self._formation, node, self._namespace))
-        if waiting != self._waiting:
-            self._waiting, self._waiting_at = waiting, node.now
+        if waiting != self._wait_reason:
+            self._wait_reason, self._wait_reason_at = waiting, node.now
             await self._ask(SetWaitReason(waiting[1]))
 
-    def _warn(self, node: Forming) -> None:
+    def _report_problems(self, node: Forming) -> None:
         """Logs a warning for each new problem with the API server or the cluster's ConfigMap."""
         formation, name = self._formation, f"{self._namespace}/{OBJECT}"
         self._report_once("api-server-away", formation.trouble)
         gone = f"there is no ConfigMap {name}: apply the manifest again" if formation.missing else ""
         self._report_once("no-cluster-object", gone)
-        differing = why_differing(formation.entry, node, self._namespace, self._peers.parent)
+        differing = why_differing(formation.entry, node, self._namespace, self._peers_file.parent)
         self._report_once("cluster-differs", differing)
 
     def _report_once(self, event: str, detail: str) -> None:
         """Logs `event` unless it is already active. An empty `detail` means that the problem is resolved."""
-        if detail and event not in self._events:
-            self._events.add(event)
+        if detail and event not in self._active_warnings:
+            self._active_warnings.add(event)
             self._report(Report.warning(event, detail=detail))
         elif not detail:
-            self._events.discard(event)
+            self._active_warnings.discard(event)
 
 
 def read_peers(file: Path) -> tuple[Endpoint, ...]:

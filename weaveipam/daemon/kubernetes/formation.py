@@ -100,7 +100,7 @@ The maximum seconds between an isolated member's requests for the daemon list.
 
 The member waits half as long as it has been alone, because it may simply be the only node.
 """
-ASKED = 8
+CONTACTED_MAX = 8
 """The number of randomly chosen daemons that a joining daemon contacts. The would-be founder contacts all."""
 
 
@@ -191,7 +191,7 @@ class FormationPlanner:
             self._entry_at = node.now
         if node.now < self._retry_at:
             return Pause(self._retry_at - node.now)
-        return self._of_member(node) if node.cluster_id else self._of_newcomer(node)
+        return self._plan_as_member(node) if node.cluster_id else self._plan_as_newcomer(node)
 
     # Results of steps
 
@@ -209,7 +209,7 @@ class FormationPlanner:
         """Records the listed daemons, and picks a new random sample to contact."""
         self.agents, self.trouble = tuple(sorted(agents)), ""
         self._agents_at = self._now
-        self.asked = tuple(sorted(self._rng.sample(self.agents, min(len(self.agents), ASKED))))
+        self.asked = tuple(sorted(self._rng.sample(self.agents, min(len(self.agents), CONTACTED_MAX))))
 
     def agents_counted(self, wanted: int | None) -> None:
         """Records how many daemons the DaemonSet wants, or None if that is unknown."""
@@ -246,16 +246,16 @@ class FormationPlanner:
             return False
         return bool(self.agents) and is_agent(self.agents[0], node)
 
-    def _of_newcomer(self, node: Forming) -> Step:
+    def _plan_as_newcomer(self, node: Forming) -> Step:
         """Returns the next step for a daemon that belongs to no cluster."""
         self.since = min(self.since, node.now)
         self._seen_at = math.inf
-        founds, me = self.founds(node), str(node.peer)
+        will_found, me = self.founds(node), str(node.peer)
         is_founder = self.entry is not None and self.entry.founder == me
         assert self._entry_at is not None
-        if self._entry_at + (READ_S if founds else PAUSE_S if is_founder else self._pause_s) <= node.now:
+        if self._entry_at + (READ_S if will_found else PAUSE_S if is_founder else self._pause_s) <= node.now:
             return ReadEntry()
-        if self._agents_at + (PAUSE_S if founds else self._pause_s) <= node.now:
+        if self._agents_at + (PAUSE_S if will_found else self._pause_s) <= node.now:
             return ListAgents()
         if self.entry is None or not self._may_form:
             return Pause(self._pause_s)
@@ -265,9 +265,9 @@ class FormationPlanner:
             if self._form_at + PAUSE_S <= node.now:
                 self._form_at = node.now
                 return FormCluster()
-        return self._found(node, self.entry) if founds else Pause(self._pause_s)
+        return self._plan_as_founder(node, self.entry) if will_found else Pause(self._pause_s)
 
-    def _found(self, node: Forming, entry: Entry) -> Step:
+    def _plan_as_founder(self, node: Forming, entry: Entry) -> Step:
         """Returns the would-be founder's next step. It nominates itself once no daemon can have a cluster."""
         assert self._entry_at is not None
         self.silent = self.silent_since(self._entry_at, node)
@@ -296,7 +296,7 @@ class FormationPlanner:
 
     # Members
 
-    def _of_member(self, node: Forming) -> Step:
+    def _plan_as_member(self, node: Forming) -> Step:
         """Returns a member's next step: fill in an empty entry, or list the daemons if it is isolated."""
         self.since = math.inf
         assert self._entry_at is not None

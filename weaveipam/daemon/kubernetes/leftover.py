@@ -61,14 +61,14 @@ class LeftoverCheck:
         identity = identity_record(records)
         self._owner = config.name if identity is None else identity.peer.name
         self._cluster = next((cluster_id(it.genesis).hex() for it in records if isinstance(it, Born)), "")
-        self._present = origin_of_pod(access)
+        self._current = origin_of_pod(access)
         recorded = read_origin(config.data_dir)
         has_left = recorded is not None and any(isinstance(record, Left) for record in records)
         if not self._cluster and not has_left:
-            recorded = self._present  # there is no state that could be left over
+            recorded = self._current  # there is no state that could be left over
         self._node_uid = stored_node_uid(config.data_dir)
-        if recorded is None and self._node_uid and self._node_uid == self._present.node:
-            recorded = self._present  # COMPAT(0.3.0, stored)
+        if recorded is None and self._node_uid and self._node_uid == self._current.node:
+            recorded = self._current  # COMPAT(0.3.0, stored)
         self._recorded = recorded
         self._is_verified = False
         self._last_reason = ""
@@ -78,10 +78,12 @@ class LeftoverCheck:
         if self._owner != self._name:
             return f"the state belongs to node {self._owner}, as on a cloned disk or a renamed host"
         if self._recorded is not None and self._has_same_token():
-            write_origin(self._data_dir, self._present._replace(kubernetes=self._recorded.kubernetes))
+            write_origin(self._data_dir, self._current._replace(kubernetes=self._recorded.kubernetes))
             return ""
-        may_have_moved = self._recorded is not None or bool(self._node_uid and self._present.node)
-        return await self._verify(RETRY_S, math.inf if may_have_moved else self.patience_s, self._say_waiting)
+        may_have_moved = self._recorded is not None or bool(self._node_uid and self._current.node)
+        return await self._verify(
+            RETRY_S, math.inf if may_have_moved else self.patience_s, self._report_waiting
+        )
 
     async def while_serving(self, stop: Callable[[], None]) -> None:
         """
@@ -100,24 +102,24 @@ class LeftoverCheck:
 
     def _has_same_token(self) -> bool:
         """Returns whether the pod's token has the ServiceAccount and Node that last used the state."""
-        recorded, present = self._recorded, self._present
-        if recorded is None or recorded.account != present.account:
+        recorded, current = self._recorded, self._current
+        if recorded is None or recorded.account != current.account:
             return False
         # The recorded origin may lack the Node, because a Kubernetes upgrade can add it to the token.
-        return not present.node or present.node == (recorded.node or self._node_uid)
+        return not current.node or current.node == (recorded.node or self._node_uid)
 
-    async def _verify(self, pause_max_s: float, patience_s: float, say: Callable[[str], None]) -> str:
+    async def _verify(self, pause_max_s: float, patience_s: float, on_wait: Callable[[str], None]) -> str:
         """
         Polls the API server for a verdict. Returns why the state must be set aside, or "" to keep it.
 
-        The state is also kept if the API server has not responded at all after `patience_s`. `say` is called
-        with the reason for each wait.
+        The state is also kept if the API server has not responded at all after `patience_s`. `on_wait` is
+        called with the reason for each wait.
         """
         retry, give_up_at = Retry(PAUSE_S / 4, pause_max_s), time.monotonic() + patience_s
         async with Client(self._access) as client:
             while not set_aside.is_requested(self._data_dir):
                 try:
-                    verdict = await self._consult(client)
+                    verdict = await self._evaluate(client)
                 except (ApiError, ConfigError) as error:
                     if time.monotonic() >= give_up_at:
                         return ""
@@ -126,12 +128,12 @@ class LeftoverCheck:
                     give_up_at = math.inf
                 if verdict.action in {Action.KEEP, Action.SET_ASIDE}:
                     return verdict.reason
-                say(verdict.reason)
+                on_wait(verdict.reason)
                 await asyncio.sleep(retry.pause_s)
                 retry.slow_down()
         return set_aside.REQUESTED
 
-    async def _consult(self, client: Client) -> Verdict:
+    async def _evaluate(self, client: Client) -> Verdict:
         """Collects the evidence once and returns the verdict. If the state is kept, records its origin."""
         discovery, namespace = Discovery(client), client.access.namespace
         entry = await discovery.read_entry()
@@ -162,7 +164,7 @@ class LeftoverCheck:
             verdict = Verdict(Action.KEEP)
         if verdict.action is Action.KEEP:
             self._is_verified = True
-            write_origin(self._data_dir, self._present._replace(kubernetes=kubernetes))
+            write_origin(self._data_dir, self._current._replace(kubernetes=kubernetes))
         return verdict
 
     async def _has_same_node(self, client: Client) -> bool:
@@ -170,7 +172,7 @@ class LeftoverCheck:
             return bool(self._node_uid == (await client.get(NODES, self._name))["metadata"]["uid"])
         return False
 
-    def _say_waiting(self, reason: str) -> None:
+    def _report_waiting(self, reason: str) -> None:
         """Logs why the daemon is waiting, unless the reason is unchanged."""
         if reason == self._last_reason:
             return

@@ -19,11 +19,11 @@ from weaveipam.errors import ConfigError
 from weaveipam.kube.client import NODES, ApiError, Client
 from weaveipam.kube.events import REPEAT_S, Event, write_event
 
-LOOK_S = 15.0
+POLL_S = 15.0
 """Seconds between two polls of the daemon's status. After a normal start, the first poll finds it ready."""
 
 
-async def tell_why_waiting(client: Client, name: str, ask: Ask, look_s: float = LOOK_S) -> None:
+async def tell_why_waiting(client: Client, name: str, ask: Ask, look_s: float = POLL_S) -> None:
     """
     Writes a warning event whenever the daemon's wait reason changes, and returns once it is ready.
 
@@ -35,28 +35,30 @@ async def tell_why_waiting(client: Client, name: str, ask: Ask, look_s: float = 
         ask: Sends a request to the daemon's node.
         look_s: Seconds between two polls of the daemon's status.
     """
-    said, repeat_at = "", -math.inf
+    last_message, repeat_at = "", -math.inf
     while True:
         await asyncio.sleep(look_s)
         status = await ask(GetStatus(only_pools=()))
         if not isinstance(status, Status):
             continue
         if status.ready:
-            if said:
-                await _write(client, name, "AddressesAvailable", "weaveipam allocates addresses")
+            if last_message:
+                await _write_node_event(client, name, "AddressesAvailable", "weaveipam allocates addresses")
             return
         why = f"weaveipam cannot assign addresses on this node: {status.why_not_ready or status.state}"
-        is_due = not same_reason(why, said) or time.monotonic() >= repeat_at
-        if is_due and await _write(client, name, "AddressesUnavailable", why, is_warning=True):
-            said, repeat_at = why, time.monotonic() + REPEAT_S
+        is_due = not same_reason(why, last_message) or time.monotonic() >= repeat_at
+        if is_due and await _write_node_event(client, name, "AddressesUnavailable", why, is_warning=True):
+            last_message, repeat_at = why, time.monotonic() + REPEAT_S
 
 
-async def _write(client: Client, name: str, reason: str, message: str, *, is_warning: bool = False) -> bool:
+async def _write_node_event(
+    client: Client, name: str, reason: str, message: str, *, is_warning: bool = False
+) -> bool:
     """Writes an event for the Node, and returns whether the API server accepted it."""
-    about = {"name": name, "uid": name}  # the kubelet's events also use the name as the UID
+    reference = {"name": name, "uid": name}  # the kubelet's events also use the name as the UID
     with contextlib.suppress(ApiError, ConfigError):
         await write_event(
-            client, NODES, about, Event(reason, message, is_warning), component="weaveipam", host=name
+            client, NODES, reference, Event(reason, message, is_warning), component="weaveipam", host=name
         )
         return True
     return False

@@ -60,7 +60,9 @@ class NodeWatch:
         self.retry_s = RETRY_S
         # The list must not come from a stale cache, because only the first UID that is seen counts. This is
         # cheap, because the API server reads only one object.
-        self._informer = Informer(client, Source(NODES, _reduced, fields=f"metadata.name={name}"), self._warn)
+        self._informer = Informer(
+            client, Source(NODES, _reduce_node, fields=f"metadata.name={name}"), self._warn
+        )
         self._name = name
         self._data_dir = data_dir
         self._ask = ask
@@ -94,25 +96,25 @@ class NodeWatch:
         if (labels := node["metadata"]["labels"]) != self._labels:
             self._labels = labels
             await self._store(LABELS_NAME, json.dumps(labels, sort_keys=True))
-            await self._tell(SetNodeLabels(tuple(sorted(labels.items()))))
+            await self._send_until_accepted(SetNodeLabels(tuple(sorted(labels.items()))))
         if node["spec"]["podCIDRs"] and not self._has_pod_cidrs:  # a Node's podCIDRs never change
-            self._has_pod_cidrs, ranges = True, _parsed(node["spec"]["podCIDRs"])
+            self._has_pod_cidrs, ranges = True, _parse_cidrs(node["spec"]["podCIDRs"])
             await self._store(POD_CIDRS_NAME, "".join(f"{format_range(*part)}\n" for part in ranges))
-            await self._tell(SetPodCidrs(ranges))
+            await self._send_until_accepted(SetPodCidrs(ranges))
         # This is sent on every change of the Node, because the daemon loses the setting when its identity
         # changes.
-        await self._tell(
+        await self._send_until_accepted(
             SetCordoned(self.is_cordoned, may_stay=self.is_cordoned and not is_terminating(node))
         )
 
     async def _join_if_new(self, uid: str) -> None:
         """Makes a daemon that has left its cluster rejoin if its Node was recreated since the last start."""
-        before = await asyncio.to_thread(stored_node_uid, self._data_dir)
+        previous_uid = await asyncio.to_thread(stored_node_uid, self._data_dir)
         # The UID is stored last, so that the next process retries the join if this one is rejected or killed.
-        if uid != before and not (before and isinstance(await self._ask(Join()), Refusal)):
+        if uid != previous_uid and not (previous_uid and isinstance(await self._ask(Join()), Refusal)):
             await self._store(UID_NAME, uid)
 
-    async def _tell(self, request: Setting) -> None:
+    async def _send_until_accepted(self, request: Setting) -> None:
         """Retries a request until the daemon accepts it. A daemon with a full disk rejects all requests."""
         while isinstance(await self._ask(request), Refusal):  # noqa: ASYNC110 - the daemon has no signal
             await asyncio.sleep(self.retry_s)
@@ -147,11 +149,11 @@ def with_stored_node(settings: NodeSettings, data_dir: Path) -> NodeSettings:
         labels = json.loads(_read(data_dir / LABELS_NAME))
         allocation = replace(allocation, object_labels=tuple(sorted(labels.items())))
     with suppress(OSError, ValueError):
-        allocation = replace(allocation, pod_cidrs=_parsed(_read(data_dir / POD_CIDRS_NAME).split()))
+        allocation = replace(allocation, pod_cidrs=_parse_cidrs(_read(data_dir / POD_CIDRS_NAME).split()))
     return replace(settings, allocation=allocation)
 
 
-def _parsed(cidrs: Iterable[str]) -> tuple[tuple[Family, Range], ...]:
+def _parse_cidrs(cidrs: Iterable[str]) -> tuple[tuple[Family, Range], ...]:
     return tuple(parse_cidr(cidr)[:2] for cidr in cidrs)
 
 
@@ -159,17 +161,17 @@ def _read(file: Path) -> str:
     return file.read_text().strip() if file.exists() else ""
 
 
-def _reduced(node: Object) -> Object:
+def _reduce_node(node: Object) -> Object:
     """Returns a Node with only the fields that this module and `is_cordoned` read."""
-    about = node["metadata"]
-    kept = {key: about.get(key) for key in ("name", "uid", "resourceVersion", "deletionTimestamp")}
+    metadata = node["metadata"]
+    kept = {key: metadata.get(key) for key in ("name", "uid", "resourceVersion", "deletionTimestamp")}
     spec = {key: (node.get("spec") or {}).get(key) for key in ("unschedulable", "taints", "podCIDRs")}
     entries = (node.get("status") or {}).get("addresses") or ()
     # A kubelet detects only `InternalIP` addresses on its own. An `ExternalIP` may be a Service address that
     # an operator has specified.
     addresses = [entry["address"] for entry in entries if entry["type"] == "InternalIP"]
     return {
-        "metadata": {**kept, "labels": about.get("labels") or {}},
+        "metadata": {**kept, "labels": metadata.get("labels") or {}},
         "spec": spec,
         "addresses": addresses,
         "calico": calico.addresses_of(node),

@@ -53,7 +53,7 @@ LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 DAEMON_LABEL = ("app.kubernetes.io/name", "weaveipam")
 """The label of the pods in weaveipam's DaemonSet."""
 
-RENAMING = ("DaemonSet", "Job", "ReplicaSet", "ReplicationController")
+RENAMING_OWNER_KINDS = ("DaemonSet", "Job", "ReplicaSet", "ReplicationController")
 """The kinds of owners that give each new pod a different name. A Deployment's pods belong to a ReplicaSet."""
 
 
@@ -107,7 +107,7 @@ class Late(Found):
     __slots__ = ()
 
 
-class _ReadNamespace(NamedTuple):
+class _CachedNamespace(NamedTuple):
     namespace: Namespace | None
     asked_at: float
 
@@ -130,7 +130,7 @@ class PodCache:
         self.node = node
         self.wait_s = wait_s
         self._report = report
-        source = Source(PODS, _reduced, fields=f"spec.nodeName={node}", may_lag=True)
+        source = Source(PODS, _reduce_object, fields=f"spec.nodeName={node}", may_lag=True)
         self._pods = Informer(client, source, self._warn)
         self._arrivals: dict[Key, tuple[str, float]] = {}
         """The UID of each pod, and when the pod was first seen."""
@@ -139,10 +139,10 @@ class PodCache:
         self._calico: dict[Key, calico.Environment] = {}
         self.on_change: Callable[[], None] = lambda: None
         """Called when `is_daemon_ready` or `calico_pods` has changed."""
-        self._namespaces: dict[str, _ReadNamespace] = {}
+        self._namespaces: dict[str, _CachedNamespace] = {}
         self._awaited: list[str] = []
         """The namespace of each `find` in progress. It must stay cached, even if the watch lacks the pod."""
-        self._due: asyncio.Queue[tuple[str, float]] = asyncio.Queue()
+        self._prefetch_queue: asyncio.Queue[tuple[str, float]] = asyncio.Queue()
         """The namespaces to prefetch, each with a time. One that was read since that time is skipped."""
         self._has_warned = False
 
@@ -151,13 +151,17 @@ class PodCache:
         with self._pods.subscribed(self._note_pod):
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._pods.run())
-                await self._read_ahead()
+                await self._prefetch_namespaces()
 
     def _note_pod(self, key: Key) -> None:
         """Updates the derived state after the watch has added, changed or deleted a pod."""
         item, was_ready = self._pods.objects.get(key), self.is_daemon_ready()
         self._daemon_pods.pop(key, None)
-        if item and key[0] == self.client.access.namespace and DAEMON_LABEL in _pod(item).labels.items():
+        if (
+            item
+            and key[0] == self.client.access.namespace
+            and DAEMON_LABEL in _parse_pod(item).labels.items()
+        ):
             self._daemon_pods[key] = item["is_ready"]
         before = self._calico.pop(key, None)
         if item and item["calico"] is not None:
@@ -171,11 +175,11 @@ class PodCache:
         elif item["metadata"]["uid"] != self._arrivals.get(key, ("",))[0]:
             self._arrivals[key] = item["metadata"]["uid"], time.monotonic()
             if not item["spec"]["hostNetwork"]:
-                self._due.put_nowait((key[0], time.monotonic()))
+                self._prefetch_queue.put_nowait((key[0], time.monotonic()))
 
-    async def _read_ahead(self) -> None:
+    async def _prefetch_namespaces(self) -> None:
         while True:
-            name, since = await self._due.get()
+            name, since = await self._prefetch_queue.get()
             await self._read_namespace(name, since, Backoff(FIRST_S, LONGEST_S).next_s)
 
     def pods(self) -> tuple[Pod, ...]:
@@ -184,7 +188,7 @@ class PodCache:
 
         During that time, new pods are missing and deleted pods remain.
         """
-        return tuple(map(_pod, self._pods.objects.values()))
+        return tuple(map(_parse_pod, self._pods.objects.values()))
 
     def is_daemon_ready(self) -> bool:
         """Returns whether this daemon's pod is ready and not being deleted, or True if that is unknown."""
@@ -207,8 +211,8 @@ class PodCache:
         Raises:
             ApiError, ConfigError: the request failed (see `Client`).
         """
-        listing = await self.client.listing(PODS, fields=self._pods.source.fields, keep=_reduced)
-        return tuple(map(_pod, listing.items))
+        listing = await self.client.listing(PODS, fields=self._pods.source.fields, keep=_reduce_object)
+        return tuple(map(_parse_pod, listing.items))
 
     async def find(self, namespace: str, name: str, uid: str = "") -> Found:
         """
@@ -249,44 +253,48 @@ class PodCache:
             return found if found.namespace is not None else None
         try:
             async with asyncio.timeout(self.wait_s):
-                item = await self._read(PODS, name, namespace, _doubling())
+                item = await self._read(PODS, name, namespace, _retry_delays())
         except (ForbiddenError, TimeoutError):
             return None
-        return None if _wanted(item, uid) else found
+        return None if _matching_pod(item, uid) else found
 
     async def _find(self, namespace: str, name: str, uid: str) -> Found:
-        pod, now = _wanted(self._pods.objects.get((namespace, name)), uid), time.monotonic()
+        pod, now = _matching_pod(self._pods.objects.get((namespace, name)), uid), time.monotonic()
         since = self._arrivals[namespace, name][1] if pod else now
         is_late = False
-        if pod is None or self._asked_at(namespace) < since:
+        if pod is None or self._requested_at(namespace) < since:
             self._awaited.append(namespace)
             try:
                 async with asyncio.timeout(self.wait_s), asyncio.TaskGroup() as group:
-                    group.create_task(self._read_namespace(namespace, since, _doubling()))
+                    group.create_task(self._read_namespace(namespace, since, _retry_delays()))
                     with suppress(ForbiddenError):
-                        pod = pod or _wanted(await self._read(PODS, name, namespace, _doubling()), uid)
+                        pod = pod or _matching_pod(
+                            await self._read(PODS, name, namespace, _retry_delays()), uid
+                        )
             except TimeoutError:
                 is_late = True
             finally:
                 self._awaited.remove(namespace)
-        elif self._asked_at(namespace) < now - REREAD_S:
-            self._due.put_nowait((namespace, now))
+        elif self._requested_at(namespace) < now - REREAD_S:
+            self._prefetch_queue.put_nowait((namespace, now))
         read = self._namespaces.get(namespace)
         kind = Late if is_late and not (pod and read) else Found
         return kind(pod, read.namespace if read else None)
 
-    def _asked_at(self, namespace: str) -> float:
+    def _requested_at(self, namespace: str) -> float:
         """Returns when the cached copy of a namespace was requested, or minus infinity if there is none."""
         return self._namespaces[namespace].asked_at if namespace in self._namespaces else -math.inf
 
     async def _read_namespace(self, name: str, since: float, pause_s: Callable[[], float]) -> None:
         """Caches a namespace unless it was read since `since`. If access is denied, the old copy stays."""
-        if self._asked_at(name) < since:
+        if self._requested_at(name) < since:
             asked_at = time.monotonic()
             with suppress(ForbiddenError):
                 item = await self._read(NAMESPACES, name, None, pause_s)
-                if self._asked_at(name) < asked_at:
-                    self._namespaces[name] = _ReadNamespace(_namespace(item) if item else None, asked_at)
+                if self._requested_at(name) < asked_at:
+                    self._namespaces[name] = _CachedNamespace(
+                        _parse_namespace(item) if item else None, asked_at
+                    )
 
     async def _read(
         self, kind: Kind, name: str, namespace: str | None, pause_s: Callable[[], float]
@@ -300,7 +308,7 @@ class PodCache:
         """
         while True:
             try:
-                return _reduced(await self.client.get(kind, name, namespace))
+                return _reduce_object(await self.client.get(kind, name, namespace))
             except NotFoundError:
                 return None
             except ForbiddenError as error:
@@ -320,52 +328,53 @@ class PodCache:
             self._report(Report.warning("pods-unread", detail=detail))
 
 
-def _wanted(item: Object | None, uid: str) -> Pod | None:
+def _matching_pod(item: Object | None, uid: str) -> Pod | None:
     """Returns the pod if it matches `uid` as `PodCache.find` describes, and otherwise None."""
-    pod = _pod(item) if item else None
+    pod = _parse_pod(item) if item else None
     return pod if pod and (pod.has_uid(uid) if uid else not pod.deleted_at) else None
 
 
-def _doubling() -> Callable[[], float]:
+def _retry_delays() -> Callable[[], float]:
     """Returns a function that gives the next retry delay on each call, doubling from `PAUSE_S`."""
     return (Retry(PAUSE_S, doublings=number).pause_s for number in itertools.count()).__next__
 
 
-def _reduced(item: Object) -> Object:
+def _reduce_object(item: Object) -> Object:
     """Returns a pod or namespace with only the fields that this module uses."""
-    about, spec, status = item["metadata"], item.get("spec") or {}, item.get("status") or {}
-    annotations = about.get("annotations") or {}
+    metadata, spec, status = item["metadata"], item.get("spec") or {}, item.get("status") or {}
+    annotations = metadata.get("annotations") or {}
     kept = ("namespace", "name", "uid", "resourceVersion", "labels", "deletionTimestamp", "ownerReferences")
     return {
         "metadata": {
-            **{key: about[key] for key in kept if key in about},
+            **{key: metadata[key] for key in kept if key in metadata},
             "annotations": {key: text for key, text in annotations.items() if key != LAST_APPLIED},
         },
         "spec": {"hostNetwork": spec.get("hostNetwork", False)},
         "status": {"phase": status.get("phase", ""), "podIPs": status.get("podIPs") or []},
-        "is_ready": condition_of(item, "Ready").get("status") == "True" and "deletionTimestamp" not in about,
+        "is_ready": condition_of(item, "Ready").get("status") == "True"
+        and "deletionTimestamp" not in metadata,
         "calico": calico.environment_of(item),
     }
 
 
-def _pod(item: Object) -> Pod:
-    about, status = item["metadata"], item["status"]
-    owners = about.get("ownerReferences") or ()
+def _parse_pod(item: Object) -> Pod:
+    metadata, status = item["metadata"], item["status"]
+    owners = metadata.get("ownerReferences") or ()
     return Pod(
-        about["namespace"],
-        about["name"],
-        about["uid"],
-        about.get("labels") or {},
-        about["annotations"],
+        metadata["namespace"],
+        metadata["name"],
+        metadata["uid"],
+        metadata.get("labels") or {},
+        metadata["annotations"],
         tuple(address["ip"] for address in status["podIPs"] if address.get("ip")),
         bool(item["spec"]["hostNetwork"]),
         status["phase"],
-        about.get("deletionTimestamp") or "",
-        not any(owner["kind"] in RENAMING for owner in owners),
+        metadata.get("deletionTimestamp") or "",
+        not any(owner["kind"] in RENAMING_OWNER_KINDS for owner in owners),
         any((owner.get("apiVersion"), owner["kind"]) == ("apps/v1", "StatefulSet") for owner in owners),
     )
 
 
-def _namespace(item: Object) -> Namespace:
-    about = item["metadata"]
-    return Namespace(about["name"], about.get("labels") or {}, about["annotations"])
+def _parse_namespace(item: Object) -> Namespace:
+    metadata = item["metadata"]
+    return Namespace(metadata["name"], metadata.get("labels") or {}, metadata["annotations"])

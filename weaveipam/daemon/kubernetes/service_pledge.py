@@ -47,7 +47,7 @@ class ServicePledge:
         self._ask = ask
         self._shared: frozenset[str] = frozenset()
         """The names of the Service pools from which other clients may allocate."""
-        self._writing = asyncio.Lock()
+        self._write_lock = asyncio.Lock()
         """Serializes writes, so that no pledge omits a pool that was shared before the ledger existed."""
         self._is_due = asyncio.Event()
         self._published: dict[str, str] = {}
@@ -111,7 +111,7 @@ class ServicePledge:
 
         If there are none, other clients may use the pool from now on.
         """
-        async with self._writing:
+        async with self._write_lock:
             ledger = Ledger({})
             with suppress(NotFoundError):  # without the ledger, no controller relies on a pledge
                 ledger = await self._write(shared_data([name]))
@@ -151,7 +151,7 @@ class ServicePledge:
         used = {pool.name for pool in pools if await self._has_other_clients(pool)}
         self._resume_sharing(used)
         ranges = [format_range(part.family, part.range) for pool in pools for part in pool.ranges]
-        async with self._writing:
+        async with self._write_lock:
             key = pledge_key(node.peer.name, f"{node.peer.incarnation:016x}")
             data = pledge_data(key, ranges) | shared_data(self._shared | used)
             if data == self._published:

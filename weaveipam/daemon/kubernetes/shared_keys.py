@@ -54,9 +54,9 @@ class SharedKeys:
     def __init__(self, config: Config, records: Sequence[Record], report: Callable[[Report], None]) -> None:
         self._copy = KeyringFile(config.data_dir / COPY_NAME)
         self._report = report
-        self._trouble = ""
+        self._last_error = ""
         """The class name of the error from the last read of the Secret, or "" if the read succeeded."""
-        self._met_other_key = False
+        self._is_read_due = False
         self._read_s = PAUSE_S if config.preset == "test" else READ_S
         # With these options, the cluster may have been formed on hosts outside Kubernetes.
         is_directed = bool(config.join) or config.options["init"].source != "default"
@@ -85,7 +85,7 @@ class SharedKeys:
 
     def read_soon(self) -> None:
         """Schedules a read of the Secret. Any number of calls cause at most one read per `READ_S`."""
-        self._met_other_key = True
+        self._is_read_due = True
 
     async def follow(self, client: Client, ask: Ask) -> None:
         """Polls the Secret and passes its keys to the node, until cancelled."""
@@ -94,21 +94,21 @@ class SharedKeys:
             response = await ask(GetForming())
             node = response if isinstance(response, Forming) else None
             member = node if node is not None and node.cluster_id else None
-            if self._met_other_key:
-                self._met_other_key, idle_since = False, -math.inf
+            if self._is_read_due:
+                self._is_read_due, idle_since = False, -math.inf
             if member is None or member.checked_at >= idle_since or member.now >= idle_since + IDLE_S:
                 idle_since = -math.inf
                 try:
                     await self.look(client, ask, is_member=member is not None)
-                    self._trouble = ""
+                    self._last_error = ""
                 except ConflictError:
                     continue  # another daemon was faster
                 except (ApiError, ConfigError) as error:
-                    await self._complain(ask, error)
+                    await self._report_error(ask, error)
                 # COMPAT(0.1.0, stored): an operator may have kept that release's Role, which never allows
                 # reading the Secret.
-                is_lasting = self._trouble == ForbiddenError.__name__ and retry.pause_s >= self._read_s
-                if member is not None and (is_lasting or not self._trouble):
+                is_lasting = self._last_error == ForbiddenError.__name__ and retry.pause_s >= self._read_s
+                if member is not None and (is_lasting or not self._last_error):
                     idle_since = member.now
             await asyncio.sleep(max(retry.pause_s, node.others_alive / LOOKS_PER_S if node else 0))
             retry.slow_down()
@@ -131,10 +131,10 @@ class SharedKeys:
             # A single RBAC Role covers both the ConfigMap and the Secret. The ConfigMap was readable, so the
             # Role is from a release that had no Secret.
             if self._own is None and not is_member:
-                await self._use(UNSEALED, ask)
+                await self._apply_keys(UNSEALED, ask)
             raise
         shared = await self.complete(secret, shared, role)
-        await self._use(shared.ring or self._own or UNSEALED, ask)
+        await self._apply_keys(shared.ring or self._own or UNSEALED, ask)
 
     async def complete(self, secret: KeySecret, shared: SecretContent, role: Role) -> SecretContent:
         """
@@ -159,7 +159,7 @@ class SharedKeys:
         has_begun = bool(entry.cluster) or "#" in entry.founder
         return Role.BEGINNER if self._may_create and not has_begun else Role.JOINER
 
-    async def _use(self, ring: KeyRing, ask: Ask) -> None:
+    async def _apply_keys(self, ring: KeyRing, ask: Ask) -> None:
         """Switches the node to these keys. It writes the copy first, so that a member always has one."""
         if ring == self._own:
             return
@@ -172,11 +172,11 @@ class SharedKeys:
         self._own = ring
         self.known.set()
 
-    async def _complain(self, ask: Ask, error: Exception) -> None:
+    async def _report_error(self, ask: Ask, error: Exception) -> None:
         """Logs a failed read of the Secret, unless the previous read failed with the same kind of error."""
-        if self._trouble == type(error).__name__:
+        if self._last_error == type(error).__name__:
             return
-        self._trouble, detail = type(error).__name__, str(error)
+        self._last_error, detail = type(error).__name__, str(error)
         if isinstance(error, ForbiddenError | NotFoundError):
             detail += ". Apply the manifest of weaveipam again"
         self._report(Report.warning("keys-not-read", detail=detail))

@@ -53,7 +53,7 @@ class KubernetesParts(NamedTuple):
     audit: Audit = audit_nothing
 
 
-def _calico(node: NodeWatch, pods: PodCache) -> list[CalicoDetection] | None:
+def _calico_detections(node: NodeWatch, pods: PodCache) -> list[CalicoDetection] | None:
     """Returns how Calico detects this node's addresses, or None until the Node and its pods are read."""
     variables = pods.calico_pods()
     if node.calico is None or variables is None:
@@ -87,7 +87,7 @@ async def start_kubernetes(
         pods.is_daemon_ready,
         lambda: node.is_cordoned,
     )
-    services.calico = lambda: _calico(node, pods)
+    services.calico = lambda: _calico_detections(node, pods)
     node.on_change = pods.on_change = services.wake
     advertised.is_of_service = services.has
     metrics.count_unannounced = services.outages

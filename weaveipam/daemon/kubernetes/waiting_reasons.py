@@ -36,13 +36,13 @@ def why_waiting(formation: FormationPlanner, node: Forming, namespace: str) -> s
     is_late = node.now >= formation.since + PATIENCE_S
     if entry.cluster:
         is_late = node.now >= formation.since + END_S
-        return _no_member(formation, node, f"cluster {entry.cluster}", namespace, is_late=is_late)
+        return _why_not_joined(formation, node, f"cluster {entry.cluster}", namespace, is_late=is_late)
     if entry.founder:
         name = entry.founder.partition("#")[0]
         if name == node.peer.name and entry.founder not in {name, str(node.peer)}:
             lost = f"this daemon may have formed a cluster as {entry.founder}, and has lost its disk since"
-            return f"{lost}. {_reset(namespace)}"
-        return _no_member(formation, node, f"the cluster that {name} forms", namespace, is_late=is_late)
+            return f"{lost}. {_reset_advice(namespace)}"
+        return _why_not_joined(formation, node, f"the cluster that {name} forms", namespace, is_late=is_late)
     return _why_not_formed(formation, node, namespace, is_late=is_late)
 
 
@@ -63,15 +63,17 @@ def advise_on_differing(entry: Entry, cluster: str, namespace: str, data_dir: Pa
     )
 
 
-def _no_member(
+def _why_not_joined(
     formation: FormationPlanner, node: Forming, which: str, namespace: str, *, is_late: bool
 ) -> str:
     """Returns the message for a daemon that has reached no member of the cluster described by `which`."""
-    asked = _named([agent for agent in formation.asked if not is_agent(agent, node)]) or "no other daemon"
+    asked = (
+        _format_agents([agent for agent in formation.asked if not is_agent(agent, node)]) or "no other daemon"
+    )
     if len(formation.agents) > len(formation.asked):
         asked = f"a few of {len(formation.agents)} daemons at a time"
     text = f"waiting for a member of {which} to answer; asking {asked}"
-    return f"{text}. {_reset(namespace)}" if is_late else text
+    return f"{text}. {_reset_advice(namespace)}" if is_late else text
 
 
 def _why_not_formed(formation: FormationPlanner, node: Forming, namespace: str, *, is_late: bool) -> str:
@@ -80,11 +82,13 @@ def _why_not_formed(formation: FormationPlanner, node: Forming, namespace: str, 
     if not agents:
         return f"waiting for Service {namespace}/{SERVICE} to list this daemon and the others"
     if not formation.founds(node):
-        return f"waiting for {_named(agents[:1])} to begin the cluster. Its log says what it waits for"
+        return (
+            f"waiting for {_format_agents(agents[:1])} to begin the cluster. Its log says what it waits for"
+        )
     if formation.silent:
         # The daemons are asked again every few seconds, so do not name those that replied a moment ago.
         silent = formation.silent_since(node.now - 2 * READ_S, node) or formation.silent
-        text = f"waiting for {_named(silent)} to say whether there is a cluster"
+        text = f"waiting for {_format_agents(silent)} to say whether there is a cluster"
         if not is_late:
             return text
         return (
@@ -95,18 +99,20 @@ def _why_not_formed(formation: FormationPlanner, node: Forming, namespace: str, 
         )
     if not formation.complete:
         wanted = "all" if formation.wanted is None else str(formation.wanted)
-        again = formation.entry is not None and formation.entry.ended
+        is_reforming = formation.entry is not None and formation.entry.ended
         text = (
-            f"waiting {'' if again else 'up to a minute '}for {wanted} pods of DaemonSet "
+            f"waiting {'' if is_reforming else 'up to a minute '}for {wanted} pods of DaemonSet "
             f"{namespace}/{DAEMON_SET} to have an address; {len(agents)} have one"
         )
         return (
-            f"{text}. If a host is permanently down: kubectl delete node NAME" if again and is_late else text
+            f"{text}. If a host is permanently down: kubectl delete node NAME"
+            if is_reforming and is_late
+            else text
         )
     return "forming the cluster"
 
 
-def _reset(namespace: str) -> str:
+def _reset_advice(namespace: str) -> str:
     return (
         "If no host has the data of a member any more, let a new cluster begin: "
         + patch(namespace, '{"data":null}')
@@ -118,5 +124,5 @@ def patch(namespace: str, change: str) -> str:
     return f"kubectl -n {namespace} patch configmap {OBJECT} --type=merge -p '{change}'"
 
 
-def _named(agents: Sequence[Agent]) -> str:
+def _format_agents(agents: Sequence[Agent]) -> str:
     return listed([f"{agent.name} ({agent.endpoint})" for agent in agents])

@@ -52,7 +52,7 @@ class AddressAudit:
                 confirmed = [await self._confirm(suspect, read) for suspect in suspects]
             except (ApiError, ConfigError) as error:
                 return [unanswered(f"This daemon could not list the addresses of pods and Services: {error}")]
-        return list(_findings([suspect for suspect in confirmed if suspect is not None]))
+        return list(_make_findings([suspect for suspect in confirmed if suspect is not None]))
 
     async def _find_suspects(self, read: ReadAllocations) -> list[Suspect]:
         """Compares the addresses in use with the allocations. Returns the mismatches, duplicates first."""
@@ -64,9 +64,9 @@ class AddressAudit:
             comparison.add_use(use)
         if comparison.is_empty:
             return []
-        silent: set[str] = set()
+        unreachable: set[str] = set()
         async for page in read(GetAllocations()):
-            silent.update(member.peer.name for member in page.silent if not member.earlier)
+            unreachable.update(member.peer.name for member in page.silent if not member.earlier)
             listings = [each.response for each in page.responses if isinstance(each.response, Allocations)]
             for listing in listings:
                 for allocation in listing.allocations:
@@ -75,7 +75,9 @@ class AddressAudit:
         found = []
         for count, suspect in enumerate(comparison.suspects(), 1):
             # The allocations of an unreachable member are unknown, not missing.
-            if suspect is not None and (is_duplicate(suspect.uses) or suspect.uses[0].node not in silent):
+            if suspect is not None and (
+                is_duplicate(suspect.uses) or suspect.uses[0].node not in unreachable
+            ):
                 found.append(suspect)
             if count % _ADDRESSES_PER_TURN == 0:
                 await give_way()
@@ -103,7 +105,7 @@ class AddressAudit:
         return None
 
 
-def _findings(suspects: Sequence[Suspect]) -> Iterator[Finding]:
+def _make_findings(suspects: Sequence[Suspect]) -> Iterator[Finding]:
     """Yields one finding for each duplicate IP, and one for all unallocated addresses on each node."""
     unallocated: dict[str, list[str]] = {}
     for suspect in suspects:

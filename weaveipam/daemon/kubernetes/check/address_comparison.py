@@ -61,12 +61,12 @@ class AddressComparison:
             family: {network: union(parts) for network, parts in by_network.items()}
             for family, by_network in ranges.items()
         }
-        self._anywhere = {
+        self._all_ranges = {
             family: union(part for parts in by_network.values() for part in parts)
             for family, by_network in ranges.items()
         }
         self._uses: dict[Family, dict[int, tuple[Use, ...]]] = {family: {} for family in Family}
-        self._sorted: dict[Family, list[int]] = {}
+        self._sorted_addresses: dict[Family, list[int]] = {}
         self._allocated: dict[tuple[str, Family], set[int]] = defaultdict(set)
         """The addresses in use that are allocated, by network and family."""
         self._network_of: dict[Use, str] = {}
@@ -79,24 +79,24 @@ class AddressComparison:
 
     def add_use(self, use: Use) -> None:
         """Records that a pod or Service uses an address. Addresses outside all pools are ignored."""
-        if meeting(self._anywhere[use.family], Range(use.address, use.address + 1)):
+        if meeting(self._all_ranges[use.family], Range(use.address, use.address + 1)):
             uses = self._uses[use.family]
             uses[use.address] = (*uses.get(use.address, ()), use)
 
     def add_allocation(self, allocation: Allocation) -> None:
         """Records an allocation from any daemon, and assigns its pod's addresses to its network."""
-        if not self._sorted:
-            self._sorted = {family: sorted(uses) for family, uses in self._uses.items()}
+        if not self._sorted_addresses:
+            self._sorted_addresses = {family: sorted(uses) for family, uses in self._uses.items()}
         labels, network = dict(allocation.labels), allocation.network
         pod = f"{labels.get('namespace')}/{labels['pod']}" if "pod" in labels else ""
         for part in allocation.given:
-            used = self._sorted[part.family]
+            used = self._sorted_addresses[part.family]
             for address in used[bisect_left(used, part.range.start) : bisect_left(used, part.range.stop)]:
                 self._allocated[network, part.family].add(address)
                 for use in self._uses[part.family][address]:
                     # A VM's allocation is labelled only with the first pod that requested it.
-                    is_its = use.name == pod or bool(use.shared_as and allocation.shared)
-                    if is_its and not use.is_service:
+                    is_own_allocation = use.name == pod or bool(use.shared_as and allocation.shared)
+                    if is_own_allocation and not use.is_service:
                         self._network_of[use] = network
                         self._networks_of_nad[use.nad].add(network)
 
@@ -110,15 +110,15 @@ class AddressComparison:
             for address, uses in by_address.items():
                 by_network: dict[str, list[Use]] = defaultdict(list)
                 for use in uses:
-                    by_network[self._network(use)].append(use)
+                    by_network[self._infer_network(use)].append(use)
                 by_network.pop("", None)
-                for network, together in by_network.items():
+                for network, network_uses in by_network.items():
                     reserved = meeting(self._reserved.get((network, family), ()), Range(address, address + 1))
                     is_allocated = bool(reserved) or address in self._allocated[network, family]
-                    is_fine = is_allocated and not is_duplicate(together)
-                    yield None if is_fine else Suspect(network, tuple(together), is_allocated)
+                    is_fine = is_allocated and not is_duplicate(network_uses)
+                    yield None if is_fine else Suspect(network, tuple(network_uses), is_allocated)
 
-    def _network(self, use: Use) -> str:
+    def _infer_network(self, use: Use) -> str:
         """Returns the network of a use, or "" if no pool in the inferred network contains the address."""
         if use in self._network_of:
             return self._network_of[use]

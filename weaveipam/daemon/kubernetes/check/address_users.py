@@ -55,14 +55,14 @@ def uses_of_pod(pod: Object) -> list[Use]:
 
     A pod that is starting or terminating has no uses, because its status may be out of date.
     """
-    about, status = pod["metadata"], pod.get("status") or {}
+    metadata, status = pod["metadata"], pod.get("status") or {}
     containers = status.get("containerStatuses") or ()
     has_exited = containers and all("terminated" in (it.get("state") or {}) for it in containers)
     has_no_sandbox = condition_of(pod, "PodReadyToStartContainers").get("status") == "False"
-    if status.get("phase") != "Running" or "deletionTimestamp" in about or has_exited or has_no_sandbox:
+    if status.get("phase") != "Running" or "deletionTimestamp" in metadata or has_exited or has_no_sandbox:
         return []
-    node, domain = sys.intern(pod["spec"].get("nodeName", "")), (about.get("annotations") or {}).get(_VM)
-    machine = f"VM {about['namespace']}/{domain}" if domain else ""
+    node, domain = sys.intern(pod["spec"].get("nodeName", "")), (metadata.get("annotations") or {}).get(_VM)
+    machine = f"VM {metadata['namespace']}/{domain}" if domain else ""
     found: dict[tuple[Family, int], Use] = {}
     for name, family, address, nad in addresses_of(pod):
         found.setdefault((family, address), Use(family, address, name, False, node, sys.intern(nad), machine))
@@ -71,12 +71,12 @@ def uses_of_pod(pod: Object) -> list[Use]:
 
 def uses_of_service(service: Object) -> list[Use]:
     """Returns the load balancer addresses of a Service, unless it is being deleted."""
-    about = service["metadata"]
-    if service["spec"].get("type") != "LoadBalancer" or "deletionTimestamp" in about:
+    metadata = service["metadata"]
+    if service["spec"].get("type") != "LoadBalancer" or "deletionTimestamp" in metadata:
         return []
-    annotations = sorted((about.get("annotations") or {}).items())
+    annotations = sorted((metadata.get("annotations") or {}).items())
     key = next((f"key {text}" for name, text in annotations if text and name.endswith(_SHARING_SUFFIXES)), "")
-    name, found = f"{about['namespace']}/{about['name']}", []
+    name, found = f"{metadata['namespace']}/{metadata['name']}", []
     for ingress in ((service.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ():
         with suppress(ValueError):  # this ingress has only a host name
             found.append(Use(*parse_address(ingress.get("ip", "")), name, is_service=True, shared_as=key))

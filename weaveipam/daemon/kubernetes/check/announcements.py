@@ -34,10 +34,10 @@ async def announcement_findings(client: Client, announcing: Announcing) -> list[
 
 def _outage_findings(outages: Sequence[Announcement]) -> list[Finding]:
     """Returns one finding for each reason, starting with the reason that affects the most Services."""
-    alike: dict[str, set[str]] = {}
+    by_reason: dict[str, set[str]] = {}
     for entry in outages:
-        alike.setdefault(entry["why"], set()).update(entry["services"])
-    groups = sorted(alike.items(), key=lambda group: len(group[1]), reverse=True)
+        by_reason.setdefault(entry["why"], set()).update(entry["services"])
+    groups = sorted(by_reason.items(), key=lambda group: len(group[1]), reverse=True)
     if rest := {name for _, names in groups[FINDINGS_MAX:] for name in names}:
         groups[FINDINGS_MAX:] = [("there are various reasons", rest)]
     cure = "Run `weaveipam announcements` to see each address."

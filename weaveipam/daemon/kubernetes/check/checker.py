@@ -38,7 +38,7 @@ How many of the first live members can be reporters. The other members never que
 """
 METRICS_S = 60.0
 """Minimum seconds between two scans for the metrics."""
-PAGE_S = 15.0
+WEB_UI_S = 15.0
 """Minimum seconds between two scans for the web UI."""
 RECENT_S = 60.0
 """Seconds for which the web UI may be served a cached result."""
@@ -71,10 +71,10 @@ class Checker:
         self._keys = keys
         self._ask = ask
         self._announcing = announcing
-        self._metrics_s, self._page_s = (1.0, 1.0) if is_quick else (METRICS_S, PAGE_S)
-        self._last: Sequence[Finding] = ()
-        self._last_at = -math.inf
-        """When the scan that produced `_last` started."""
+        self._metrics_s, self._web_ui_s = (1.0, 1.0) if is_quick else (METRICS_S, WEB_UI_S)
+        self._findings: Sequence[Finding] = ()
+        self._scanned_at = -math.inf
+        """When the scan that produced `_findings` started."""
         self._counts: dict[str, int] | None = None
         self._counted_at = -math.inf
         self._has_node: dict[str, bool] = {}
@@ -89,14 +89,14 @@ class Checker:
     async def find(self, *, cached: bool = False) -> Sequence[Finding]:
         """Scans the cluster and returns the findings. With `cached`, a recent result is sufficient."""
         if not cached:
-            return await self._look()
-        if time.monotonic() >= self._last_at + self._page_s and self._is_idle("page"):
+            return await self._scan()
+        if time.monotonic() >= self._scanned_at + self._web_ui_s and self._is_idle("page"):
             self._tasks["page"] = start_task(self._refresh(), "check for the page")
-        if time.monotonic() >= self._last_at + RECENT_S:
+        if time.monotonic() >= self._scanned_at + RECENT_S:
             await asyncio.wait([self._tasks["page"]], timeout=WAIT_S)
-        if time.monotonic() >= self._last_at + RECENT_S and not self._is_idle("page"):
+        if time.monotonic() >= self._scanned_at + RECENT_S and not self._is_idle("page"):
             return [unanswered(f"The API server has not answered within {WAIT_S:g} s.")]
-        return self._last
+        return self._findings
 
     def counts(self) -> dict[str, int] | None:
         """
@@ -107,38 +107,38 @@ class Checker:
         """
         if time.monotonic() >= self._counted_at + self._metrics_s and self._is_idle("metrics"):
             self._counted_at = time.monotonic()
-            self._tasks["metrics"] = start_task(self._count(), "check for metrics")
+            self._tasks["metrics"] = start_task(self._refresh_counts(), "check for metrics")
         return self._counts
 
     def _is_idle(self, name: str) -> bool:
         return name not in self._tasks or self._tasks[name].done()
 
     async def _refresh(self) -> None:
-        await self._look()
+        await self._scan()
 
-    async def _count(self) -> None:
+    async def _refresh_counts(self) -> None:
         if await self._is_reporter():
-            kinds = [finding.kind for finding in await self._look()]
+            kinds = [finding.kind for finding in await self._scan()]
             self._counts = {kind: kinds.count(kind) for kind in KINDS}
         else:
             self._counts = None
 
-    async def _look(self) -> Sequence[Finding]:
+    async def _scan(self) -> Sequence[Finding]:
         """Runs a scan and caches its findings, unless a scan that started later has already finished."""
         began_at = time.monotonic()
-        if (members := await self._members()) is None:
-            self._last, self._last_at = (), -math.inf
+        if (members := await self._read_members()) is None:
+            self._findings, self._scanned_at = (), -math.inf
             return ()
         found = await look(self._client, self._keys, members, announcing=self._announcing())
-        if began_at > self._last_at:
-            self._last, self._last_at = found, began_at
+        if began_at > self._scanned_at:
+            self._findings, self._scanned_at = found, began_at
         return found
 
     async def _is_ready(self) -> bool:
         status = await self._ask(GetStatus(only_pools=()))
         return isinstance(status, Status) and status.ready
 
-    async def _members(self) -> Members | None:
+    async def _read_members(self) -> Members | None:
         """Returns this daemon's view of the members, or None if the daemon is not ready."""
         if not await self._is_ready():
             return None
@@ -149,11 +149,13 @@ class Checker:
             return None
         latest = {member.peer.name: member.peer for member in listed.members if not member.removed}
         earlier = [peer for peer in progress.absent if latest.get(peer.name, peer) > peer]
-        silent = {peer.name for peer in set(progress.absent).difference(earlier)}
+        unreachable = {peer.name for peer in set(progress.absent).difference(earlier)}
         closed = {member.peer.name for member in listed.members if member.closed and member.owned}
-        names = frozenset((*latest, *silent))
+        names = frozenset((*latest, *unreachable))
         pools = tuple(use.pool for use in uses.pools)
-        return Members(names, tuple(sorted(silent)), tuple(map(str, earlier)), tuple(sorted(closed)), pools)
+        return Members(
+            names, tuple(sorted(unreachable)), tuple(map(str, earlier)), tuple(sorted(closed)), pools
+        )
 
     async def _is_reporter(self) -> bool:
         """Returns whether this daemon is one of the `REPORTERS` that export the findings metric."""
@@ -161,17 +163,17 @@ class Checker:
         if not isinstance(listed, MemberList) or not await self._is_ready():
             return False
         alive = [member for member in listed.members if member.state is MemberState.ALIVE][:CANDIDATES]
-        place = next((place for place, member in enumerate(alive) if member.is_self), None)
-        if place is None:
+        position = next((position for position, member in enumerate(alive) if member.is_self), None)
+        if position is None:
             return False
-        before = [member.peer.name for member in alive[:place]]
-        self._has_node = {name: self._has_node[name] for name in before if name in self._has_node}
-        ahead = 0
-        for name in before:
+        predecessors = [member.peer.name for member in alive[:position]]
+        self._has_node = {name: self._has_node[name] for name in predecessors if name in self._has_node}
+        reporters_ahead = 0
+        for name in predecessors:
             if name not in self._has_node:
                 with suppress(ApiError, ConfigError):
                     self._has_node[name] = await get_or_none(self._client, NODES, name) is not None
-            ahead += self._has_node.get(name, True)
-            if ahead >= REPORTERS:
+            reporters_ahead += self._has_node.get(name, True)
+            if reporters_ahead >= REPORTERS:
                 return False
         return True

@@ -33,7 +33,7 @@ KINDS = (
     *(migration.PENDING, SERVICE_UNANNOUNCED),
 )
 """The kinds of findings that a scan can produce, except `NO_ANSWER`."""
-LOOK_S = 8.0
+SCAN_TIMEOUT_S = 8.0
 """The timeout of a scan, in seconds."""
 _NO_OUTAGES = Announcing()
 
@@ -57,7 +57,7 @@ async def look(
     client: Client,
     keys: SharedKeys | None,
     members: Members,
-    limit_s: float = LOOK_S,
+    limit_s: float = SCAN_TIMEOUT_S,
     announcing: Announcing = _NO_OUTAGES,
 ) -> list[Finding]:
     """
@@ -67,37 +67,37 @@ async def look(
     """
     failures: dict[str, Exception] = {}
 
-    async def part(name: str, reading: Awaitable[T], otherwise: T) -> T:
+    async def run_check(name: str, check: Awaitable[T], default: T) -> T:
         try:
             async with asyncio.timeout(limit_s):
-                return await reading
+                return await check
         except TimeoutError:
             failures[name] = ApiUnreachableError(f"no answer within {limit_s:g} s")
         except (ApiError, ConfigError) as error:
             failures[name] = error
-        return otherwise
+        return default
 
     async with asyncio.TaskGroup() as group:
         start = group.create_task
-        controller = start(part("the controller", read_controller(client), ControllerState()))
-        pending = start(part("Services", services.read_pending(client), []))
-        states = start(part("Nodes", nodes.read_nodes(client, members.silent), {}))
-        newcomers = start(part("Nodes", nodes.read_newcomers(client, members.names), nodes.Newcomers()))
+        controller = start(run_check("the controller", read_controller(client), ControllerState()))
+        pending = start(run_check("Services", services.read_pending(client), []))
+        states = start(run_check("Nodes", nodes.read_nodes(client, members.silent), {}))
+        newcomers = start(run_check("Nodes", nodes.read_newcomers(client, members.names), nodes.Newcomers()))
         others = (
-            start(part("the key", objects.key_findings(client, keys), [])),
-            start(part("the ConfigMap", objects.cluster_findings(client), [])),
-            start(part("pools", objects.pool_findings(client), [])),
-            start(part("policies", enforcement.policy_findings(client), [])),
-            start(part("the migration", migration.migration_findings(client, members.pools), [])),
-            start(part("Services", announcement_findings(client, announcing), [])),
+            start(run_check("the key", objects.key_findings(client, keys), [])),
+            start(run_check("the ConfigMap", objects.cluster_findings(client), [])),
+            start(run_check("pools", objects.pool_findings(client), [])),
+            start(run_check("policies", enforcement.policy_findings(client), [])),
+            start(run_check("the migration", migration.migration_findings(client, members.pools), [])),
+            start(run_check("Services", announcement_findings(client, announcing), [])),
         )
-    namespace, works = client.access.namespace, not controller.result().cure
-    of_nodes = nodes.findings(
-        members.silent, states.result(), newcomers.result(), namespace, has_controller=works
+    namespace, has_controller = client.access.namespace, not controller.result().cure
+    node_findings = nodes.findings(
+        members.silent, states.result(), newcomers.result(), namespace, has_controller=has_controller
     )
     return [
-        *_unchecked(failures),
-        *_with_closed([*of_nodes, *_earlier(members)], members),
+        *_failure_findings(failures),
+        *_add_pending_removals([*node_findings, *_earlier_identity_findings(members)], members),
         *services.findings(controller.result(), pending.result(), namespace),
         *(finding for task in others for finding in task.result()),
     ]
@@ -109,7 +109,7 @@ def unanswered(cause: str) -> Finding:
     return Finding(UNCHECKED, cure, cause)
 
 
-def _unchecked(failures: dict[str, Exception]) -> Iterator[Finding]:
+def _failure_findings(failures: dict[str, Exception]) -> Iterator[Finding]:
     """Yields a finding for the checks that could not run. `failures` has their errors, by check name."""
     if not failures:
         return
@@ -121,24 +121,24 @@ def _unchecked(failures: dict[str, Exception]) -> Iterator[Finding]:
         yield unanswered(cause)
 
 
-def _earlier(members: Members) -> Iterator[Finding]:
+def _earlier_identity_findings(members: Members) -> Iterator[Finding]:
     """Yields a finding if members have earlier identities that were never removed."""
     if not members.earlier:
         return
     names = tuple(dict.fromkeys(identity.rpartition("#")[0] for identity in members.earlier))
     # `#` needs no quoting here, because a shell starts a comment only at the beginning of a word.
-    words = (
+    arguments = (
         f"{shlex.quote(name)}#{rest}" for name, _, rest in (it.rpartition("#") for it in members.earlier)
     )
     cure = (
         f"Once no pod on {listed(names)} has an address from an earlier identity, run "
-        f"`weaveipam peer remove {' '.join(words)}`."
+        f"`weaveipam peer remove {' '.join(arguments)}`."
     )
     cause = f"An earlier identity was never removed, as after the loss of a disk: {listed(members.earlier)}."
     yield Finding(NO_ANSWER, cure, cause, names)
 
 
-def _with_closed(findings: list[Finding], members: Members) -> Iterator[Finding]:
+def _add_pending_removals(findings: list[Finding], members: Members) -> Iterator[Finding]:
     """Adds the pending removals to the first finding about unreachable members, which block them."""
     closed = members.closed
     for finding in findings:

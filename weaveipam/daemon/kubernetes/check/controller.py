@@ -50,19 +50,19 @@ async def read_controller(client: Client) -> ControllerState:
     namespace = client.access.namespace
     deployment = await get_or_none(client, DEPLOYMENTS, NAME, namespace)
     lease = await _read_lease(client)
-    is_off = deployment is not None and deployment["spec"].get("replicas") == 0
+    is_scaled_down = deployment is not None and deployment["spec"].get("replicas") == 0
     holder, renewed_s = (lease or {}).get("holderIdentity"), seconds_since((lease or {}).get("renewTime"))
     if deployment is None and lease is None:
         return ControllerState(None, f"{APPLY}.", f"there is no Deployment {NAME}", is_wanted=False)
-    if lease and holder and not is_off and abs(renewed_s) < CHANGE_S:
-        return _leading(lease)
-    if (holder or not is_off) and (renewed := await _renewed(client, lease)):
-        return _leading(renewed)
+    if lease and holder and not is_scaled_down and abs(renewed_s) < CHANGE_S:
+        return _state_with_leader(lease)
+    if (holder or not is_scaled_down) and (renewed := await _wait_for_renewal(client, lease)):
+        return _state_with_leader(renewed)
     kubectl = f"kubectl -n {namespace}"
     if deployment is None:
         cure = f"{APPLY}. If you want no controller, run `{kubectl} delete lease {NAME}`."
         return ControllerState(None, cure, f"there is no Deployment {NAME}")
-    if is_off:
+    if is_scaled_down:
         cure = f"Run `{kubectl} scale deployment {NAME} --replicas=2`."
         return ControllerState(None, cure, "its Deployment is scaled to 0")
     return await explain(client, deployment, lease)
@@ -90,7 +90,7 @@ async def explain(client: Client, deployment: Object, lease: Object | None) -> C
     return ControllerState(None, cure, f"its pod runs, but there is no Lease {NAME}")
 
 
-def _leading(lease: Object) -> ControllerState:
+def _state_with_leader(lease: Object) -> ControllerState:
     return ControllerState(leads_s=seconds_since(lease.get("acquireTime")))
 
 
@@ -100,7 +100,7 @@ async def _read_lease(client: Client) -> Object | None:
     return None if lease is None else lease.get("spec") or {}
 
 
-async def _renewed(client: Client, before: Object | None) -> Object | None:
+async def _wait_for_renewal(client: Client, before: Object | None) -> Object | None:
     """
     Waits for a renewal of the Lease, and returns the new `spec`, or None after `RENEWAL_S`.
 

@@ -31,7 +31,7 @@ async def migration_findings(client: Client, pools: Collection[Pool]) -> list[Fi
         NODES, labels=",".join([*selector, f"{LABEL}!=true"]), keep=only_identity
     )
     nodes = sorted(node["metadata"]["name"] for node in unswitched.items)
-    listing = await client.listing(PODS, keep=lambda pod: {"old": _old_pod(pod, pools)})
+    listing = await client.listing(PODS, keep=lambda pod: {"old": _name_if_unmigrated(pod, pools)})
     pods = sorted(item["old"] for item in listing.items if item["old"])
     if not nodes and not pods:
         return []
@@ -41,11 +41,11 @@ async def migration_findings(client: Client, pools: Collection[Pool]) -> list[Fi
             "Keep the old network running, and recreate the remaining pods. If they get old addresses again, "
             "set podNetwork.cniConfDir and podNetwork.cniBinDir to the container runtime's directories."
         )
-    cause = f"Still on the old network: {_counted(nodes, 'node')} and {_counted(pods, 'pod')}."
+    cause = f"Still on the old network: {_format_count(nodes, 'node')} and {_format_count(pods, 'pod')}."
     return [Finding(PENDING, cure, cause)]
 
 
-def _old_pod(pod: Object, pools: Collection[Pool]) -> str:
+def _name_if_unmigrated(pod: Object, pools: Collection[Pool]) -> str:
     """Returns the pod's `NAMESPACE/NAME` if one of its primary addresses is in no pool, and otherwise ""."""
     for used in addresses_of(pod):
         ranges = (part.range for pool in pools for part in pool.ranges if part.family is used.family)
@@ -54,6 +54,6 @@ def _old_pod(pod: Object, pools: Collection[Pool]) -> str:
     return ""
 
 
-def _counted(names: list[str], noun: str) -> str:
+def _format_count(names: list[str], noun: str) -> str:
     count = f"{len(names)} {noun}" if len(names) == 1 else f"{len(names)} {noun}s"
     return f"{count} ({listed(names)})" if names else count

@@ -61,8 +61,10 @@ class Newcomers(NamedTuple):
 
 async def read_nodes(client: Client, names: Sequence[str]) -> dict[str, NodeState]:
     """Returns the states of the first `LOOKED_MAX` nodes, by name. API client errors propagate."""
-    some = names[:LOOKED_MAX]
-    return dict(zip(some, await asyncio.gather(*(_read_node(client, name) for name in some)), strict=True))
+    inspected = names[:LOOKED_MAX]
+    return dict(
+        zip(inspected, await asyncio.gather(*(_read_node(client, name) for name in inspected)), strict=True)
+    )
 
 
 async def read_newcomers(client: Client, members: Collection[str]) -> Newcomers:
@@ -90,8 +92,8 @@ async def read_newcomers(client: Client, members: Collection[str]) -> Newcomers:
 
 async def _read_node(client: Client, name: str) -> NodeState:
     # A host outside Kubernetes can have a name that is not valid in a URL path.
-    is_possible = name.replace("-", "").replace(".", "").isalnum()
-    node = await get_or_none(client, NODES, name) if is_possible else None
+    is_valid_name = name.replace("-", "").replace(".", "").isalnum()
+    node = await get_or_none(client, NODES, name) if is_valid_name else None
     if node is None:
         return NodeState(Host.NO_NODE)
     if condition_of(node, "Ready").get("status") in {"True", "False"}:
@@ -118,17 +120,17 @@ def findings(
         has_controller: Whether a controller is running, and so removes the daemons of deleted Nodes.
     """
     known = {**newcomers.states, **(states or dict.fromkeys(silent, NodeState()))}
-    alike: dict[object, list[str]] = {}
+    by_state: dict[object, list[str]] = {}
     for name, (host, pod) in sorted(known.items()):
         has_joined = pod.phase is Phase.RUNNING and name in silent
-        alike.setdefault((host, pod.phase, pod.image, has_joined), []).append(name)
+        by_state.setdefault((host, pod.phase, pod.image, has_joined), []).append(name)
     unread = [name for name in silent if name not in known]
-    for names in sorted(alike.values(), key=len, reverse=True):
+    for names in sorted(by_state.values(), key=len, reverse=True):
         state, is_member = known[names[0]], any(name in silent for name in names)
         if state.host is Host.RUNS:
-            cure, cause = _about_pods(state.pod, names, namespace, is_member=is_member)
+            cure, cause = _diagnose_pods(state.pod, names, namespace, is_member=is_member)
         else:
-            cure, cause = _about_hosts(state.host, names, has_controller=has_controller)
+            cure, cause = _diagnose_hosts(state.host, names, has_controller=has_controller)
         more, unread = (unread, []) if is_member else ([], unread)
         cause += f" {len(more)} more members do not answer, and were not looked at." if more else ""
         yield Finding(NO_ANSWER if is_member else DAEMON_MISSING, cure, cause, (*names, *more))
@@ -138,7 +140,9 @@ def findings(
         yield Finding(DAEMON_MISSING, cure, cause)
 
 
-def _about_pods(pod: PodState, nodes: Sequence[str], namespace: str, *, is_member: bool) -> tuple[str, str]:
+def _diagnose_pods(
+    pod: PodState, nodes: Sequence[str], namespace: str, *, is_member: bool
+) -> tuple[str, str]:
     """
     Returns the remedy and the cause for hosts that are running.
 
@@ -157,34 +161,34 @@ def _about_pods(pod: PodState, nodes: Sequence[str], namespace: str, *, is_membe
         f"Run `{plugin} check`. If that shows no cause, see "
         f"`{kubectl} logs {pod.name} -c weaveipam`, and look for {cut_off_by(_PORT)}."
     )
-    late = "Kubernetes needs a minute to notice that a host is down."
+    caveat = "Kubernetes needs a minute to notice that a host is down."
     return (
         cure,
-        f"There is no response from {names}, although Kubernetes reports its daemon as running. {late}",
+        f"There is no response from {names}, although Kubernetes reports its daemon as running. {caveat}",
     )
 
 
-def _about_hosts(host: Host, names: Sequence[str], *, has_controller: bool) -> tuple[str, str]:
+def _diagnose_hosts(host: Host, names: Sequence[str], *, has_controller: bool) -> tuple[str, str]:
     """Returns the remedy and the cause for hosts that may be down."""
-    words, is_one = shlex.join(names), len(names) == 1
+    arguments, is_one = shlex.join(names), len(names) == 1
     hosts, nodes_are = ("the host", "its Node is") if is_one else ("the hosts", "their Nodes are")
-    remove = f"`weaveipam peer remove {words}`"
-    look = (
+    remove = f"`weaveipam peer remove {arguments}`"
+    first_step = (
         f"First look at the console of {hosts}. If a host runs, repair its daemon or its network: look for "
         f"{cut_off_by(_PORT)}. {REMOVAL_RISK}."
     )
-    if_off = f"Only if {hosts} {'is' if is_one else 'are'} permanently down"
+    if_down = f"Only if {hosts} {'is' if is_one else 'are'} permanently down"
     if host in {Host.NO_NODE, Host.OUT_OF_SERVICE}:
-        cure = f"{look} {if_off}, run {remove}."
+        cure = f"{first_step} {if_down}, run {remove}."
         if has_controller:
             cure += (
                 " The controller does this after a minute or two only if it has seen the daemon on a Node."
             )
         state = f"{nodes_are} {'gone' if host is Host.NO_NODE else 'out of service'}"
     elif host is Host.SILENT:
-        taint = f"`kubectl taint node {words} {OUT_OF_SERVICE}=nodeshutdown:NoExecute`"
-        ways = f"`kubectl delete node {words}` or {taint}" if has_controller else remove
-        cure = f"{look} Start a host that is off. {if_off}, run {ways}."
+        taint = f"`kubectl taint node {arguments} {OUT_OF_SERVICE}=nodeshutdown:NoExecute`"
+        commands = f"`kubectl delete node {arguments}` or {taint}" if has_controller else remove
+        cure = f"{first_step} Start a host that is off. {if_down}, run {commands}."
         state = f"Kubernetes does not hear from {hosts} either"
     else:
         cure = f"See the state of {hosts}: `kubectl describe node {shlex.join(names[:LOOKED_MAX])}`."

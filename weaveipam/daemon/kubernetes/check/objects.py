@@ -36,12 +36,12 @@ async def key_findings(client: Client, keys: SharedKeys | None) -> list[Finding]
         return []
     secret, kubectl = KeySecret(client), f"kubectl -n {client.access.namespace}"
     create = f"`{kubectl} create secret generic {SECRET}`"
-    again = "Then run `weaveipam check`, which writes the cluster's key into it."
-    replace = f"Run `{kubectl} delete secret {SECRET}` and {create}. {again}"
+    recheck = "Then run `weaveipam check`, which writes the cluster's key into it."
+    replace = f"Run `{kubectl} delete secret {SECRET}` and {create}. {recheck}"
     try:
         shared = await secret.read()
     except NotFoundError:
-        return [Finding(KEY_MISSING, f"Run {create}. {again}", f"There is no Secret {SECRET}, {_EFFECT}")]
+        return [Finding(KEY_MISSING, f"Run {create}. {recheck}", f"There is no Secret {SECRET}, {_EFFECT}")]
     except DamagedError:
         return [Finding(KEY_MISSING, replace, f"Secret {SECRET} has no valid key, {_EFFECT}")]
     try:

@@ -15,7 +15,7 @@ START_S = 45.0
 """Seconds that a process may take to start once its container is running."""
 
 _IMAGE_ERRORS = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
-_BESIDE = "routes"
+_SIDECAR = "routes"
 """The sidecar container whose state is ignored, because the daemon works without it."""
 
 
@@ -58,18 +58,18 @@ async def read_pods(client: Client, application: str, node: str = "") -> list[Po
 def state_of(pod: Object) -> PodState:
     """Classifies a pod by the status of its containers and by its age."""
     name, status = pod["metadata"]["name"], pod.get("status") or {}
-    main = [each for each in status.get("containerStatuses") or () if each["name"] != _BESIDE]
+    main = [each for each in status.get("containerStatuses") or () if each["name"] != _SIDECAR]
     for container in (*(status.get("initContainerStatuses") or ()), *main):
         reason = _state(container, "waiting").get("reason")
         if reason in _IMAGE_ERRORS:
             return PodState(Phase.NO_IMAGE, name, image=container["image"])
         if reason == "CrashLoopBackOff" or _state(container, "terminated").get("exitCode"):
             return PodState(Phase.CRASHES, name, container["name"])
-    if ending := pod["metadata"].get("deletionTimestamp"):
-        return PodState(Phase.STARTING if seconds_since(ending) < START_S else Phase.STUCK, name)
+    if deleted_at := pod["metadata"].get("deletionTimestamp"):
+        return PodState(Phase.STARTING if seconds_since(deleted_at) < START_S else Phase.STUCK, name)
     if not main or not all(_state(container, "running") for container in main):
         return PodState(Phase.STARTING if age_s(pod) < PULL_S else Phase.STUCK, name)
-    return PodState(Phase.STARTING if _runs_s(main) < START_S else Phase.RUNNING, name)
+    return PodState(Phase.STARTING if _uptime_s(main) < START_S else Phase.RUNNING, name)
 
 
 def advice(pod: PodState, owner: str, namespace: str) -> tuple[str, str]:
@@ -82,8 +82,8 @@ def advice(pod: PodState, owner: str, namespace: str) -> tuple[str, str]:
     kubectl = f"kubectl -n {namespace}"
     match pod.phase:
         case Phase.NO_IMAGE:
-            back = f"`{kubectl} rollout undo {owner}`"
-            cure = f"Correct the image of {owner}, or make it available. To undo an upgrade, run {back}."
+            undo = f"`{kubectl} rollout undo {owner}`"
+            cure = f"Correct the image of {owner}, or make it available. To undo an upgrade, run {undo}."
             return cure, f"cannot get the image {pod.image}"
         case Phase.CRASHES:
             return f"Correct the error in `{kubectl} logs {pod.name} -c {pod.container}`.", "keeps ending"
@@ -99,6 +99,6 @@ def _state(container: Object, name: str) -> Object:
     return (container.get("state") or {}).get(name) or {}
 
 
-def _runs_s(containers: Sequence[Object]) -> float:
+def _uptime_s(containers: Sequence[Object]) -> float:
     """Returns the seconds since the last of these containers started."""
     return min(seconds_since(_state(container, "running").get("startedAt")) for container in containers)

@@ -60,14 +60,14 @@ async def read_pending(client: Client) -> list[Pending]:
     classes = {CLASSES[0]} if settings is None else served_classes(settings.get("data") or {})
 
     def keep(item: Object) -> Object:
-        about, spec, said = item["metadata"], item["spec"], condition_of(item, ASSIGNED)
+        metadata, spec, condition = item["metadata"], item["spec"], condition_of(item, ASSIGNED)
         is_ours = spec.get("type") == "LoadBalancer" and spec.get("loadBalancerClass", "") in classes
         has_address = ((item.get("status") or {}).get("loadBalancer") or {}).get("ingress")
-        is_assigned = has_address and said.get("reason") != FOREIGN_STATUS
-        if not is_ours or is_assigned or "deletionTimestamp" in about:
+        is_assigned = has_address and condition.get("reason") != FOREIGN_STATUS
+        if not is_ours or is_assigned or "deletionTimestamp" in metadata:
             return {}
-        why = (said["reason"], said["message"]) if said.get("status") == "False" else ()
-        name, waits_s = f"{about['namespace']}/{about['name']}", min(age_s(item), age_s(settings))
+        why = (condition["reason"], condition["message"]) if condition.get("status") == "False" else ()
+        name, waits_s = f"{metadata['namespace']}/{metadata['name']}", min(age_s(item), age_s(settings))
         return {"pending": Pending(name, waits_s, settings is not None, *why)}
 
     return sorted(item["pending"] for item in await list_load_balancers(client, keep))
@@ -97,40 +97,40 @@ def findings(controller: ControllerState, pending: Sequence[Pending], namespace:
     if controller.cure and (controller.is_wanted or served):
         cause = f"No controller works: {controller.why}. Deleted Nodes keep their addresses, and "
         cause += "WeavePools, NetworkAttachmentDefinitions and claims are not served." + (
-            f" {_lack(served)}." if served else ""
+            f" {_describe_pending(served)}." if served else ""
         )
         yield Finding(CONTROLLER_DOWN, controller.cure, cause, services=_names(served))
     elif not controller.cure:
-        yield from _refused([service for service in served if service.reason])
+        yield from _rejection_findings([service for service in served if service.reason])
         leads_s = controller.leads_s or 0.0
         if unseen := [it for it in served if not it.reason and min(it.waits_s, leads_s) >= CHANGE_S]:
             cure = f"Correct the error in `kubectl -n {namespace} logs -l app.kubernetes.io/name={NAME}`."
-            cause = f"{_lack(unseen)}. The controller leads, but has given no reason."
+            cause = f"{_describe_pending(unseen)}. The controller leads, but has given no reason."
             yield Finding(PENDING, cure, cause, services=_names(unseen))
-    if off := [service for service in pending if not service.is_enabled]:
-        cause = f"{_lack(off)}: the class is {CLASSES[0]}, but Services are not turned on."
-        yield Finding(PENDING, ENABLE, cause, services=_names(off))
+    if disabled := [service for service in pending if not service.is_enabled]:
+        cause = f"{_describe_pending(disabled)}: the class is {CLASSES[0]}, but Services are not turned on."
+        yield Finding(PENDING, ENABLE, cause, services=_names(disabled))
 
 
-def _refused(services: Sequence[Pending]) -> Iterator[Finding]:
+def _rejection_findings(services: Sequence[Pending]) -> Iterator[Finding]:
     """Yields the findings for Services that the controller has rejected, most frequent reason first."""
-    alike: dict[tuple[str, str], list[Pending]] = {}
+    by_reason: dict[tuple[str, str], list[Pending]] = {}
     for service in services:
-        alike.setdefault((service.reason, service.message), []).append(service)
-    groups = sorted(alike.values(), key=len, reverse=True)
+        by_reason.setdefault((service.reason, service.message), []).append(service)
+    groups = sorted(by_reason.values(), key=len, reverse=True)
     for group in groups[:REASONS_MAX]:
         cure = _CURES.get(group[0].reason, _OTHER_CURE)
         message = group[0].message.removesuffix(f". {cure}")[:MESSAGE_CHARACTERS_MAX]
-        yield Finding(PENDING, f"{cure}.", f"{_lack(group)}: {message}", services=_names(group))
+        yield Finding(PENDING, f"{cure}.", f"{_describe_pending(group)}: {message}", services=_names(group))
     if rest := sorted(service for group in groups[REASONS_MAX:] for service in group):
         cure = "See the reasons: `kubectl get events -A --field-selector reason=AllocationFailed`."
-        yield Finding(PENDING, cure, f"{_lack(rest)}.", services=_names(rest))
+        yield Finding(PENDING, cure, f"{_describe_pending(rest)}.", services=_names(rest))
 
 
 def _names(services: Sequence[Pending]) -> tuple[str, ...]:
     return tuple(service.name for service in services)
 
 
-def _lack(services: Sequence[Pending]) -> str:
+def _describe_pending(services: Sequence[Pending]) -> str:
     names = listed(_names(services))
     return f"Services {names} have no address" if services[1:] else f"Service {names} has no address"

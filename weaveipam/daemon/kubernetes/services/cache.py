@@ -109,10 +109,10 @@ class ServiceCache:
         self._refused_s = refused_s
         self._objects: dict[str, dict[str, Object]] = {}
         """The objects of each watch, by watch name and then UID. A watch appears with its first list."""
-        self._endpoints = EndpointCache(self._watch_slices, self._names)
+        self._endpoints = EndpointCache(self._watch_slices, self._service_names)
         self._allowed = asyncio.Event()
         """Set once the Services have been listed."""
-        self._is_off = False
+        self._is_disabled = False
         self._denied_at = math.inf
         """When the API server started to report that the permissions are missing. Otherwise infinite."""
         self.trouble = "the API server has not answered yet"
@@ -124,69 +124,71 @@ class ServiceCache:
         """Returns the current state, or None until all initial lists have arrived."""
         objects = self._objects
         texts = [text for part in objects.get("servers", {}).values() for text in part["addresses"]]
-        if self._is_off or objects.get("services") == {}:
+        if self._is_disabled or objects.get("services") == {}:
             return Snapshot((), tuple(sorted(set(texts))))
         if not objects.keys() >= {"services", "servers"}:
             return None
         services = self._endpoints.attach(item["service"] for item in objects["services"].values())
         if services is None:
             return None
-        texts += _addresses([urlsplit(self._client.access.server).hostname])
+        texts += _parse_addresses([urlsplit(self._client.access.server).hostname])
         return Snapshot(services, sorted(set(texts)))
 
     async def follow(self) -> None:
         """Runs the watches whenever the daemon has permission for them, until cancelled."""
-        reading: asyncio.Task[None] | None = None
+        watch_task: asyncio.Task[None] | None = None
 
-        async def answered(is_allowed: bool, is_confirmed: bool) -> None:
-            nonlocal reading
+        async def on_review(is_allowed: bool, is_confirmed: bool) -> None:
+            nonlocal watch_task
             if is_allowed:
                 self._denied_at = math.inf
-                reading = reading or group.create_task(self._read())
+                watch_task = watch_task or group.create_task(self._run_watches())
                 return
             self._denied_at = min(self._denied_at, time.monotonic())
             if is_confirmed or time.monotonic() >= self._denied_at + self._refused_s:
-                if reading is not None:
-                    reading.cancel()
-                    await asyncio.wait([reading])
-                reading = None
-                self._turn_off()
+                if watch_task is not None:
+                    watch_task.cancel()
+                    await asyncio.wait([watch_task])
+                watch_task = None
+                self._disable()
             if "services" not in self._objects:
                 self.trouble, self.is_refused = f"{_ADVICE}: this daemon may not watch them", True
                 self._changed()
 
         def failed(error: ApiError | ConfigError) -> None:
             self._denied_at = math.inf
-            if reading is None and not self._is_off:
+            if watch_task is None and not self._is_disabled:
                 self.trouble, self.is_refused = str(error), False
                 self._changed()
 
         async with asyncio.TaskGroup() as group:
-            await ServicePermissions(self._client, answered, failed).run()
+            await ServicePermissions(self._client, on_review, failed).run()
 
-    async def _read(self) -> None:
+    async def _run_watches(self) -> None:
         """Runs all watches, and restarts them with an empty cache after the permissions were revoked."""
         while True:
-            self._endpoints = EndpointCache(self._watch_slices, self._names)
+            self._endpoints = EndpointCache(self._watch_slices, self._service_names)
             self._allowed.clear()
             try:
                 async with asyncio.TaskGroup() as group:
-                    group.create_task(self._watch(_SERVICE_QUERIES, _service, self._note_services))
+                    group.create_task(self._watch(_SERVICE_QUERIES, _reduce_service, self._note_services))
                     await self._allowed.wait()
                     # The controller needs these addresses before it serves the first Service.
                     group.create_task(
-                        self._watch(_SLICE_QUERIES, _servers, self._note_servers, _API_SERVER, "default")
+                        self._watch(
+                            _SLICE_QUERIES, _reduce_server_slice, self._note_servers, _API_SERVER, "default"
+                        )
                     )
                     group.create_task(self._endpoints.follow())
             except* _RefusedError:
-                self._turn_off()
+                self._disable()
 
-    def _turn_off(self) -> None:
+    def _disable(self) -> None:
         """Drops all cached objects, because the daemon may no longer watch Services."""
-        self._objects, self._is_off = {}, True
+        self._objects, self._is_disabled = {}, True
         self._changed()
 
-    def _names(self) -> list[str]:
+    def _service_names(self) -> list[str]:
         return [item["service"].name for item in self._objects["services"].values()]
 
     async def _watch_slices(self, labels: str, version: str, note: Callable[[Changes], None]) -> None:
@@ -215,7 +217,7 @@ class ServiceCache:
                 advice = f"{_ADVICE}: " if is_refusal else ""
                 self.trouble, self.is_refused = f"{advice}{error}", is_refusal
                 self._changed()
-            if is_refusal and not self._is_off:
+            if is_refusal and not self._is_disabled:
                 first_at, last_at = first_at if now - last_at <= LONGEST_S else now, now
                 if now - first_at >= self._refused_s:
                     raise _RefusedError
@@ -227,7 +229,7 @@ class ServiceCache:
                     async for changes in stream:
                         note(changes)
                         is_listed = True
-                        self.trouble, self.is_refused, self._is_off = "", False, False
+                        self.trouble, self.is_refused, self._is_disabled = "", False, False
                         self._changed()
             await asyncio.sleep(LONGEST_S if (kind, fields) == queries[-1] else 0)
 
@@ -243,23 +245,23 @@ class ServiceCache:
         changes.apply_to(self._objects.setdefault("servers", {}))
 
 
-def _service(item: Object) -> Object:
+def _reduce_service(item: Object) -> Object:
     """Reduces a Service to its identity and, if nodes announce its addresses, an `AnnouncedService`."""
     if not is_announced(item):
         return only_identity(item)
-    about, spec = item["metadata"], item.get("spec") or {}
-    addresses = [checked for announced in announced_by(item) if (checked := _checked(announced))]
+    metadata, spec = item["metadata"], item.get("spec") or {}
+    addresses = [checked for announced in announced_by(item) if (checked := _normalize(announced))]
     # Without a selector, an endpoint is assumed to exist until the Service has an EndpointSlice.
     endpoints = () if spec.get("selector") else ("",)
     is_local = spec.get("externalTrafficPolicy") == "Local"
-    name = f"{about['namespace']}/{about['name']}"
+    name = f"{metadata['namespace']}/{metadata['name']}"
     # Without kube-proxy's rules, a process on the node would receive the traffic for these ports.
     ports = () if unproxied_by(item) else ports_of(item)
-    service = AnnouncedService(name, addresses, is_local, endpoints, ports, about["creationTimestamp"])
+    service = AnnouncedService(name, addresses, is_local, endpoints, ports, metadata["creationTimestamp"])
     return {**only_identity(item), "service": service._replace(announcers=announcers_in(item))}
 
 
-def _checked(announced: Announced) -> Announced | None:
+def _normalize(announced: Announced) -> Announced | None:
     """Returns an announced address in canonical form, or None if the entry is invalid."""
     try:
         address = ip_address(str(announced.address))
@@ -273,13 +275,13 @@ def _checked(announced: Announced) -> Announced | None:
     return Announced(str(address), announced.mode, subnet, length, bool(announced.skips_dad))
 
 
-def _servers(item: Object) -> Object:
+def _reduce_server_slice(item: Object) -> Object:
     """Reduces an EndpointSlice of the API server to its identity and its addresses."""
     texts = (text for entry in item.get("endpoints") or () for text in entry["addresses"])
-    return {**only_identity(item), "addresses": _addresses(texts)}
+    return {**only_identity(item), "addresses": _parse_addresses(texts)}
 
 
-def _addresses(texts: Iterable[str | None]) -> list[str]:
+def _parse_addresses(texts: Iterable[str | None]) -> list[str]:
     """Returns the IP addresses among `texts` in canonical form, and skips host names."""
     found = []
     for text in texts:
@@ -311,6 +313,6 @@ def read_snapshot(file: Path) -> Snapshot | None:
         # COMPAT(0.1.0, stored): that release stored none of these three fields.
         servers, hosts, calico = (*stored[2:], (), (), ())[:3]
         pods = {name: pod[0][0] for name, pod in stored[1].items() if pod[0]}
-        return Snapshot(services, servers and _addresses(servers), dict(hosts) or pods, tuple(calico))
+        return Snapshot(services, servers and _parse_addresses(servers), dict(hosts) or pods, tuple(calico))
     except (OSError, ValueError, TypeError, LookupError, AttributeError):
         return None

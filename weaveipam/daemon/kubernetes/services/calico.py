@@ -65,9 +65,9 @@ def detections(addresses: Mapping[int, str], pods: Iterable[Environment]) -> lis
     found = []
     for variables in pods:
         for version, name in _SWITCHES.items():
-            switch, address = variables.get(name, ""), addresses.get(version, "")
+            setting, address = variables.get(name, ""), addresses.get(version, "")
             # Without `IP`, Calico detects an IPv4 address only until the Node has one. Canal never does.
-            if switch == "autodetect" or (switch is None and address):
+            if setting == "autodetect" or (setting is None and address):
                 method = variables.get(f"{name}_AUTODETECTION_METHOD") or "first-found"
                 found.append(CalicoDetection(version=version, method=method, address=address))
     return found

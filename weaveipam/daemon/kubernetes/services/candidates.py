@@ -107,12 +107,12 @@ class PoolRules:
         """Returns this node's profile with the effects of its labels, and without spare interfaces."""
         matched = sorted(crc32(text.encode()) for text in self._selectors if _selects(text, labels))
         return node._replace(
-            links=tuple(filter(self._matters, node.links)),
+            links=tuple(filter(self._is_relevant, node.links)),
             selectors=tuple(matched),
             is_excluded=EXCLUDED in labels and not node.ignores_label,
         )
 
-    def _matters(self, link: Link) -> bool:
+    def _is_relevant(self, link: Link) -> bool:
         """
         Returns False for a spare interface, which is down, unconfigured and not named by any rule.
 
@@ -174,21 +174,21 @@ class Candidates:
     def networks_of(self, address: Address) -> tuple[Network, ...]:
         """Returns the networks on any node's links that contain an address, from largest to smallest."""
         lengths = (length for version, length in self._lengths if version == address.version)
-        around = (ip_network((address, length), strict=False) for length in lengths)
-        return tuple(network for network in around if network in self._links)
+        enclosing = (ip_network((address, length), strict=False) for length in lengths)
+        return tuple(network for network in enclosing if network in self._links)
 
     def local(self, rule: Rule, address: Address) -> Segment:
         """Returns the candidates for a local address."""
         key = (rule, self.networks_of(address))
         if key not in self._segments:
-            self._segments[key] = self._segment(rule, self._places(*key))
+            self._segments[key] = self._build_segment(rule, self._choose_links(*key))
         return self._segments[key]
 
     def remote(self, rule: Rule) -> Segment:
         """Returns the candidates for a remote address."""
         if (rule, None) not in self._segments:
-            places = dict.fromkeys(self._selected(rule), Link(""))
-            self._segments[rule, None] = self._segment(rule, places)
+            links = dict.fromkeys(self._selected(rule), Link(""))
+            self._segments[rule, None] = self._build_segment(rule, links)
         return self._segments[rule, None]
 
     def _selected(self, rule: Rule) -> dict[str, Announcers]:
@@ -198,7 +198,7 @@ class Candidates:
             self._selections[rule] = {name: entry for name, entry in found if entry is not None}
         return self._selections[rule]
 
-    def _places(self, rule: Rule, networks: Sequence[Network]) -> dict[str, Link]:
+    def _choose_links(self, rule: Rule, networks: Sequence[Network]) -> dict[str, Link]:
         """
         Returns the interface that each selected node would use, by node name, even if it is down.
 
@@ -213,10 +213,10 @@ class Candidates:
         entries = entries or [
             (name, link) for name in selected for link in self._uplinks(selected[name], name)
         ]
-        places: dict[str, Link] = {}
+        links: dict[str, Link] = {}
         for name, link in sorted(entries, key=lambda entry: entry[1].state == "down"):
-            places.setdefault(name, link)
-        return places
+            links.setdefault(name, link)
+        return links
 
     def _uplinks(self, entry: Announcers, name: str) -> list[Link]:
         """Returns the interfaces that a node can use for an address outside its networks, best first."""
@@ -226,32 +226,35 @@ class Candidates:
         main = main or [link for link in links if any(own.ip == host for own in link.addresses)]
         return [*main, *links] if entry.interfaces else main
 
-    def _segment(self, rule: Rule, places: Mapping[str, Link]) -> Segment:
-        """Filters the nodes in `places` condition by condition, and records which condition leaves none."""
+    def _build_segment(self, rule: Rule, links: Mapping[str, Link]) -> Segment:
+        """Filters the nodes in `links` condition by condition, and records which condition leaves none."""
         nodes = self._profiles
-        included = [name for name in places if not nodes[name].is_excluded]
+        included = [name for name in links if not nodes[name].is_excluded]
         live = [name for name in included if name in self._live]
         running = [name for name in live if nodes[name].is_running]
-        up = {name: places[name].name for name in running if places[name].state != "down"}
+        up = {name: links[name].name for name in running if links[name].state != "down"}
         named = f"named {rule.names}" if rule.names else "in its network"
         conditions = (
             (any(node.is_running for node in nodes.values()), "weaveipam routes runs on no node. Start it"),
             (self._selected(rule), f"no node has the labels {rule.labels}. Label one, or change {_SETTINGS}"),
-            (places, f"no node has an interface {named}. Check routes.interfaces, and {_SETTINGS}"),
+            (links, f"no node has an interface {named}. Check routes.interfaces, and {_SETTINGS}"),
             (included, f"its nodes have the label {EXCLUDED}. Remove it, or set routes.ignore_exclude_label"),
-            (live, f"its nodes are down: {_some(included)}"),
-            (running, f"weaveipam routes does not run on {_some(live)}. Start it"),
-            (up, f"the link is down: {_some([f'{places[name].name} of {name}' for name in running])}"),
+            (live, f"its nodes are down: {_abbreviate(included)}"),
+            (running, f"weaveipam routes does not run on {_abbreviate(live)}. Start it"),
+            (
+                up,
+                f"the link is down: {_abbreviate([f'{links[name].name} of {name}' for name in running])}",
+            ),
         )
         silent = self._presence.quiet if rule.is_fast else self._presence.silent
-        answering = frozenset(name for name in up if not has_any(places[name], silent))
-        allowed = frozenset(name for name in included if places[name].state != "down")
-        steady = (name for name in answering if nodes[name].is_ready and places[name].state == "up")
+        answering = frozenset(name for name in up if not has_any(links[name], silent))
+        allowed = frozenset(name for name in included if links[name].state != "down")
+        steady = (name for name in answering if nodes[name].is_ready and links[name].state == "up")
         why_none = next((why for nodes_left, why in conditions if not nodes_left), "")
         is_sticky = all(nodes[name].terms is not None for name in up)
         return Segment(up, frozenset(up), answering, frozenset(steady), allowed, why_none, is_sticky)
 
 
-def _some(texts: Sequence[str], most: int = 3) -> str:
-    more = f" and {len(texts) - most} more" if len(texts) > most else ""
-    return ", ".join(sorted(texts)[:most]) + more
+def _abbreviate(texts: Sequence[str], limit: int = 3) -> str:
+    more = f" and {len(texts) - limit} more" if len(texts) > limit else ""
+    return ", ".join(sorted(texts)[:limit]) + more

@@ -27,11 +27,11 @@ from weaveipam.daemon.kubernetes.services.terms import YIELDING
 from weaveipam.daemon.kubernetes.services.watchers import Circles, WatchedLink
 from weaveipam.kube.service_status import Announced, Announcers
 
-_TAKE_OUT = "Take it out of the pool, and give the Service another address"
-_PROXY = "If that host is a router with proxy ARP, set routes.probe = false instead"
-_parsed = lru_cache(maxsize=1 << 14)(ip_address)
+_REMOVE_ADVICE = "Take it out of the pool, and give the Service another address"
+_PROXY_ARP_ADVICE = "If that host is a router with proxy ARP, set routes.probe = false instead"
+_parse_address = lru_cache(maxsize=1 << 14)(ip_address)
 """A cached `ip_address`, because every election parses the same addresses."""
-_first = Rendezvous().first
+_choose_by_hash = Rendezvous().first
 
 
 class AnnouncedService(NamedTuple):
@@ -108,7 +108,7 @@ class NodeElection:
         self._cluster = cluster
         self._presence = Presence(me, cluster)
         self._candidates = Candidates(cluster, self._presence)
-        self._strangers = _Strangers(me, cluster)
+        self._unknown = _UnknownNodes(me, cluster)
         self._owners = _owners(me, cluster)
         gateways = [*cluster.gateways, *(gateway for node in profiles.values() for gateway in node.gateways)]
         self._roles = {
@@ -116,7 +116,7 @@ class NodeElection:
             **dict.fromkeys(cluster.servers, "an address of the API server"),
         }
         """A description of each gateway address and API server address. Services must not use them."""
-        self._strict = frozenset(name for name, node in profiles.items() if node.needs_endpoints)
+        self._needing_endpoints = frozenset(name for name, node in profiles.items() if node.needs_endpoints)
         """The nodes that announce a remote address only while its Service has a ready endpoint."""
         self._remote_nodes: dict[Rule, frozenset[str]] = {}
         self._failures: dict[Address, dict[str, str]] = {}
@@ -145,7 +145,7 @@ class NodeElection:
         """Sets `previous` if the address moves here from `node`, and `node` can still serve it."""
         if not choice.here or node is None or node not in self._profiles:
             return choice
-        version, links = _parsed(choice.address).version, self._profiles[self._me].links
+        version, links = _parse_address(choice.address).version, self._profiles[self._me].links
         networks = [net for link in links if link.name == choice.device for net in link.networks]
         found = (
             str(own.ip)
@@ -158,9 +158,9 @@ class NodeElection:
 
     def disturbances(self) -> list[object]:
         """Returns a JSON value that changes whenever two nodes may have held the same address."""
-        hearings = ((name, node.probe_results) for name, node in self._profiles.items())
+        results = ((name, node.probe_results) for name, node in self._profiles.items())
         counts = sorted(
-            (name, probe_results.silences) for name, probe_results in hearings if probe_results.silences
+            (name, probe_results.silences) for name, probe_results in results if probe_results.silences
         )
         unheard = sorted(map(str, self._presence.unheard))
         return [sorted(self._cluster.live), sorted(self._presence.absent), unheard, counts]
@@ -177,42 +177,46 @@ class NodeElection:
 
     def choices(self, services: Iterable[AnnouncedService]) -> list[NodeChoice]:
         """Returns the choice for each address, in the order of the Services' names."""
-        sharers: dict[str, tuple[Announced, list[AnnouncedService]]] = {}
+        by_address: dict[str, tuple[Announced, list[AnnouncedService]]] = {}
         for service in sorted(services, key=lambda service: service.name):
             for announced in service.addresses:
-                sharers.setdefault(announced.address, (announced, []))[1].append(service)
-        return [self._choice(announced, users) for announced, users in sharers.values()]
+                by_address.setdefault(announced.address, (announced, []))[1].append(service)
+        return [self._choose(announced, users) for announced, users in by_address.values()]
 
-    def _choice(self, announced: Announced, services: Sequence[AnnouncedService]) -> NodeChoice:
+    def _choose(self, announced: Announced, services: Sequence[AnnouncedService]) -> NodeChoice:
         """Returns the choice for one address, which all of `services` share."""
         address = ip_address(announced.address)
         mode = announced.mode
         if mode == "auto":
-            is_local = self._candidates.networks_of(address) or self._strangers.segment_of(announced)
+            is_local = self._candidates.networks_of(address) or self._unknown.segment_of(announced)
             mode = "local" if is_local else "remote"
         names = [service.name for service in services]
         choice = NodeChoice(
-            announced.address, names, mode, announced.length, announced.skips_dad, _ports(services)
+            announced.address, names, mode, announced.length, announced.skips_dad, _combined_ports(services)
         )
         owner = self._owners.get(address)
         # A node reports a failure if its kubelet has taken a Service address as the node's own.
         if owner and address not in self._failures:
-            return self._at_owner(choice._replace(owner=owner), owner, services)
+            return self._choose_for_node_address(choice._replace(owner=owner), owner, services)
         if role := f"the address of the node {owner}" if owner else self._roles.get(address):
-            return choice._replace(why=f"it is {role}. {_TAKE_OUT}", reason="AddressInUse", owner=owner)
+            return choice._replace(why=f"it is {role}. {_REMOVE_ADVICE}", reason="AddressInUse", owner=owner)
         rule = self._rules.of(address, services[0].announcers)
         if mode == "remote":
-            return self._remote(choice, rule, services)
+            return self._choose_remote(choice, rule, services)
         if not any(service.endpoints for service in services):
             return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
         has_holder = address in self._presence.own.held or choice.address in self._terms
-        if not has_holder and (node := self._strangers.announcer(announced, services)):
-            return choice._replace(node=node, chosen=node, announced=True, why=_why(node, services))
-        return self._local(choice, rule, services)
+        if not has_holder and (node := self._unknown.announcer(announced, services)):
+            return choice._replace(
+                node=node, chosen=node, announced=True, why=_explain_choice(node, services)
+            )
+        return self._choose_local(choice, rule, services)
 
-    def _at_owner(self, choice: NodeChoice, owner: str, services: Sequence[AnnouncedService]) -> NodeChoice:
+    def _choose_for_node_address(
+        self, choice: NodeChoice, owner: str, services: Sequence[AnnouncedService]
+    ) -> NodeChoice:
         """Completes the choice for a node's own address, which kube-proxy serves without an announcement."""
-        why, required = f"it is the address of the node {owner}", _required(services)
+        why, required = f"it is the address of the node {owner}", _required_nodes(services)
         if not any(service.endpoints for service in services):
             return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
         if owner not in self._cluster.live:
@@ -221,19 +225,21 @@ class NodeElection:
             return choice._replace(why=f"{why}, which has no ready endpoint", reason="AddressInUse")
         return choice._replace(announced=True, why=why)
 
-    def _local(self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]) -> NodeChoice:
+    def _choose_local(
+        self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]
+    ) -> NodeChoice:
         """Completes the choice for a local address by electing one node."""
         address = ip_address(choice.address)
         segment = self._candidates.local(rule, address)
         failures = self._failures.get(address, {})
         ranks = (segment.steady, segment.answering, segment.nodes)
-        able = (nodes.difference(failures) if failures else nodes for nodes in ranks)
+        eligible = (nodes.difference(failures) if failures else nodes for nodes in ranks)
         incumbents = self._incumbents(self._terms.get(choice.address, {}), segment, services)
-        node = _best(choice.address, services, _required(services), able, incumbents)
+        node = _elect_node(choice.address, services, _required_nodes(services), eligible, incumbents)
         if node is None:
-            return choice._replace(why=segment.why_none or _why_none(failures), reason="NoNode")
+            return choice._replace(why=segment.why_none or _explain_no_node(failures), reason="NoNode")
         choice = choice._replace(chosen=node, device=segment.devices[node], is_fast=rule.is_fast)
-        return self._placed(choice, node, segment, services)
+        return self._apply_probes(choice, node, segment, services)
 
     def _incumbents(
         self, terms: Mapping[str, int], segment: Segment, services: Sequence[AnnouncedService]
@@ -252,7 +258,7 @@ class NodeElection:
             if not self._profiles[name].is_cordoned or any(name in service.endpoints for service in services)
         }
 
-    def _stays(
+    def _stays_with_holder(
         self, address: str, services: Sequence[AnnouncedService], segment: Segment, holder: str, node: str
     ) -> bool:
         """
@@ -263,18 +269,18 @@ class NodeElection:
         """
         terms = self._terms.get(address, {})
         is_late = segment.is_sticky and holder in segment.steady and not terms.keys() & {holder, node}
-        has_failed = holder in self._failures.get(_parsed(address), {})
+        has_failed = holder in self._failures.get(_parse_address(address), {})
         if has_failed or holder not in segment.allowed or not (is_late or holder in self._presence.absent):
             return False
         incumbents = self._incumbents({holder: YIELDING, **terms}, segment, services)
         both = frozenset({holder, node})
-        return holder == _best(address, services, _required(services), [both], incumbents)
+        return holder == _elect_node(address, services, _required_nodes(services), [both], incumbents)
 
-    def _placed(
+    def _apply_probes(
         self, choice: NodeChoice, node: str, segment: Segment, services: Sequence[AnnouncedService]
     ) -> NodeChoice:
         """Completes the choice for a local address, using the probe results of the elected `node`."""
-        address, presence, is_me = _parsed(choice.address), self._presence, node == self._me
+        address, presence, is_me = _parse_address(choice.address), self._presence, node == self._me
         is_isolated = is_me and choice.device in presence.own.probe_results.isolated
         if is_isolated and address not in presence.own.held:
             why = f"no neighbour answers {node} on {choice.device}, so it takes no address. Check that link"
@@ -283,34 +289,42 @@ class NodeElection:
         holder = presence.names.get(hardware or "")
         if hardware is not None and holder is None:
             host = f"the host {hardware}" if hardware else "another host"
-            why = f"{host} answers for it on {choice.device} of {node}. {_TAKE_OUT}. {_PROXY}"
+            why = f"{host} answers for it on {choice.device} of {node}. {_REMOVE_ADVICE}. {_PROXY_ARP_ADVICE}"
             return choice._replace(why=why, reason="AddressInUse")
         choice = choice._replace(announced=True, rechecks=is_me and presence.is_outside and not is_isolated)
-        if holder and self._stays(choice.address, services, segment, holder, node):
+        if holder and self._stays_with_holder(choice.address, services, segment, holder, node):
             return choice._replace(node=holder, why=f"it still answers, so {node} waits with taking over")
         if holder and choice.rechecks and presence.gives_way_to(holder):
             return choice._replace(
                 node=holder, why=f"it answers, and {node} is cut off from the other daemons"
             )
-        why = _why(node, services) + (f". {holder} also answers for it" if holder else "")
+        why = _explain_choice(node, services) + (f". {holder} also answers for it" if holder else "")
         return choice._replace(node=node, here=is_me, why=why, second=holder)
 
-    def _remote(self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]) -> NodeChoice:
+    def _choose_remote(
+        self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]
+    ) -> NodeChoice:
         """Completes the choice for a remote address, which all eligible nodes announce."""
         segment = self._candidates.remote(rule)
         failures = self._failures.get(ip_address(choice.address), {})
         if rule not in self._remote_nodes:
-            self._remote_nodes[rule] = segment.nodes | self._strangers.nodes
+            self._remote_nodes[rule] = segment.nodes | self._unknown.nodes
         nodes = self._remote_nodes[rule].difference(failures) if failures else self._remote_nodes[rule]
         is_local = any(service.is_local for service in services)
         if not any(service.endpoints for service in services):
-            nodes = frozenset() if is_local else nodes - self._strict if self._strict else nodes
+            nodes = (
+                frozenset()
+                if is_local
+                else nodes - self._needing_endpoints
+                if self._needing_endpoints
+                else nodes
+            )
             if not nodes:
                 return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
-        elif (required := _required(services)) is not None:
+        elif (required := _required_nodes(services)) is not None:
             nodes &= required
         if not nodes:
-            return choice._replace(why=segment.why_none or _why_none(failures), reason="NoNode")
+            return choice._replace(why=segment.why_none or _explain_no_node(failures), reason="NoNode")
         which = "nodes with a ready endpoint" if is_local else "all nodes"
         why = f"{which} have it" + (f", if they have the labels {rule.labels}" if rule.labels else "")
         if self._me in self._profiles and self._profiles[self._me].is_excluded:
@@ -318,7 +332,7 @@ class NodeElection:
         return choice._replace(here=self._me in nodes, announced=True, why=why)
 
 
-class _Strangers:
+class _UnknownNodes:
     """
     The nodes whose profiles a daemon has not received yet, shortly after it has started.
 
@@ -332,7 +346,7 @@ class _Strangers:
         self._ready = frozenset(name for name in self._live if nodes[name].is_ready)
         self.nodes = self._live.difference(cluster.profiles, [me])
         """The live nodes that have no profile and are not excluded."""
-        self._met = self.nodes.intersection(cluster.hosts)
+        self._in_gossip = self.nodes.intersection(cluster.hosts)
         """
         The subset of `nodes` that gossip already knows, and whose profiles are therefore about to arrive.
         """
@@ -354,16 +368,16 @@ class _Strangers:
         found = [(net.prefixlen, link) for link in self._links for net in link if address in net]
         # If no known node address is in these networks, this is a secondary interface, and all nodes count.
         if found:
-            return self._inside(max(found, key=lambda entry: entry[0])[1]) or self._all
-        return self._inside((ip_network(announced.subnet),)) if announced.subnet else frozenset()
+            return self._nodes_in(max(found, key=lambda entry: entry[0])[1]) or self._all
+        return self._nodes_in((ip_network(announced.subnet),)) if announced.subnet else frozenset()
 
-    def _inside(self, networks: tuple[Network, ...]) -> frozenset[str]:
+    def _nodes_in(self, networks: tuple[Network, ...]) -> frozenset[str]:
         """Returns the nodes that have an address in one of these networks."""
         if networks not in self._segments:
             self._segments[networks] = frozenset(
                 name
                 for name, node in self._nodes.items()
-                if any(_parsed(text) in network for text in node.addresses for network in networks)
+                if any(_parse_address(text) in network for text in node.addresses for network in networks)
             )
         return self._segments[networks]
 
@@ -371,14 +385,16 @@ class _Strangers:
         """Returns the node without a profile that presumably announces a local address, or None."""
         if not self.nodes:
             return None
-        sets = [
+        endpoint_sets = [
             frozenset(service.endpoints) for service in services if service.is_local and service.endpoints
         ]
-        required = frozenset.intersection(*sets) if sets else None
+        required = frozenset.intersection(*endpoint_sets) if endpoint_sets else None
         segment = self.segment_of(announced)
         if segment not in self._ranks:
             self._ranks[segment] = segment & self._ready, segment & self._live
-        node = _best(announced.address, services, required, [segment & self._met, *self._ranks[segment]], {})
+        node = _elect_node(
+            announced.address, services, required, [segment & self._in_gossip, *self._ranks[segment]], {}
+        )
         return node if node in self.nodes else None
 
 
@@ -388,19 +404,19 @@ def _owners(me: str, cluster: ClusterView) -> dict[Address, str]:
     return {
         **{own.ip: name for name, link in links for own in link.addresses},
         **{address: name for name, address in cluster.hosts.items()},
-        **{_parsed(text): name for name, node in cluster.nodes.items() for text in node.addresses},
+        **{_parse_address(text): name for name, node in cluster.nodes.items() for text in node.addresses},
         **dict.fromkeys(cluster.reported, me),
     }
 
 
-def _ports(services: Sequence[AnnouncedService]) -> list[str] | None:
+def _combined_ports(services: Sequence[AnnouncedService]) -> list[str] | None:
     """Returns the ports of all Services that share an address, or None if any of them are unknown."""
     if any(service.ports is None for service in services):
         return None
     return sorted({port for service in services for port in service.ports or ()})
 
 
-def _best(
+def _elect_node(
     address: str,
     services: Sequence[AnnouncedService],
     required: frozenset[str] | None,
@@ -429,25 +445,25 @@ def _best(
             latest = max(incumbents[name] for name in holders)
             nodes = frozenset(name for name in holders if incumbents[name] == latest)
         if preferred := nodes & (endpoints if required is None else required):
-            return _first(address, preferred)
+            return _choose_by_hash(address, preferred)
         if nodes and required is None:
-            return _first(address, nodes)
+            return _choose_by_hash(address, nodes)
     return None
 
 
-def _why(node: str, services: Sequence[AnnouncedService]) -> str:
+def _explain_choice(node: str, services: Sequence[AnnouncedService]) -> str:
     has_endpoint = any(node in service.endpoints for service in services)
     return "it has a ready endpoint" if has_endpoint else "it forwards to endpoints elsewhere"
 
 
-def _why_none(failures: Mapping[str, str]) -> str:
+def _explain_no_node(failures: Mapping[str, str]) -> str:
     """Explains why no node announces this address, although its segment has candidates."""
     if failures:
         return f"{min(failures)} cannot hold it: {failures[min(failures)]}"
     return "externalTrafficPolicy is Local, and no node that can announce it has a ready endpoint"
 
 
-def _required(services: Sequence[AnnouncedService]) -> frozenset[str] | None:
+def _required_nodes(services: Sequence[AnnouncedService]) -> frozenset[str] | None:
     """
     Returns the nodes that can serve all Services with the `Local` traffic policy, or None if any node can.
 

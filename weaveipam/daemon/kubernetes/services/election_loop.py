@@ -36,7 +36,7 @@ from weaveipam.kube.client import Client
 
 PAUSE_FACTOR = 4
 """The pause after an election, as a multiple of the CPU time that it took. A new report ends the pause."""
-AGAIN_S = 10.0
+RESTART_S = 10.0
 """Seconds before the Service watches are restarted after an unexpected exception."""
 STORE_S = 5.0
 """Minimum seconds between two writes of the snapshot to disk."""
@@ -74,8 +74,8 @@ class ElectionLoop:
         self.calico: Callable[[], Sequence[CalicoDetection] | None] = tuple
         """Returns how Calico detects this node's addresses, or None while that is not known."""
         self._due = asyncio.Event()
-        self._reported_anew = asyncio.Event()
-        self._unstored = asyncio.Event()
+        self._new_report = asyncio.Event()
+        self._needs_store = asyncio.Event()
         self._services = ServiceCache(client, self._note_change)
         self._has_changed = False
         """Whether the Services may differ from `_snapshot`. A new snapshot is slow in a large cluster."""
@@ -85,9 +85,9 @@ class ElectionLoop:
         self._report: tuple[NodeProfile | None, float] = None, -math.inf
         """The latest report from `weaveipam routes`, and when it arrived."""
         self._inputs = Inputs(None, None)
-        """The inputs from which `_answer` was computed."""
-        self._answer = encoded_response(name, why=self._services.trouble)
-        self._answered = asyncio.Condition()
+        """The inputs from which `_response` was computed."""
+        self._response = encoded_response(name, why=self._services.trouble)
+        self._response_updated = asyncio.Condition()
         self._outages = OutageTimer()
 
     def has(self, address: str) -> bool:
@@ -97,7 +97,7 @@ class ElectionLoop:
 
     def outages(self) -> int | None:
         """Returns the number of unannounced addresses in the latest election, or None if it is unknown."""
-        return None if self._answer.outages is None else len(self._answer.outages)
+        return None if self._response.outages is None else len(self._response.outages)
 
     def announcing(self) -> Announcing:
         """Returns the state of the announcements, for `weaveipam check`."""
@@ -129,27 +129,27 @@ class ElectionLoop:
         """
         if report is not None:
             self._report = report, time.monotonic()
-            self._reported_anew.set()
+            self._new_report.set()
             self._due.set()
         reported_at = self._report[1]
-        async with self._answered:
-            await self._answered.wait_for(lambda: self._inputs.reported_at >= reported_at)
+        async with self._response_updated:
+            await self._response_updated.wait_for(lambda: self._inputs.reported_at >= reported_at)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait_s):
-                    await self._answered.wait_for(lambda: self._answer.version != after)
-        return self._answer
+                    await self._response_updated.wait_for(lambda: self._response.version != after)
+        return self._response
 
     async def follow(self) -> None:
         """Watches the Services, runs the elections and stores the snapshots, until cancelled."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._read())
-            group.create_task(self._store())
+            group.create_task(self._watch_services())
+            group.create_task(self._store_snapshots())
             while True:
-                self._reported_anew.clear()
+                self._new_report.clear()
                 self._due.clear()
                 began_s = time.process_time()
-                wake_at = await self._look()
-                await _wait(self._reported_anew, PAUSE_FACTOR * (time.process_time() - began_s))
+                wake_at = await self._run_election()
+                await _wait(self._new_report, PAUSE_FACTOR * (time.process_time() - began_s))
                 await _wait(self._due, wake_at - time.monotonic())
 
     @property
@@ -160,7 +160,7 @@ class ElectionLoop:
         self._has_changed = True
         self._due.set()
 
-    async def _read(self) -> None:
+    async def _watch_services(self) -> None:
         """Keeps the Service watches running. After a bug, failover continues with the last snapshot."""
         while True:
             try:
@@ -168,7 +168,7 @@ class ElectionLoop:
             except Exception as error:  # noqa: BLE001  # the exception is logged
                 message = "the daemon failed to read the Services, and tries again"
                 asyncio.get_running_loop().call_exception_handler({"message": message, "exception": error})
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RESTART_S)
 
     def _take_snapshot(self) -> None:
         snapshot = self._services.snapshot() if self._has_changed else None
@@ -182,18 +182,18 @@ class ElectionLoop:
         snapshot = snapshot._replace(calico=tuple(calico))
         if snapshot != self._snapshot:
             self._snapshot = snapshot
-            self._unstored.set()
+            self._needs_store.set()
 
-    async def _store(self) -> None:
-        while await self._unstored.wait():
-            self._unstored.clear()
+    async def _store_snapshots(self) -> None:
+        while await self._needs_store.wait():
+            self._needs_store.clear()
             assert self._snapshot is not None
             await asyncio.to_thread(
                 write_snapshot, self._file, self._snapshot._replace(hosts=self._state.hosts)
             )
             await asyncio.sleep(STORE_S)
 
-    async def _look(self) -> float:
+    async def _run_election(self) -> float:
         """Runs one step of the election and publishes its outcome. Returns when the next step is due."""
         self._take_snapshot()
         is_on = self._has_services or not self._services.is_refused
@@ -201,7 +201,7 @@ class ElectionLoop:
         inputs = Inputs(
             self._snapshot,
             # After Services are disabled, fetch the members once more to withdraw this node's profile.
-            await self._members() if is_on or self._inputs.is_on else (),
+            await self._read_members() if is_on or self._inputs.is_on else (),
             pools if isinstance(pools, ServicePools) else self._inputs.pools,
             *self._report,
             is_ready=self._is_ready(),
@@ -213,16 +213,16 @@ class ElectionLoop:
         hosts = self._state.hosts
         outcome = await asyncio.to_thread(self._state.step, inputs, time.monotonic())
         if hosts != self._state.hosts:
-            self._unstored.set()
+            self._needs_store.set()
         if outcome.profile is not None:
             await self._ask(SetProfile(outcome.profile))
         self._outages.update(outcome.response.outages or (), time.monotonic())
-        async with self._answered:
-            self._answer, self._inputs = outcome.response, inputs
-            self._answered.notify_all()
+        async with self._response_updated:
+            self._response, self._inputs = outcome.response, inputs
+            self._response_updated.notify_all()
         return outcome.wake_at
 
-    async def _members(self) -> list[MemberView] | None:
+    async def _read_members(self) -> list[MemberView] | None:
         """Returns the members that have not left or been removed. None if this daemon has no cluster."""
         node, response = await self._ask(GetForming()), await self._ask(GetMembers())
         if not isinstance(node, Forming) or not node.cluster_id or not isinstance(response, MemberList):
@@ -230,7 +230,7 @@ class ElectionLoop:
         return [view for view in response.members if not view.removed and view.state is not MemberState.LEFT]
 
 
-async def _wait(event: asyncio.Event, most_s: float) -> None:
+async def _wait(event: asyncio.Event, timeout_s: float) -> None:
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(None if most_s == math.inf else most_s):
+        async with asyncio.timeout(None if timeout_s == math.inf else timeout_s):
             await event.wait()

@@ -38,10 +38,10 @@ SUSPECT_S = 3.0
 """
 Seconds after which a suspected member loses its addresses. A running member refutes suspicion much sooner.
 """
-MEETING_S = 5.0
+DISCOVERY_S = 5.0
 """Seconds for which a newly started daemon assumes that the nodes it has not heard from are alive."""
 ALONE_S = 60.0
-"""Replaces `MEETING_S` if the daemon has heard from no node, because its link may not carry packets yet."""
+"""Replaces `DISCOVERY_S` if the daemon has heard from no node, because its link may not carry packets yet."""
 STARTING_S = 3.0
 """
 Seconds that a newly started daemon waits for a report before it publishes that `weaveipam routes` is down.
@@ -145,8 +145,8 @@ class ElectionState:
         self.hosts = hosts
         """The address of each member with a profile. The stored value stays until the members are known."""
         self._started_at = now
-        self._meeting_until = self._unready_at = math.inf
-        self._when_deaf: Mapping[str, bytes] | None = None
+        self._discovery_until = self._unready_at = math.inf
+        self._profiles_when_deaf: Mapping[str, bytes] | None = None
         """
         The other members' profiles when pings stopped getting responses. Emptied once any of them changes.
         """
@@ -154,11 +154,11 @@ class ElectionState:
         """The time of the latest report, and the version of the response to it."""
         self._changed_at = math.inf
         """When the response started to differ from the one in `_reported`. Otherwise infinite."""
-        self._last: tuple[object, EncodedResponse, bytes] | None = None
+        self._cached_result: tuple[object, EncodedResponse, bytes] | None = None
         """The arguments and the results of the latest call to `_choose`."""
         self._election: tuple[object, NodeElection] | None = None
         """The cached election and its inputs. It is reused while only Services and their endpoints change."""
-        self._others: dict[str, str | None] = {}
+        self._previous_nodes: dict[str, str | None] = {}
         """The last node other than this one that announced each address."""
         self._terms: Mapping[str, int] | None = None
         """The term of each address that this node holds. None until `weaveipam routes` has reported."""
@@ -168,23 +168,23 @@ class ElectionState:
     def step(self, inputs: Inputs, now: float) -> Outcome:
         """Runs the election. Call it when the inputs change, and at the `wake_at` of the last outcome."""
         members, is_reported = inputs.members or (), inputs.reported_at != self._reported[0]
-        until = min(self._meeting_until, now + (MEETING_S if len(members) > 1 else ALONE_S))
+        until = min(self._discovery_until, now + (DISCOVERY_S if len(members) > 1 else ALONE_S))
         # Members publish their profiles only once they may watch Services, so the wait for profiles starts
         # then.
-        self._meeting_until = until if members and inputs.is_on else math.inf
+        self._discovery_until = until if members and inputs.is_on else math.inf
         self._unready_at = math.inf if inputs.is_ready else min(self._unready_at, now)
         self._changed_at = math.inf if is_reported else self._changed_at
         published = next((member.profile for member in members if member.is_self), None)
-        moment = self._moment(inputs, decode_profile(published or b""), now)
-        given = inputs._replace(members=None, reported_at=0), moment
-        if self._last is None or self._last[0] != given:
-            self._last = given, *self._choose(*given)
-        _, response, profile = self._last
+        moment = self._evaluate_timeouts(inputs, decode_profile(published or b""), now)
+        arguments = inputs._replace(members=None, reported_at=0), moment
+        if self._cached_result is None or self._cached_result[0] != arguments:
+            self._cached_result = arguments, *self._choose(*arguments)
+        _, response, profile = self._cached_result
         if is_reported:
             self._reported = inputs.reported_at, response.version
         self._changed_at = math.inf if response.version == self._reported[1] else min(self._changed_at, now)
         if moment.own is None and inputs.is_on:
-            profile = _until_reported(published or b"", is_ready=inputs.is_ready)
+            profile = _interim_profile(published or b"", is_ready=inputs.is_ready)
         return Outcome(
             response, None if published in (None, profile) else profile, self._wake_at(inputs, now)
         )
@@ -194,7 +194,7 @@ class ElectionState:
         deadlines = (
             *(now + _LIMITS_S[member.state] - member.seconds_in_state for member in lost),
             self._started_at + STARTING_S,
-            self._meeting_until,
+            self._discovery_until,
             self._unready_at + UNREADY_S,
             self._absent_at(inputs),
         )
@@ -204,25 +204,27 @@ class ElectionState:
         """Returns when `weaveipam routes` will count as down unless it reports again."""
         return min(inputs.reported_at + ABSENT_S, self._changed_at + LATE_S)
 
-    def _moment(self, inputs: Inputs, published: NodeProfile | None, now: float) -> _Moment:
+    def _evaluate_timeouts(self, inputs: Inputs, published: NodeProfile | None, now: float) -> _Moment:
         members = inputs.members or ()
         views = [(view.peer.name, view.endpoint.host, view.profile) for view in members]
-        live, strangers = live_names(members), {}
-        if now < self._meeting_until:
+        live, unknown_hosts = live_names(members), {}
+        if now < self._discovery_until:
             # Nodes without a profile count as alive and ready, because this daemon would otherwise take their
             # addresses.
-            met = {name: host for name, host, _ in views}
+            gossiped = {name: host for name, host, _ in views}
             known = {name for name, _, profile in views if profile} | {self._name}
-            strangers = {name: host for name, host in {**self.hosts, **met}.items() if name not in known}
-            live |= self.hosts.keys() - met.keys()
+            unknown_hosts = {
+                name: host for name, host in {**self.hosts, **gossiped}.items() if name not in known
+            }
+            live |= self.hosts.keys() - gossiped.keys()
         elif inputs.snapshot is not None:
             self.hosts = {name: host for name, host, profile in views if profile}
-        own = self._own(inputs, published, now) if inputs.is_on else None
-        is_cut_off = own is not None and (own.probe_results.is_deaf or own.probe_results.isolated)
-        abandoned = frozenset() if is_cut_off else abandoned_names(members)
-        return _Moment(own, live, abandoned, strangers, None if inputs.members is None else views)
+        own = self._own_profile(inputs, published, now) if inputs.is_on else None
+        is_isolated = own is not None and (own.probe_results.is_deaf or own.probe_results.isolated)
+        abandoned = frozenset() if is_isolated else abandoned_names(members)
+        return _Moment(own, live, abandoned, unknown_hosts, None if inputs.members is None else views)
 
-    def _own(self, inputs: Inputs, published: NodeProfile | None, now: float) -> NodeProfile | None:
+    def _own_profile(self, inputs: Inputs, published: NodeProfile | None, now: float) -> NodeProfile | None:
         """Returns this node's profile. None just after a start, while the previous profile still applies."""
         report = inputs.report
         if report is not None and inputs.snapshot is not None:
@@ -249,32 +251,32 @@ class ElectionState:
         firewall is dropping only the pings.
         """
         if not report.probe_results.is_deaf:
-            self._when_deaf = None
+            self._profiles_when_deaf = None
             return False
         profiles = {member.peer.name: member.profile for member in members if not member.is_self}
-        self._when_deaf = profiles if self._when_deaf in (None, profiles) else {}
-        return bool(self._when_deaf)
+        self._profiles_when_deaf = profiles if self._profiles_when_deaf in (None, profiles) else {}
+        return bool(self._profiles_when_deaf)
 
     def _choose(self, inputs: Inputs, moment: _Moment) -> tuple[EncodedResponse, bytes]:
         """Runs the election for all Services, and returns the response and this daemon's encoded profile."""
         snapshot, why = inputs.snapshot, inputs.trouble
         election, profile = self._prepare(inputs, moment)
-        write = partial(encoded_response, self._name, in_use=election.in_use())
+        encode = partial(encoded_response, self._name, in_use=election.in_use())
         if snapshot is None:
-            return write(why=why or "the daemon is reading the Services"), profile
+            return encode(why=why or "the daemon is reading the Services"), profile
         if moment.members is None and snapshot.services:
-            return write(why="this daemon is not part of a cluster"), profile
+            return encode(why="this daemon is not part of a cluster"), profile
         if snapshot.services and not (moment.own and moment.own.is_running):
             why = "weaveipam routes does not run on this node"
-        choices, last = election.choices(snapshot.services), self._others
-        self._others = {
+        choices, last = election.choices(snapshot.services), self._previous_nodes
+        self._previous_nodes = {
             choice.address: last.get(choice.address) if choice.here else choice.node for choice in choices
         }
         choices = [election.with_previous(choice, last.get(choice.address)) for choice in choices]
         digest = hashlib.sha256(json.dumps(election.disturbances() if choices else []).encode()).hexdigest()
         watched = [link.document() for link in election.watched(choices)]
         documents = [choice.document() for choice in choices]
-        return write(documents, digest[:16], why, watched=watched, calico=snapshot.calico), profile
+        return encode(documents, digest[:16], why, watched=watched, calico=snapshot.calico), profile
 
     def _prepare(self, inputs: Inputs, moment: _Moment) -> tuple[NodeElection, bytes]:
         """Returns the election for the current view of the cluster, and this daemon's encoded profile."""
@@ -287,9 +289,9 @@ class ElectionState:
             nodes={},
             live=moment.live,
             profiles={name: found for name, _, content in members if (found := decoded[content])},
-            hosts={name: address for name, host, _ in members if (address := _address(host))},
+            hosts={name: address for name, host, _ in members if (address := _parse_address(host))},
             servers=[ip_address(text) for text in known.servers],
-            reported=tuple(filter(None, map(_address, inputs.node_addresses))),
+            reported=tuple(filter(None, map(_parse_address, inputs.node_addresses))),
             gateways=inputs.report.gateways if inputs.report else (),
             abandoned=moment.abandoned,
         )
@@ -299,10 +301,12 @@ class ElectionState:
             own = rules.applied(with_relevant_conflicts(moment.own, cluster), dict(pools.labels))
             terms = self._update_terms(own, cluster, has_report=inputs.report is not None)
             profile = content_of(own._replace(terms=terms), CONTENT_BYTES_MAX)
-            shown = decode_profile(profile) or own
+            published = decode_profile(profile) or own
             # Use the profile as the other daemons see it, so that all choose the same node. A node that still
             # holds addresses counts as ready, because the others wait for it.
-            own = own._replace(links=shown.links, terms=shown.terms, is_ready=own.is_ready or own.is_holding)
+            own = own._replace(
+                links=published.links, terms=published.terms, is_ready=own.is_ready or own.is_holding
+            )
             cluster = cluster._replace(profiles={**cluster.profiles, self._name: own})
         cluster = cluster._replace(nodes=_nodes_of(cluster, moment.strangers))
         if self._election is None or self._election[0] != (cluster, pools, others):
@@ -323,7 +327,7 @@ class ElectionState:
         return self._terms
 
 
-def _until_reported(published: bytes, *, is_ready: bool) -> bytes:
+def _interim_profile(published: bytes, *, is_ready: bool) -> bytes:
     """Returns the previous process's profile, marked as not ready if the new pod is not ready."""
     last = decode_profile(published)
     if last is None or is_ready or not last.is_ready:
@@ -331,13 +335,13 @@ def _until_reported(published: bytes, *, is_ready: bool) -> bytes:
     return content_of(last._replace(is_ready=False), CONTENT_BYTES_MAX)
 
 
-def _nodes_of(cluster: ClusterView, strangers: Mapping[str, str]) -> dict[str, DaemonPod]:
+def _nodes_of(cluster: ClusterView, unknown_hosts: Mapping[str, str]) -> dict[str, DaemonPod]:
     """
     Returns each node's daemon pod as gossip describes it, by node name.
 
     A pod's addresses are those of the interface that has the daemon's advertised address.
     """
-    nodes = {name: DaemonPod([host] if _address(host) else []) for name, host in strangers.items()}
+    nodes = {name: DaemonPod([host] if _parse_address(host) else []) for name, host in unknown_hosts.items()}
     for name, profile in cluster.profiles.items():
         host = cluster.hosts.get(name)
         links = ([own.ip for own in link.addresses] for link in profile.links)
@@ -347,7 +351,7 @@ def _nodes_of(cluster: ClusterView, strangers: Mapping[str, str]) -> dict[str, D
 
 
 @lru_cache(maxsize=1 << 13)
-def _address(text: str) -> Address | None:
+def _parse_address(text: str) -> Address | None:
     """Parses an IP address. Returns None for a host name."""
     try:
         return ip_address(text)

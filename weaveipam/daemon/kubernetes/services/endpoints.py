@@ -84,7 +84,7 @@ class EndpointCache:
             for part in batch.slices.values():
                 ready.setdefault(part["service"], set()).update(part["ready"])
                 serving.setdefault(part["service"], set()).update(part["serving"])
-        listed = self._listed()
+        listed = self._listed_names()
         # Like kube-proxy, use terminating pods only if there are no others.
         return [
             service._replace(endpoints=sorted(ready[service.name] or serving[service.name]))
@@ -103,11 +103,11 @@ class EndpointCache:
                 if self._initial is None:
                     self._initial = wanted
                 self._drop_unused(wanted)
-                if missing := sorted(wanted - self._listed()):
+                if missing := sorted(wanted - self._listed_names()):
                     await self._add(group, missing, wanted)
                     await asyncio.sleep(PAUSE_S)
 
-    def _listed(self) -> set[str]:
+    def _listed_names(self) -> set[str]:
         return {name for batch in self._batches for name in batch.names}
 
     def _drop_unused(self, wanted: frozenset[str]) -> None:
@@ -137,11 +137,13 @@ class EndpointCache:
             if batch.task is not None:
                 batch.task.cancel()
             selector, listed = f"{SERVICE_NAME} in ({','.join(sorted(names))})", asyncio.Event()
-            note = partial(self._note, batch, names, listed)
+            note = partial(self._apply_changes, batch, names, listed)
             batch.task = group.create_task(self._watch(selector, batch.version, note))
             await listed.wait()
 
-    def _note(self, batch: _Batch, names: frozenset[str], listed: asyncio.Event, changes: Changes) -> None:
+    def _apply_changes(
+        self, batch: _Batch, names: frozenset[str], listed: asyncio.Event, changes: Changes
+    ) -> None:
         changes.apply_to(batch.slices)
         batch.names = names
         batch.version = (
@@ -154,11 +156,11 @@ class EndpointCache:
 
 def reduce_slice(item: Object) -> Object:
     """Reduces an EndpointSlice to its Service and the nodes of its endpoints."""
-    about = item["metadata"]
+    metadata = item["metadata"]
     states = [(node_of(entry), entry.get("conditions") or {}) for entry in item.get("endpoints") or ()]
     return {
         **only_identity(item),
-        "service": f"{about['namespace']}/{about['labels'].get(SERVICE_NAME)}",
+        "service": f"{metadata['namespace']}/{metadata['labels'].get(SERVICE_NAME)}",
         "ready": {node for node, conditions in states if conditions.get("ready") is not False},
         "serving": {node for node, conditions in states if conditions.get("serving")},
     }

@@ -59,7 +59,7 @@ class ServicePermissions:
 
     async def run(self) -> None:
         """Repeats the access review until cancelled."""
-        pause_s, before = FIRST_S, None
+        pause_s, was_allowed = FIRST_S, None
         with self._binding.subscribed(lambda _: self._changed.set()):
             async with asyncio.TaskGroup() as group:
                 while True:
@@ -77,10 +77,10 @@ class ServicePermissions:
                         is_watched = self._binding.synced.is_set()
                         is_confirmed = is_watched and is_allowed == bool(self._binding.objects)
                         await self._answered(is_allowed, is_confirmed)
-                        pause_s, before = pause_s if is_allowed == before else FIRST_S, is_allowed
+                        pause_s, was_allowed = pause_s if is_allowed == was_allowed else FIRST_S, is_allowed
                         longest_s = WATCHED_S if is_watched else UNWATCHED_S
                         pause_s = longest_s if is_confirmed else min(pause_s, longest_s)
-                    pause_s = FIRST_S if await self._changes_within(pause_s) else GROWTH * pause_s
+                    pause_s = FIRST_S if await self._wait_for_change(pause_s) else GROWTH * pause_s
 
     async def _watch_binding(self, group: asyncio.TaskGroup) -> None:
         """Starts to watch the binding once that is permitted, and waits briefly for the initial list."""
@@ -90,7 +90,7 @@ class ServicePermissions:
                 async with asyncio.timeout(1):
                     await self._binding.answered.wait()
 
-    async def _changes_within(self, seconds: float) -> bool:
+    async def _wait_for_change(self, seconds: float) -> bool:
         """Waits for a change of the binding, with a jittered timeout. Returns whether there was one."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds * random.uniform(0.8, 1)):

@@ -68,7 +68,9 @@ class Presence:
             name
             for name, node in profiles.items()
             if name not in cluster.abandoned
-            if (not _has_link(node, deaf) if name in lost else _pauses(node) or _has_link(node, self.quiet))
+            if (
+                not _has_link(node, deaf) if name in lost else _is_paused(node) or _has_link(node, self.quiet)
+            )
         )
         """The nodes that are not currently elected, but whose kernels may still serve addresses."""
         self._is_deaf = bool(lost) and self.own.probe_results.is_deaf
@@ -85,7 +87,7 @@ def has_lost_majority(cluster: ClusterView) -> bool:
     return 2 * len(cluster.profiles.keys() - cluster.live) > len(cluster.profiles)
 
 
-def _pauses(node: NodeProfile) -> bool:
+def _is_paused(node: NodeProfile) -> bool:
     """
     Returns whether `weaveipam routes` is down on a live node, or its pod is being replaced.
 

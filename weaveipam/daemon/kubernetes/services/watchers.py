@@ -99,26 +99,26 @@ class Circles:
             for network, circle in self._circles.items()
             if any((place.node, place.link.name) in chosen for place in circle)
             or any(has_any(place.link, self._presence.quiet) for place in circle)
-            for link in self._asked(network, circle, fast)
+            for link in self._links_to_probe(network, circle, fast)
         ]
 
-    def _asked(
+    def _links_to_probe(
         self, network: Network, circle: Sequence[_Place], fast: Collection[str | None]
     ) -> Iterator[WatchedLink]:
         """Yields the watched links of one segment, and then the witnesses: another node and the gateway."""
-        at, own = next((at, place) for at, place in enumerate(circle) if place.node == self._me)
-        others = [place for place in (*circle[at:], *circle[:at]) if place.node != self._me]
-        here = own.link.name, str(own.address)
+        index, own = next((index, place) for index, place in enumerate(circle) if place.node == self._me)
+        others = [place for place in (*circle[index:], *circle[:index]) if place.node != self._me]
+        source = own.link.name, str(own.address)
         for place in others[-WATCHERS:]:
             is_fast = place.node in fast or place.address in self._presence.own.probe_results.quiet
-            there = place.node, str(place.address), place.link.hardware
-            yield WatchedLink(*there, *here, is_needed=True, is_fast=is_fast)
+            target = place.node, str(place.address), place.link.hardware
+            yield WatchedLink(*target, *source, is_needed=True, is_fast=is_fast)
         for place in [place for place in others[:-WATCHERS] if place.node in self._live][:1]:
-            yield WatchedLink(place.node, str(place.address), place.link.hardware, *here, is_needed=False)
+            yield WatchedLink(place.node, str(place.address), place.link.hardware, *source, is_needed=False)
         for gateway in self._presence.own.gateways:
             is_near = gateway.is_link_local and gateway.version == network.version and own.link.is_default
             if (is_near or gateway in network) and all(place.address != gateway for place in circle):
-                yield WatchedLink("", str(gateway), "", *here, is_needed=False)
+                yield WatchedLink("", str(gateway), "", *source, is_needed=False)
                 return
 
 

@@ -123,8 +123,9 @@ def _find_orphans(allocations: Iterable[Allocation], pods: Sequence[Pod]) -> lis
             continue
         labels = dict(allocation.labels)
         uid, name = labels.get("uid"), (labels.get("namespace", ""), labels.get("pod", ""))
-        # Imported allocations have no UID.
-        if uid not in uids if uid else all(name) and name not in names:
+        # Imported allocations have no UID, so they are matched by name.
+        is_orphan = (uid not in uids) if uid else (all(name) and name not in names)
+        if is_orphan:
             found.append(allocation)
     return found
 

@@ -253,7 +253,13 @@ class FormationPlanner:
         will_found, me = self.founds(node), str(node.peer)
         is_founder = self.entry is not None and self.entry.founder == me
         assert self._entry_at is not None
-        if self._entry_at + (READ_S if will_found else PAUSE_S if is_founder else self._pause_s) <= node.now:
+        if will_found:
+            read_interval_s = READ_S
+        elif is_founder:
+            read_interval_s = PAUSE_S
+        else:
+            read_interval_s = self._pause_s
+        if self._entry_at + read_interval_s <= node.now:
             return ReadEntry()
         if self._agents_at + (PAUSE_S if will_found else self._pause_s) <= node.now:
             return ListAgents()

@@ -330,8 +330,11 @@ class PodCache:
 
 def _matching_pod(item: Object | None, uid: str) -> Pod | None:
     """Returns the pod if it matches `uid` as `PodCache.find` describes, and otherwise None."""
-    pod = _parse_pod(item) if item else None
-    return pod if pod and (pod.has_uid(uid) if uid else not pod.deleted_at) else None
+    if not item:
+        return None
+    pod = _parse_pod(item)
+    is_match = pod.has_uid(uid) if uid else not pod.deleted_at
+    return pod if is_match else None
 
 
 def _retry_delays() -> Callable[[], float]:

@@ -131,8 +131,11 @@ def findings(
             cure, cause = _diagnose_pods(state.pod, names, namespace, is_member=is_member)
         else:
             cure, cause = _diagnose_hosts(state.host, names, has_controller=has_controller)
-        more, unread = (unread, []) if is_member else ([], unread)
-        cause += f" {len(more)} more members do not answer, and were not looked at." if more else ""
+        more: list[str] = []
+        if is_member:  # the first finding about members also covers those that were not inspected
+            more, unread = unread, []
+        if more:
+            cause += f" {len(more)} more members do not answer, and were not looked at."
         yield Finding(NO_ANSWER if is_member else DAEMON_MISSING, cure, cause, (*names, *more))
     if newcomers.without_pod:
         cure, _ = advice(PodState(Phase.MISSING), f"daemonset/{DAEMON_SET}", namespace)

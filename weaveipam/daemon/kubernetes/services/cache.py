@@ -218,7 +218,9 @@ class ServiceCache:
                 self.trouble, self.is_refused = f"{advice}{error}", is_refusal
                 self._changed()
             if is_refusal and not self._is_disabled:
-                first_at, last_at = first_at if now - last_at <= LONGEST_S else now, now
+                if now - last_at > LONGEST_S:  # the previous denial is too old to count as the same series
+                    first_at = now
+                last_at = now
                 if now - first_at >= self._refused_s:
                     raise _RefusedError
 

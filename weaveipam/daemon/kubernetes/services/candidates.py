@@ -241,10 +241,7 @@ class Candidates:
             (included, f"its nodes have the label {EXCLUDED}. Remove it, or set routes.ignore_exclude_label"),
             (live, f"its nodes are down: {_abbreviate(included)}"),
             (running, f"weaveipam routes does not run on {_abbreviate(live)}. Start it"),
-            (
-                up,
-                f"the link is down: {_abbreviate([f'{links[name].name} of {name}' for name in running])}",
-            ),
+            (up, f"the link is down: {_abbreviate([f'{links[name].name} of {name}' for name in running])}"),
         )
         silent = self._presence.quiet if rule.is_fast else self._presence.silent
         answering = frozenset(name for name in up if not has_any(links[name], silent))

@@ -198,7 +198,8 @@ class NodeElection:
         # A node reports a failure if its kubelet has taken a Service address as the node's own.
         if owner and address not in self._failures:
             return self._choose_for_node_address(choice._replace(owner=owner), owner, services)
-        if role := f"the address of the node {owner}" if owner else self._roles.get(address):
+        role = f"the address of the node {owner}" if owner else self._roles.get(address)
+        if role:
             return choice._replace(why=f"it is {role}. {_REMOVE_ADVICE}", reason="AddressInUse", owner=owner)
         rule = self._rules.of(address, services[0].announcers)
         if mode == "remote":
@@ -312,13 +313,10 @@ class NodeElection:
         nodes = self._remote_nodes[rule].difference(failures) if failures else self._remote_nodes[rule]
         is_local = any(service.is_local for service in services)
         if not any(service.endpoints for service in services):
-            nodes = (
-                frozenset()
-                if is_local
-                else nodes - self._needing_endpoints
-                if self._needing_endpoints
-                else nodes
-            )
+            if is_local:
+                nodes = frozenset()
+            elif self._needing_endpoints:
+                nodes = nodes - self._needing_endpoints
             if not nodes:
                 return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
         elif (required := _required_nodes(services)) is not None:
@@ -444,7 +442,8 @@ def _elect_node(
         ]:
             latest = max(incumbents[name] for name in holders)
             nodes = frozenset(name for name in holders if incumbents[name] == latest)
-        if preferred := nodes & (endpoints if required is None else required):
+        preferred = nodes & (endpoints if required is None else required)
+        if preferred:
             return _choose_by_hash(address, preferred)
         if nodes and required is None:
             return _choose_by_hash(address, nodes)
@@ -474,5 +473,8 @@ def _required_nodes(services: Sequence[AnnouncedService]) -> frozenset[str] | No
     for service in sorted(services, key=lambda service: (service.created, service.name)):
         if service.is_local and service.endpoints:
             nodes = frozenset(service.endpoints)
-            required = nodes if required is None else required & nodes or required
+            if required is None:
+                required = nodes
+            elif common := required & nodes:
+                required = common
     return required

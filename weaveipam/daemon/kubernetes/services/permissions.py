@@ -77,7 +77,9 @@ class ServicePermissions:
                         is_watched = self._binding.synced.is_set()
                         is_confirmed = is_watched and is_allowed == bool(self._binding.objects)
                         await self._answered(is_allowed, is_confirmed)
-                        pause_s, was_allowed = pause_s if is_allowed == was_allowed else FIRST_S, is_allowed
+                        if is_allowed != was_allowed:
+                            pause_s = FIRST_S
+                        was_allowed = is_allowed
                         longest_s = WATCHED_S if is_watched else UNWATCHED_S
                         pause_s = longest_s if is_confirmed else min(pause_s, longest_s)
                     pause_s = FIRST_S if await self._wait_for_change(pause_s) else GROWTH * pause_s

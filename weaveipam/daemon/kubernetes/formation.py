@@ -10,8 +10,8 @@ This module only plans the steps, and `bootstrap` performs them. The daemons coo
 
 Why there is only one cluster
 -----------------------------
-A daemon forms a cluster only if the entry names its identity as the founder. It may write itself only into an
-entry that has no founder and no cluster, and the API server rejects the write if the ConfigMap has changed in
+A daemon forms a cluster only if the entry names its identity as the founder. It may nominate itself only if
+the entry has no founder and no cluster, and the API server rejects the write if the ConfigMap has changed in
 the meantime, so only one daemon succeeds. An identity forms at most one cluster, because the cluster is on
 the founder's disk before any other daemon hears of it, and losing the disk also loses the identity.
 
@@ -72,7 +72,9 @@ from weaveipam.kube.discovery import Agent, Entry
 
 READ_S = 5.0
 """
-Seconds after which the would-be founder rereads the entry. All daemons must reply after the latest read.
+Seconds after which the would-be founder, the first daemon by name, rereads the entry.
+
+All daemons must have replied since the latest read before it nominates itself.
 """
 TICK_S = 0.1
 """Seconds between the would-be founder's checks of whether all daemons have replied."""

@@ -8,7 +8,8 @@ The node that holds a local address is its *incumbent*. It keeps the address whi
 moving an address resets connections. If two nodes hold an address, the higher *term* wins (see `terms`).
 Without an incumbent, rendezvous hashing chooses a node, preferably one with a ready endpoint.
 
-This module performs no I/O.
+The input describes each node by its *profile*, which its daemon publishes through gossip: its interfaces,
+its probe results and the addresses that it holds. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -142,7 +143,7 @@ class NodeElection:
         }
 
     def with_previous(self, choice: NodeChoice, node: str | None) -> NodeChoice:
-        """Sets `previous` if the address moves here from `node`, and `node` can still serve it."""
+        """Returns the choice with `previous` set if the address moves here and `node` can still serve it."""
         if not choice.here or node is None or node not in self._profiles:
             return choice
         version, links = _parse_address(choice.address).version, self._profiles[self._me].links
@@ -345,9 +346,7 @@ class _UnknownNodes:
         self.nodes = self._live.difference(cluster.profiles, [me])
         """The live nodes that have no profile and are not excluded."""
         self._in_gossip = self.nodes.intersection(cluster.hosts)
-        """
-        The subset of `nodes` that gossip already knows, and whose profiles are therefore about to arrive.
-        """
+        """The subset of `nodes` that gossip already knows, so that their profiles are about to arrive."""
         links = cluster.profiles.get(me, NodeProfile()).links
         self._links = [link.networks for link in links if link.state != "unused"]
         self._all = frozenset(nodes)
@@ -364,8 +363,8 @@ class _UnknownNodes:
         """
         address = ip_address(announced.address)
         found = [(net.prefixlen, link) for link in self._links for net in link if address in net]
-        # If no known node address is in these networks, this is a secondary interface, and all nodes count.
         if found:
+            # No node address is known in the networks of a secondary interface, so all nodes count there.
             return self._nodes_in(max(found, key=lambda entry: entry[0])[1]) or self._all
         return self._nodes_in((ip_network(announced.subnet),)) if announced.subnet else frozenset()
 

@@ -1,8 +1,9 @@
 """
 Allocates this daemon's own addresses to keys, and releases them.
 
-Addresses are taken first, and allocated once all of a request has been found. So a request that fails in part
-allocates nothing.
+Allocation has two steps. `take` removes addresses from the free space, and `add` records the allocation once
+all addresses of the request have been found. If only some are found, `put_back` returns them, so a request
+that partly fails allocates nothing.
 """
 
 from __future__ import annotations
@@ -22,22 +23,22 @@ from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.replicas import as_claimed, is_durable_record, record_place
 
 EXPIRED_MAX = 1024
-"""The most allocations that end in one call. Others are served in between."""
+"""The most allocations that expire in one call, so that clients are served between batches."""
 
 
 class Taken(NamedTuple):
-    """Addresses that are about to be allocated."""
+    """Addresses that were removed from the free space, but are not yet part of an allocation."""
 
     pool_slice: PoolSlice
     range: Range
     cooling_until: float
     """
-    Seconds on the monotonic clock: when their cooldown would have ended; minus infinity if they were free.
+    When the cooldown would have ended, on the monotonic clock, or `-math.inf` if the addresses were free.
     """
 
 
 class AllocationManager:
-    """Changes the allocations in a `LocalState`, and returns the writes that store them."""
+    """Changes the allocations in a `LocalState`, and returns the writes that persist the changes."""
 
     def __init__(self, local: LocalState) -> None:
         self._local = local
@@ -46,9 +47,10 @@ class AllocationManager:
         self, pool_slice: PoolSlice, size: int, within: Sequence[Range], *, cooling: bool
     ) -> Taken | None:
         """
-        Take a block of free addresses; with `cooling`, a cooling one if none is free.
+        Removes an aligned block of `size` addresses from the free space, or returns None if there is none.
 
-        None if there is no block.
+        If `within` is not empty, the block must lie in those ranges. With `cooling`, a block in cooldown is
+        used if no block is free.
         """
         pool_space = self._local.pools.spaces[pool_slice]
         addresses, until = pool_space.space.allocate_block(size, within), -math.inf
@@ -62,10 +64,11 @@ class AllocationManager:
 
     def restore_position(self, pool_slice: PoolSlice, within: Sequence[Range], key: str) -> None:
         """
-        Let the next allocation in some ranges follow the newest address of the key's CNI network there.
+        Makes the next allocation from `within` follow the newest address of the key's CNI network.
 
-        A restart and a change of pools lose the position. Without it, a bridge could get pods of two subnets.
-        Keys of one network differ only in their last two parts: container and interface.
+        The allocation position is lost on a restart or a pool change. If it were not restored, the pods on
+        one bridge could get addresses from two subnets. The keys of a CNI network share a prefix, because
+        they differ only in their last two parts, the container and the interface.
         """
         space = self._local.pools.spaces[pool_slice].space
         if space.has_position(within):
@@ -80,11 +83,12 @@ class AllocationManager:
             for index, addresses in enumerate(within)
             if address.range.start in addresses
         ]
-        # After the last address comes the first one.
+        # If the network has no allocation, point at the last address, so that allocation wraps around to the
+        # first.
         space.set_position(within, max(used)[2] if used else within[-1].stop - 1)
 
     def put_back(self, taken: Taken) -> None:
-        """Undo `take`. The addresses are free again, or go on cooling."""
+        """Undoes `take`: the addresses become free again, or resume their cooldown."""
         pool_space = self._local.pools.spaces[taken.pool_slice]
         pool_space.used -= taken.range.size
         if taken.cooling_until == -math.inf:
@@ -94,9 +98,10 @@ class AllocationManager:
 
     def add(self, allocation: Allocation, boot: str = "") -> Persist:
         """
-        Add an allocation of addresses that `take` returned.
+        Records an allocation of addresses that `take` returned.
 
-        `boot` is the host's boot in which a pod asks. Write the result before you answer.
+        `boot` is the host's boot ID if the request is for a pod. The returned write must be committed before
+        the client gets its response.
         """
         self._local.allocations.add(allocation, boot)
         return Persist((Leased(allocation, boot),), (), _durability(allocation))
@@ -104,14 +109,14 @@ class AllocationManager:
     def move_to_key(
         self, old: Allocation, allocation: Allocation, boot: str = "", ending: Ending = Ending.RELEASED
     ) -> Persist:
-        """Give all addresses of one allocation to another key. Write the result before you answer."""
+        """Moves all addresses of `old` to the key of `allocation`. Commit the write before responding."""
         allocations = self._local.allocations
         allocations.remove(old, ending)
         allocations.add(allocation, boot)
         return Persist((Leased(allocation, boot),), (Leased(old).record_key,), _durability(old, allocation))
 
     def remove_name(self, old: Allocation) -> Persist:
-        """Let a key go on without its sticky name, whose address another daemon owns."""
+        """Detaches an allocation from its sticky name, whose name address another daemon owns."""
         local, boot = self._local, self._local.allocations.boots.get((old.network, old.key), "")
         allocation = old._replace(addresses=old.given, name="")
         local.foreign.remove(old)
@@ -130,18 +135,18 @@ class AllocationManager:
         labels: tuple[tuple[str, str], ...] = (),
     ) -> tuple[Allocation, Persist | None]:
         """
-        Renew an allocation whose key has asked again: its `ttl` begins anew.
+        Renews an allocation whose key has repeated its request, and restarts its `ttl`.
 
         Args:
-            old: The allocation.
+            old: The existing allocation.
             now: Seconds on the monotonic clock.
-            durable: Whether it must survive a power loss from now on.
-            ttl_s: Its lifetime from now on; None: as before.
-            boot: The host's boot in which a pod asks; empty if no pod does.
-            labels: Those of the repeated request.
+            durable: Whether to make the allocation durable. A durable allocation stays durable.
+            ttl_s: The new lifetime in seconds, or None to keep the current one.
+            boot: The host's boot ID if the request is for a pod, and otherwise empty.
+            labels: The labels of the repeated request.
 
         Returns:
-            The allocation, and the write that must come before the answer if anything has changed.
+            The renewed allocation, and the write to commit before responding, or None if nothing has changed.
         """
         allocations = self._local.allocations
         ttl_s = old.ttl_s if ttl_s is None else ttl_s
@@ -163,14 +168,14 @@ class AllocationManager:
         self, network: str | None, prefix: str, boot: str
     ) -> tuple[tuple[Allocation, ...], list[Persist]]:
         """
-        The allocations of pods of earlier boots of the host. These pods are gone, so release them.
+        Finds the allocations of pods from earlier boots of the host, which the caller should release.
 
-        Durable allocations, those that wait for a sticky name, and imported ones (which have no labels) are
-        not of pods. COMPAT(0.1.0, stored): an allocation without a boot ID is assigned to the present boot,
-        and stored again.
+        Durable allocations, idle sticky names, and imported allocations (which have no labels) do not belong
+        to pods. COMPAT(0.1.0, stored): an allocation without a boot ID is assigned to the current boot, and
+        stored again.
 
         Returns:
-            These allocations, and the write for others whose boot is stored now.
+            The allocations from earlier boots, and the write that stores any newly assigned boot IDs.
         """
         allocations = self._local.allocations
         pods = [
@@ -185,7 +190,7 @@ class AllocationManager:
         return earlier, [Persist(noted, (), _durability(*unnoted))] if noted else []
 
     def take_expired(self, now: float) -> tuple[Allocation, ...]:
-        """At most `EXPIRED_MAX` allocations whose `ttl` has passed. Release them."""
+        """Returns up to `EXPIRED_MAX` allocations whose `ttl` has expired. The caller must release them."""
         allocations = self._local.allocations
         allocations.expirations.begin(now)
         expired = (
@@ -198,9 +203,10 @@ class AllocationManager:
         self, allocations: Iterable[Allocation], now: float, ending: Ending = Ending.RELEASED
     ) -> list[Step]:
         """
-        Release allocations. Their addresses start a cooldown.
+        Releases allocations, and starts the cooldown of their addresses.
 
-        Those of a sticky name stay reserved for it, unless another daemon owns some of them by now.
+        The addresses of a sticky name stay reserved for the name instead, unless another daemon now owns some
+        of them.
         """
         local = self._local
         steps: list[Step] = []
@@ -223,14 +229,17 @@ class AllocationManager:
             for address in allocation.addresses:
                 local.release(RingId(allocation.network, address.family), address, now)
             if is_durable_record(allocation) and local.has_received(*record_place(allocation)):
-                steps += local.restate(*record_place(allocation), now)  # the record of the next use must win
+                # Raise the token, so that the record of the next allocation of this address supersedes the
+                # old one.
+                steps += local.restate(*record_place(allocation), now)
         return [*steps, Persist((), tuple(ended), _durability(*over))] if ended else steps
 
     def _end_earlier_record(self, allocation: Allocation) -> list[Persist]:
         """
-        Store the end of a record that an earlier identity of this daemon has made, and can no longer end.
+        Stores the end (tombstone) of a record that an earlier identity of this daemon created.
 
-        It is sent to the electors, and listed in this daemon's promise for the removal of that identity.
+        That identity can no longer end the record itself. This daemon sends the end to the electors, and
+        lists it in its promise for the removal of that identity.
         """
         ring, address = record_place(allocation)
         run = self._local.rings[ring].at(address.start)
@@ -239,14 +248,18 @@ class AllocationManager:
         return self._local.names.end([NameRecord(ring, address, run.token)])
 
     def save_marks(self) -> list[Persist]:
-        """The write for the marks that have changed. A lost mark only makes an old disk look newer."""
+        """
+        Returns the write for the replica marks that have changed.
+
+        The write need not survive a power loss, because a lost mark only makes an old disk look newer.
+        """
         allocations = self._local.allocations
         marked = tuple(map(allocations.record_of, allocations.marks.take_unsaved()))
         return [Persist(marked, (), Durability.PROCESS)] if marked else []
 
 
 def _durability(*allocations: Allocation) -> Durability:
-    """Durable allocations and those of sticky names survive a power loss."""
+    """Returns `HOST` if any of the allocations is durable or has a name, and so must survive a power loss."""
     return (
         Durability.HOST
         if any(allocation.durable or allocation.name for allocation in allocations)

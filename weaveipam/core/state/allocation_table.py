@@ -1,7 +1,8 @@
 """
-The allocations of this daemon, by key and by address.
+This daemon's allocations, indexed by key and by address.
 
-`LocalState` keeps them in step with the free space.
+The table knows nothing about ownership or free addresses. `LocalState` keeps it consistent with the free
+space.
 """
 
 from __future__ import annotations
@@ -23,69 +24,85 @@ from weaveipam.core.state.replica_marks import ReplicaMarks
 from weaveipam.core.state.replicas import is_durable_record, is_name_place, record_place
 
 _ring = lru_cache(RingId)
-"""Cached, as a start calls it for each address of a million allocations."""
+"""
+A cached `RingId` constructor, because startup calls it for every address of up to a million allocations.
+"""
 
 
 class AllocationTable:
-    """The current allocations. Finding one by key takes constant time, and by address logarithmic time."""
+    """The current allocations. A lookup takes constant time by key, and logarithmic time by address."""
 
     def __init__(self) -> None:
         self._by_key: dict[str, dict[str, Allocation]] = {}
-        """By network, then by key."""
+        """The allocations by network, then by key."""
         self._by_start: dict[RingId, dict[int, Allocation]] = {}
+        """The allocations by ring, then by the first address of each of their ranges."""
         self._block_starts: dict[RingId, list[int]] = {}
+        """The sorted first addresses of the allocated ranges that have more than one address, by ring."""
         self._sorted: dict[RingId, list[int]] = {}
-        """The first addresses of all allocations. A change removes the entry of its ring."""
+        """A cache of the sorted keys of `_by_start`. Any change in a ring deletes that ring's entry."""
         self.expirations = Expirations()
-        """When allocations with a `ttl` end."""
+        """The expiry timers of allocations with a `ttl`."""
         self.boots: dict[tuple[str, str], str] = {}
-        """By network and key of a pod: the host's boot in which it was last attached."""
+        """Maps a pod's network and key to the ID of the host boot in which the pod was last attached."""
         self.containers: dict[tuple[str, str], tuple[str, ...]] = {}
-        """By network and key of a shared allocation: the keys of its containers."""
+        """Maps the network and key of a shared allocation to the keys of the containers that share it."""
         self._shared: dict[tuple[str, str], str] = {}
-        """By network and key of such a container: the key of the allocation."""
+        """
+        The inverse of `containers`: maps a network and container key to the key of the shared allocation.
+        """
         self.waiting: Counter[str] = Counter()
-        """By pool: addresses that no client uses, as they wait for a sticky name or are gateways."""
+        """The number of addresses per pool that no client uses, because they are idle names or gateways."""
         self.changed_names: dict[tuple[RingId, Range], None] = {}
-        """The addresses of names whose allocation was added or removed. The reader deletes them."""
+        """The name addresses whose allocation was added or removed. The consumer deletes the entries."""
         self.changed_durable: dict[tuple[RingId, Range], None] = {}
-        """The same for durable allocations without a name, by their `record_place`."""
+        """
+        The `record_place` of each changed durable allocation without a name. Consumed like `changed_names`.
+        """
         self.marks = ReplicaMarks()
         self.transitions: list[Transition] | None = None
-        """For the history, without idle names. The reader sets it, and deletes the entries."""
+        """
+        Changes for the allocation history, excluding idle names.
+
+        Nothing is recorded until the consumer sets this to a list. The consumer also deletes the entries.
+        """
 
     def __len__(self) -> int:
         return sum(map(len, self._by_key.values()))
 
     def __iter__(self) -> Iterator[Allocation]:
-        """Sorted by network and key."""
+        """Iterates over the allocations, sorted by network and key."""
         return iter(by_key[key] for _, by_key in sorted(self._by_key.items()) for key in sorted(by_key))
 
     def get(self, network: str, key: str) -> Allocation | None:
-        """The allocation of a key, or the shared one of a container's key."""
+        """Returns the allocation of a key, or the shared allocation if the key is that of a container."""
         by_key = self._by_key.get(network, {})
         return by_key.get(key) or by_key.get(self._shared.get((network, key), ""))
 
     def record_of(self, allocation: Allocation) -> Leased:
-        """The record that stores an allocation that is here, with its boot, containers and replica mark."""
+        """Returns the on-disk record of an allocation, with its boot ID, containers and replica mark."""
         key = allocation.network, allocation.key
         boot, containers = self.boots.get(key, ""), self.containers.get(key, ())
         return Leased(allocation, boot, containers, self.marks.of(allocation))
 
     def has_any(self, ring: RingId) -> bool:
-        """Whether an address of a ring is allocated here."""
+        """Returns whether any address of a ring is allocated on this daemon."""
         return bool(self._by_start.get(ring))
 
     def networks(self) -> list[str]:
-        """The networks with allocations, sorted."""
+        """Returns the sorted names of the networks that have allocations."""
         return sorted(self._by_key)
 
     def keys(self) -> dict[str, list[str]]:
-        """All keys, sorted, for each network in its order. Takes n log n steps."""
+        """Returns the sorted keys of each network, with the networks sorted too. Takes O(n log n) time."""
         return {network: sorted(held) for network, held in sorted(self._by_key.items())}
 
     def with_labels(self, labels: Iterable[tuple[str, str]], network: str | None) -> list[Allocation]:
-        """The allocations with all of these labels, in one network or in all, in any order. Takes n steps."""
+        """
+        Returns the allocations that have all the given labels, in no particular order.
+
+        If `network` is None, all networks are searched. Takes O(n) time.
+        """
         held = self._by_key.values() if network is None else (self._by_key.get(network, {}),)
         found = [allocation for by_key in held for allocation in by_key.values()]
         for label in labels:
@@ -93,7 +110,7 @@ class AllocationTable:
         return found
 
     def taken(self) -> dict[RingId, tuple[Range, ...]]:
-        """All allocated addresses: sorted, disjoint, touching ranges joined."""
+        """Returns all allocated addresses by ring, as sorted, disjoint ranges with adjacent ones merged."""
         return {
             ring: union(
                 address.range
@@ -105,7 +122,7 @@ class AllocationTable:
         }
 
     def taken_in(self, ring: RingId, addresses: Range) -> list[Range]:
-        """As `taken`, within a range. Cost: as `within`."""
+        """Returns the allocated addresses within a range, merged as in `taken`. Costs as much as `within`."""
         by_start, starts = self._by_start.get(ring, {}), self._starts(ring)
         inside = starts[bisect_left(starts, addresses.start) : bisect_left(starts, addresses.stop)]
         if not inside and not self._block_starts.get(ring):
@@ -123,7 +140,7 @@ class AllocationTable:
         return self._sorted[ring]
 
     def at(self, ring: RingId, address: int) -> Allocation | None:
-        """The allocation that contains an address."""
+        """Returns the allocation that contains an address, or None."""
         by_start = self._by_start.get(ring, {})
         single = by_start.get(address)
         if single is not None:
@@ -140,9 +157,9 @@ class AllocationTable:
 
     def within(self, ring: RingId, addresses: Range) -> list[Allocation]:
         """
-        The allocations that overlap a range, by address.
+        Returns the allocations that overlap a range, ordered by address.
 
-        Cost: logarithmic. The first call after a change sorts the addresses of the ring.
+        Cost: logarithmic, except that the first call after a change sorts the ring's allocated addresses.
         """
         first = self.at(ring, addresses.start)
         if addresses.size == 1:
@@ -154,7 +171,11 @@ class AllocationTable:
         return [*found.values()] if first is None else [*({first.key: first} | found).values()]
 
     def each_in(self, ring: RingId, addresses: Range) -> Iterator[Allocation]:
-        """The allocations that begin in a range, in any order. Each is read when it is its turn."""
+        """
+        Yields the allocations that start in a range, in no particular order.
+
+        Each allocation is looked up just before it is yielded, so the table may change during the iteration.
+        """
         by_start = self._by_start.get(ring, {})
         if addresses.start < ring.family.size:
             for start in list(by_start):
@@ -162,7 +183,7 @@ class AllocationTable:
                     yield allocation
 
     def held_within(self, ring: RingId, addresses: Range) -> list[Loan]:
-        """The allocated parts of a range with their keys, also of addresses that others own."""
+        """Returns the allocated parts of a range with their keys, regardless of who owns the addresses."""
         return [
             Loan(ring, both, allocation.key)
             for allocation in self.within(ring, addresses)
@@ -171,7 +192,11 @@ class AllocationTable:
         ]
 
     def uses(self, spans: Iterable[RingRanges], away: Sequence[Allocation] = ()) -> Iterator[AddressUse]:
-        """The allocations within some ranges: those here, and those in `away`, which are being sent."""
+        """
+        Yields the allocated ranges that overlap `spans`, with their keys.
+
+        `away` adds allocations that have left the table, but are still in transit to another daemon.
+        """
         for span in spans:
             for addresses in span.ranges:
                 for allocation in (*self.within(span.ring, addresses), *away):
@@ -180,7 +205,11 @@ class AllocationTable:
                             yield AddressUse(allocation.key, ring, allocated)
 
     def starting_with(self, network: str | None, prefix: str) -> list[Allocation]:
-        """The allocations of a network (None: all) whose key, or a container's key, has a prefix; sorted."""
+        """
+        Returns the allocations whose key, or one of whose container keys, starts with `prefix`.
+
+        The result is sorted by network and key. If `network` is None, all networks are searched.
+        """
         if network is None:
             return [found for name in self.networks() for found in self.starting_with(name, prefix)]
         by_key = self._by_key.get(network, {})
@@ -192,19 +221,19 @@ class AllocationTable:
         return [by_key[key] for key in sorted(by_key) if key.startswith(prefix) or key in shared]
 
     def mark_names(self) -> None:
-        """Add all names to `changed_names`. Takes n steps."""
+        """Adds every name to `changed_names`. Takes O(n) time."""
         held = (allocation for by_key in self._by_key.values() for allocation in by_key.values())
         self.changed_names.update((allocation.name_place, None) for allocation in held if allocation.name)
 
     def mark_durable(self) -> None:
-        """Add all durable allocations without a name to `changed_durable`. Takes n steps."""
+        """Adds every durable allocation without a name to `changed_durable`. Takes O(n) time."""
         for by_key in self._by_key.values():
             for allocation in by_key.values():
                 if allocation.durable and not allocation.name:
                     self._mark(allocation)
 
     def mark_changed(self, place: tuple[RingId, Range]) -> None:
-        """Add a `record_place` to `changed_names` or `changed_durable`, so that its record is updated."""
+        """Adds a `record_place` to `changed_names` or `changed_durable`, so that its record gets updated."""
         (self.changed_names if is_name_place(place) else self.changed_durable)[place] = None
 
     def _mark(self, allocation: Allocation) -> None:
@@ -212,7 +241,7 @@ class AllocationTable:
             self.mark_changed(record_place(allocation))
 
     def share(self, allocation: Allocation, containers: tuple[str, ...]) -> None:
-        """Set the containers that share an allocation, by their keys."""
+        """Replaces the keys of the containers that share an allocation."""
         network, key = allocation.network, allocation.key
         for container in self.containers.pop((network, key), ()):
             del self._shared[network, container]
@@ -222,12 +251,12 @@ class AllocationTable:
 
     def add(self, allocation: Allocation, boot: str = "", containers: tuple[str, ...] = ()) -> None:
         """
-        Add an allocation. Neither its key nor its addresses may be in use here.
+        Adds an allocation. Its key and its addresses must not be in the table yet.
 
         Args:
-            allocation: The allocation.
-            boot: The host's boot in which a pod asked for it.
-            containers: As in `share`.
+            allocation: The allocation to add.
+            boot: The ID of the host boot in which a pod requested the allocation, if any.
+            containers: The keys of the containers that share the allocation.
         """
         if boot:
             self.boots[allocation.network, allocation.key] = boot
@@ -250,7 +279,12 @@ class AllocationTable:
                 insort(self._block_starts.setdefault(ring, []), address.range.start)
 
     def remove(self, allocation: Allocation, ending: Ending = Ending.RELEASED) -> None:
-        """Remove an allocation that is here. If it is added again at once, it has only changed."""
+        """
+        Removes an allocation that is in the table.
+
+        If the same allocation is added again immediately, the history records neither the removal nor the
+        addition.
+        """
         self._note(allocation, ending)
         del self._by_key[allocation.network][allocation.key]
         self.boots.pop((allocation.network, allocation.key), None)
@@ -268,6 +302,7 @@ class AllocationTable:
                 self._block_starts[ring].remove(addresses.start)
 
     def _note(self, allocation: Allocation, ending: Ending | None) -> None:
+        """Records for the history that an allocation has ended, or has begun if `ending` is None."""
         noted = self.transitions
         if noted is None or allocation.waits:
             return
@@ -287,7 +322,7 @@ def _is_idle(allocation: Allocation) -> bool:
 
 
 def ranges_by_ring(allocations: Iterable[Allocation]) -> dict[RingId, list[Range]]:
-    """The addresses of some allocations, in their order."""
+    """Groups the address ranges of allocations by ring, preserving their order."""
     return by_ring(
         (_ring(allocation.network, address.family), address.range)
         for allocation in allocations
@@ -296,6 +331,6 @@ def ranges_by_ring(allocations: Iterable[Allocation]) -> dict[RingId, list[Range
 
 
 def ranges_held(ring: RingId, allocations: Iterable[Allocation]) -> list[Range]:
-    """The addresses of a ring in some allocations, sorted."""
+    """Returns the sorted address ranges that the allocations have in one ring."""
     ranges = (each for allocation in allocations for each in allocation.ranges)
     return sorted(addresses for of_ring, addresses in ranges if of_ring == ring)

@@ -1,7 +1,8 @@
 """
-Checks that the rings are sound and that the counts of addresses add up, and finds owners that are away.
+Consistency checks of a daemon's local state, which `weaveipam check` reports.
 
-`weaveipam check` shows the result. Conflicts are listed by `transfer/conflicts.py`.
+The checks verify the ring invariants and the address counters, compare allocations with pods, and find
+unfinished restores and unreachable owners. Address conflicts are listed by `transfer/conflicts.py` instead.
 """
 
 from __future__ import annotations
@@ -25,12 +26,16 @@ from weaveipam.errors import REPORT_BUG
 
 
 def audit(local: LocalState, page: PoolPage | None = None) -> list[Problem]:
-    """The problems of all pools, or of a page; linear in their runs, allocations and free ranges."""
+    """
+    Returns the problems of all pools, or of one page of pools.
+
+    Cost: linear in the runs, allocations and free ranges of those pools.
+    """
     page = page or PoolPage("", sys.maxsize)
     pools, rings = local.pools.page(page.after, page.limit)
     problems: list[Problem] = []
     for ring in rings:
-        # A domain's touching ranges may be of two pools, and a run may span both.
+        # Merge adjacent ranges, because they may belong to two pools and one run may span both.
         domain = union(local.pools.domain(ring))
         wrong = violations(local.rings[ring], domain)
         problems += [
@@ -45,7 +50,7 @@ def audit(local: LocalState, page: PoolPage | None = None) -> list[Problem]:
 
 
 def pod_problems(local: LocalState) -> list[Problem]:
-    """Allocations of this node that seem to have no pod, and pods without an allocation."""
+    """Reports this node's allocations that seem to have no pod, and its pods that have no allocation."""
     problems: list[Problem] = []
     for network in local.allocations.networks():
         found = [
@@ -76,7 +81,7 @@ def pod_problems(local: LocalState) -> list[Problem]:
 
 
 def owned_away(local: LocalState, reachable: Collection[Peer]) -> dict[Peer, int]:
-    """For each owner that is not among `reachable`, the number of its addresses in all rings."""
+    """Returns how many addresses each owner that is not in `reachable` has, summed over all rings."""
     away: dict[Peer, int] = {}
     is_any_away = any(owner not in reachable for owner in local.rings.owners)
     if is_any_away:
@@ -88,7 +93,7 @@ def owned_away(local: LocalState, reachable: Collection[Peer]) -> dict[Peer, int
 
 
 def _hold_problems(pool: Pool) -> list[Problem]:
-    """The problem of a pool that holds addresses for a restore."""
+    """Reports a pool that still holds addresses for an unfinished restore."""
     held = [format_range(part.family, addresses) for part in pool.ranges for addresses in held_in(part)]
     if not held:
         return []
@@ -101,7 +106,7 @@ def _hold_problems(pool: Pool) -> list[Problem]:
 
 
 def _accounts(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
-    """Compare the counts of a pool slice with the ring and the allocations."""
+    """Checks the counters of a pool slice against the ring and the allocations."""
     pool_space, ring = local.pools.spaces[pool_slice], local.rings[pool_slice.ring]
     runs = [
         run for addresses in pool_space.assignable for run in ring.within(addresses) if run.owner == local.me
@@ -128,7 +133,7 @@ def _accounts(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
 
 
 def _within(pool_space: PoolSpace, ranges: Sequence[Range]) -> list[Range]:
-    """The assignable addresses of a slice that are in sorted, disjoint ranges."""
+    """Returns the assignable addresses of a slice that lie in `ranges`, which must be sorted and disjoint."""
     return (
         [both for addresses in pool_space.assignable for both in meeting(ranges, addresses)] if ranges else []
     )

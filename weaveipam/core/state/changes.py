@@ -1,4 +1,4 @@
-"""What has changed in the state of a daemon, and has had no consequences yet."""
+"""The changes to a daemon's local state that the daemon has yet to react to."""
 
 from __future__ import annotations
 
@@ -12,25 +12,28 @@ from weaveipam.core.state.pools import PoolSlice
 @dataclass(slots=True)
 class Changes:
     """
-    Notes of the code that changes the state. `AddressManager.settle` reads and clears them.
+    A summary of recent state changes, which `AddressManager.settle` consumes and resets.
 
-    So that code needs to know nothing of waiting requests, refills or defragmentation.
+    Code that changes the state only sets these fields, so it needs to know nothing about waiting requests,
+    refills or defragmentation.
     """
 
     gained: list[tuple[RingId, Range]] = field(default_factory=list)
-    """Addresses that this daemon has begun to own, or whose grant has arrived."""
+    """Addresses that this daemon has newly come to own, or whose grant has arrived."""
     allocated: dict[PoolSlice, None] = field(default_factory=dict)
-    """The pool slices from which clients got addresses."""
+    """The pool slices from which addresses were allocated to clients."""
     lost: bool = False
-    """Whether addresses went to other daemons."""
+    """Whether ownership of any addresses has passed to other daemons."""
     freed: bool = False
-    """Whether allocations or cooldowns have ended."""
+    """Whether any allocation or cooldown has ended."""
     confirmed: bool = False
-    """Whether owners or electors have answered about addresses or names that clients here wait for."""
+    """Whether owners or electors have responded about addresses or names that local clients wait for."""
     pools: bool = False
     """Whether the pools have changed."""
     conditions: bool = False
-    """Whether anything else has changed that decides which addresses this daemon wants or may give out."""
+    """
+    Whether any other condition has changed that affects which addresses this daemon wants or may allocate.
+    """
 
     def __bool__(self) -> bool:
         ranges = self.gained or self.allocated or self.lost or self.freed

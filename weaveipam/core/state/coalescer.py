@@ -1,8 +1,9 @@
 """
-Joins neighbouring runs of one daemon some time after it has gained addresses.
+Merges a daemon's adjacent runs in the ring, shortly after the daemon has gained addresses.
 
-It waits, as more may come, and each join is sent to all daemons. The same statements renew tokens that are
-older than the mark of an absent member, see `decisions.absences`.
+A run is a range of addresses with one owner and one token. Coalescing is delayed, because more addresses may
+arrive, and every merge is gossiped to all daemons. The same mechanism renews tokens that predate the mark of
+an absent member; see `decisions.absences`.
 """
 
 from __future__ import annotations
@@ -17,45 +18,45 @@ from ring.ring import EMPTY, Peer, Ring, Run
 from weaveipam.core.protocol.values import RingId
 
 AT_ONCE_MAX = 256
-"""Ranges that are joined at a time, so that clients do not wait for all those of a large new pool."""
+"""The most ranges to coalesce in one batch, so that a large new pool does not delay clients."""
 RUNS_MAX = 1024
-"""Runs that are joined at a time, on each side of a range. An heir can have two for each name."""
+"""The most runs to merge at a time on each side of a range. An heir can have two runs per name."""
 
 
 class Coalescer:
-    """The addresses that a daemon has gained, and when to join them with their neighbours."""
+    """Schedules the ranges that this daemon has gained for coalescing with their adjacent runs."""
 
     def __init__(self, me: Peer, pause_s: float, restatable: Callable[[RingId, Run], bool]) -> None:
-        """`restatable` tells whether this daemon may give a run a new token."""
+        """`restatable` returns whether this daemon may give a run a new token."""
         self._me = me
         self._pause_s = pause_s
         self._restatable = restatable
         self._due: dict[tuple[RingId, Range], float] = OrderedDict()
-        """In the order in which they are due."""
+        """Maps each scheduled range to the time at which it is due, earliest first."""
         self.renew_at = math.inf
-        """Seconds on the monotonic clock: when to look for old tokens in all rings."""
+        """When to scan all rings for tokens that need renewal, in seconds on the monotonic clock."""
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when the first one is due."""
+        """When the next range or renewal is due, in seconds on the monotonic clock."""
         return min(next(iter(self._due.values()), math.inf), self.renew_at)
 
     def expect(self, ring: RingId, gained: Range, now: float) -> None:
-        """Schedule the joining of gained addresses with their neighbours."""
+        """Schedules a newly gained range for coalescing."""
         self._due.setdefault((ring, gained), now + self._pause_s)
 
     def restore(self, ring: RingId, owners: Ring, addresses: Range, now: float) -> None:
         """
-        As `expect`, at a start: a run may have been gained just before.
+        Schedules a run at startup, because it may have been gained just before the daemon stopped.
 
-        Does nothing if it has no neighbour to join.
+        Does nothing if there is no adjacent run to merge it with.
         """
         beside = (owners.at(addresses.start - 1), owners.at(addresses.stop))
         if any(run is not None and self._restatable(ring, run) for run in beside):
             self.expect(ring, addresses, now)
 
     def take_due(self, now: float) -> Iterator[tuple[RingId, Range]]:
-        """Remove and yield the addresses that are due, one by one; at most `AT_ONCE_MAX`."""
+        """Removes and yields the ranges that are due, one at a time and at most `AT_ONCE_MAX` of them."""
         for _ in range(AT_ONCE_MAX):
             key = next(iter(self._due), None)
             if key is None or now < self._due[key]:
@@ -65,21 +66,22 @@ class Coalescer:
 
     def joined(self, ring: RingId, owners: Ring, addresses: Range, generation_min: int) -> Ring:
         """
-        The change that joins a range with the runs around it: at most `RUNS_MAX` on each side.
+        Returns the ring change that merges a range with up to `RUNS_MAX` runs on each side.
 
-        It is empty if the range cannot be restated now, as while its grant is awaited.
+        The change is empty if the range cannot be restated yet, for example while its grant is awaited.
 
         Args:
-            ring: The id of the ring.
-            owners: That ring at this daemon.
+            ring: The ID of the ring.
+            owners: This daemon's replica of the ring.
             addresses: A range that this daemon has gained.
-            generation_min: As in `coalesce`.
+            generation_min: Tokens with a lower generation are renewed; see `ring.changes.coalesce`.
         """
         if not all(self._restatable(ring, run) for run in owners.within(addresses) if run.owner == self._me):
             return EMPTY
         return coalesce(owners, self._me, self._neighbourhood(ring, owners, addresses), generation_min)
 
     def _neighbourhood(self, ring: RingId, owners: Ring, addresses: Range) -> Range:
+        """Extends a range over the adjacent runs that this daemon may restate."""
         start, stop = addresses.start, addresses.stop
         for _ in range(RUNS_MAX):
             if not ((run := owners.at(start - 1)) and self._restatable(ring, run)):

@@ -1,8 +1,12 @@
 """
-The records of cooling addresses.
+Persists the addresses that are in cooldown, so that a restart does not free them early.
 
-Each record is exactly one cooling range in memory, however ranges were split. `Space` reports what has
-changed. Addresses that a decision may remove are set aside: they cool in no `Space`.
+Each record on disk corresponds to exactly one cooling range in memory, even after ranges were split. Each
+`Space` reports which of its cooling ranges have changed.
+
+This module also tracks *withheld* addresses, which must not be allocated because a pending decision may
+remove them from their pool. A cooling range that is withheld is *set aside*: it leaves its `Space`, but keeps
+its record.
 """
 
 from __future__ import annotations
@@ -18,40 +22,45 @@ from weaveipam.core.state.pools import Pools
 
 
 class CooldownRecords:
-    """The cooling addresses of a daemon on disk."""
+    """Keeps the `Cooling` records on disk in sync with the cooling ranges in memory."""
 
     def __init__(self) -> None:
         self._stored: dict[tuple[RingId, int], Range] = {}
-        """The ranges on disk by their first address, including writes under way."""
+        """The ranges on disk, including uncommitted writes, by ring and first address."""
         self._aside: dict[tuple[RingId, int], Range] = {}
         """
-        Cooling ranges that are set aside.
+        The cooling ranges that are set aside, by ring and first address.
 
-        If the decision does not remove them, their cooldown begins anew.
+        If the decision does not remove them, their cooldown restarts.
         """
         self._withheld: dict[RingId, tuple[Range, ...]] = {}
-        """Addresses that must not be allocated, as a decision may remove them."""
+        """The addresses of each ring that must not be allocated, because a decision may remove them."""
         self._changed: dict[tuple[RingId, int], Range | None] = {}
-        """Where the disk may be out of date, and the range that cooled there at the last `_collect`."""
+        """
+        The ring and first address of each record that may be out of date.
+
+        The value is the range that was cooling there at the last `_collect`, or None if there was none.
+        """
 
     def restore(self, records: Iterable[Cooling]) -> None:
-        """Load the stored ranges. Call it before the same ranges start a cooldown in `Pools`."""
+        """Loads the stored ranges. Call it before restarting their cooldowns in `Pools`."""
         self._stored = {(record.ring, record.range.start): record.range for record in records}
         self._changed = dict.fromkeys(self._stored)
 
     def keys(self) -> tuple[RecordKey, ...]:
-        """The keys of the records on disk, sorted."""
+        """Returns the sorted keys of the records on disk."""
         return tuple(
             sorted(Cooling(ring, addresses).record_key for (ring, _), addresses in self._stored.items())
         )
 
     def end(self, pools: Pools, region: Iterable[RingRanges]) -> list[Cooling]:
         """
-        End withholding, and return the cooling ranges within a region, which has all withheld addresses.
+        Stops withholding addresses, and returns the cooling ranges within `region`.
 
-        The caller removes them from the pools, and starts their cooldown again after it has changed these.
+        The region must include all withheld addresses. The caller removes the returned ranges from the pools,
+        changes the pools, and then restarts the cooldown of those ranges.
         """
-        self._collect(pools)  # their slices may be replaced
+        self._collect(pools)  # the pool change may replace the slices that report these changes
         cooling = [
             Cooling(span.ring, cooling)
             for span in (region if pools.cooling else ())
@@ -66,25 +75,25 @@ class CooldownRecords:
         return cooling
 
     def all_withheld(self) -> tuple[RingRanges, ...]:
-        """The addresses of all rings that a decision may remove."""
+        """Returns the withheld addresses of all rings."""
         return tuple(RingRanges(ring, ranges) for ring, ranges in self._withheld.items())
 
     def withhold(self, pools: Pools, spans: Iterable[RingRanges]) -> None:
-        """Replace the addresses that must not be allocated, because a decision may remove them."""
+        """Replaces the set of withheld addresses, and removes them from the free space."""
         self._withheld = {span.ring: span.ranges for span in spans}
         for ring, ranges in self._withheld.items():
             for addresses in ranges:
                 self.set_aside(pools, ring, addresses)
 
     def withheld(self, ring: RingId) -> tuple[Range, ...]:
-        """The addresses of a ring that a decision may remove; sorted, disjoint."""
+        """Returns the withheld addresses of a ring, as sorted, disjoint ranges."""
         return self._withheld.get(ring, ())
 
     def set_aside(self, pools: Pools, ring: RingId, addresses: Range) -> None:
         """
-        Take the withheld addresses of a range out of the free and cooling ones.
+        Removes the withheld addresses within a range from the free and cooling addresses.
 
-        Call it when addresses become free or start a cooldown.
+        Call it whenever addresses become free or start a cooldown.
         """
         for both in meeting(self.withheld(ring), addresses):
             for pool_space, piece in pools.spaces_in(ring, both):
@@ -94,19 +103,19 @@ class CooldownRecords:
             pools.remove_free(ring, both)
 
     def _collect(self, pools: Pools) -> None:
-        """Take over the changes that the spaces have noted."""
+        """Moves the changes that the spaces have recorded into `_changed`."""
         changed: dict[tuple[RingId, int], Range | None] = {}
         for pool_slice in list(pools.cooling):
             space = pools.spaces[pool_slice].space
             for at, addresses in space.take_cooling_changes():
-                # After a change of pools, the range may have left this slice and cool in another one.
+                # After a pool change, the range may have left this slice and be cooling in another one.
                 changed[pool_slice.ring, at] = addresses or changed.get((pool_slice.ring, at))
             if not space.cooling_count:
                 del pools.cooling[pool_slice]
         self._changed.update(changed)
 
     def note(self, pools: Pools) -> Persist | None:
-        """The write that makes the disk agree with the cooling ranges in memory; None if it does."""
+        """Returns the write that brings the records on disk up to date, or None if they already are."""
         if pools.cooling:
             self._collect(pools)
         if not self._changed:

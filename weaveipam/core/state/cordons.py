@@ -1,4 +1,8 @@
-"""Tracks cordoned hosts. They may go soon, so they get only addresses that they ask for."""
+"""
+Tracks which hosts are cordoned.
+
+A cordoned host may disappear soon, so its daemon is granted only the addresses that it requests.
+"""
 
 from __future__ import annotations
 
@@ -9,19 +13,24 @@ from weaveipam.core.state.settings import AllocationSettings
 
 
 class Cordons:
-    """The cordons are hints, and are not stored. A wrong one moves addresses needlessly, and loses none."""
+    """
+    The cordon status of this host and of other members.
+
+    Cordons are hints, and are not persisted. A wrong hint moves addresses needlessly, but never loses any.
+    """
 
     def __init__(self, settings: AllocationSettings) -> None:
         self.here = False
         """Whether this host is cordoned."""
         self.may_stay = False
-        """As in `SetCordoned`."""
+        """Whether this host is cordoned, but its termination has not been announced; see `SetCordoned`."""
         self.repeat_s = 3 * settings.member_check_s
-        """Seconds between two notices of a cordoned daemon. A cordon ends here if two notices are missing."""
+        """Seconds between a cordoned daemon's notices. Its cordon expires here after two missed notices."""
         self._until: dict[Peer, float] = {}
+        """Maps each cordoned member to the time at which its cordon expires, earliest first."""
 
     def note(self, peer: Peer, now: float, *, cordoned: bool) -> None:
-        """A member has said whether it is cordoned."""
+        """Records a member's notice that it is, or no longer is, cordoned."""
         self._until.pop(peer, None)
         while self._until and self._until[oldest := next(iter(self._until))] <= now:
             del self._until[oldest]
@@ -29,5 +38,5 @@ class Cordons:
             self._until[peer] = now + 2.5 * self.repeat_s
 
     def has(self, peer: Peer, now: float) -> bool:
-        """Whether another member has lately said that it is cordoned."""
+        """Returns whether another member has recently reported that it is cordoned."""
         return now < self._until.get(peer, -math.inf)

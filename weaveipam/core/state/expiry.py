@@ -1,12 +1,14 @@
 """
-Timers for allocations with a `ttl`.
+Expiry timers for allocations with a `ttl`.
 
-The disk stores how long the `ttl` is, and the monotonic clock of this daemon measures it. So it begins anew
-when the daemon starts, or when the allocation comes from another daemon: an allocation may end late, but
-never early. It runs only while the daemon serves, as no client can renew an allocation before.
+Only the length of the `ttl` is persisted, and this daemon measures it with its monotonic clock. The timer
+therefore restarts when the daemon starts, or when the allocation arrives from another daemon: an allocation
+may expire late, but never early. Timers start only once the daemon serves requests, because no client can
+renew an allocation before that.
 
-The timers are a heap with one entry for each allocation. A renewal moves no entry. An entry that comes up too
-early is put back at the right time. So renewing is cheap, and so is finding the next one.
+The timers form a heap with one entry per allocation. A renewal does not touch the heap. Instead, an entry
+that reaches the top too early is reinserted with the correct time. So both renewing and finding the next
+expiry are cheap.
 """
 
 from __future__ import annotations
@@ -18,49 +20,50 @@ from typing import TypeAlias
 from weaveipam.core.protocol.values import Allocation
 
 AllocationKey: TypeAlias = tuple[str, str]
-"""Network and key."""
+"""The network and key of an allocation."""
 
 LOOKS_MAX = 16
 """
-Entries that one look at `wake_at` puts back.
+The most heap entries that one read of `wake_at` corrects.
 
-If there are more, `wake_at` is too early, and the next look goes on.
+If more need correcting, `wake_at` returns a time that is too early, and the next read continues the work.
 """
 STALE_MAX = 64
-"""Outdated entries that the heap may have in addition to one for each allocation."""
+"""How many stale entries the heap may have, beyond one stale entry per allocation, before it is rebuilt."""
 
 
 class Expirations:
-    """The end times of one daemon's allocations. Those without a `ttl` are ignored."""
+    """The expiry times of a daemon's allocations. Allocations without a `ttl` are ignored."""
 
     def __init__(self) -> None:
         self._ends: dict[AllocationKey, float] = {}
+        """The expiry time of each running timer, in seconds on the monotonic clock."""
         self._heap: list[tuple[float, AllocationKey]] = []
-        """For each allocation an entry at its end or earlier, and some outdated ones."""
+        """An entry for each running timer, at or before its expiry time, and some stale entries."""
         self._fresh: dict[AllocationKey, int] = {}
-        """Allocations whose time has not begun, with their `ttl`; in the order in which they came."""
+        """The `ttl` of each allocation whose timer has not started yet, in order of arrival."""
 
     def __len__(self) -> int:
         return len(self._ends) + len(self._fresh)
 
     def add(self, allocation: Allocation) -> None:
-        """Add an allocation. Its time starts with `begin`."""
+        """Adds an allocation. Its timer starts at the next call of `begin`."""
         if allocation.ttl_s is not None:
             self._fresh[allocation.network, allocation.key] = allocation.ttl_s
 
     def remove(self, allocation: Allocation) -> None:
-        """Remove an allocation, whether it has a `ttl` or not."""
+        """Cancels the timer of an allocation, if it has one."""
         holder = (allocation.network, allocation.key)
         self._fresh.pop(holder, None)
         self._ends.pop(holder, None)
         self._sweep()
 
     def begin(self, now: float) -> None:
-        """Start the time of all new allocations; `now` is in seconds on the monotonic clock."""
+        """Starts the timers of all new allocations. `now` is in seconds on the monotonic clock."""
         ends = {holder: now + ttl_s for holder, ttl_s in self._fresh.items()}
         self._ends.update(ends)
         entries = [(ends_at, holder) for holder, ends_at in ends.items()]
-        if len(entries) > len(self._heap):  # as after a start
+        if len(entries) > len(self._heap):  # after startup, for example
             self._heap += entries
             heapq.heapify(self._heap)
         else:
@@ -69,7 +72,7 @@ class Expirations:
         self._fresh.clear()
 
     def renew(self, allocation: Allocation, now: float) -> None:
-        """Start the time of an allocation anew."""
+        """Restarts the timer of an allocation."""
         holder = (allocation.network, allocation.key)
         if allocation.ttl_s is None or holder in self._fresh:
             return
@@ -77,7 +80,7 @@ class Expirations:
         self._ends[holder] = now + allocation.ttl_s
 
     def left_s(self, allocation: Allocation, now: float) -> float | None:
-        """Seconds until an allocation ends, at least 0; None if it does not."""
+        """Returns the seconds until an allocation expires (at least 0), or None if it has no `ttl`."""
         if allocation.ttl_s is None:
             return None
         ends_at = self._ends.get((allocation.network, allocation.key), math.inf)
@@ -85,7 +88,7 @@ class Expirations:
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when to call `begin` or `take_expired` next."""
+        """When to call `begin` or `take_expired` next, in seconds on the monotonic clock."""
         if self._fresh:
             return -math.inf
         for _ in range(LOOKS_MAX):
@@ -95,11 +98,11 @@ class Expirations:
 
     def take_expired(self, now: float, most: int) -> list[AllocationKey]:
         """
-        Remove and return the allocations whose time is over, the longest overdue first.
+        Removes and returns the keys of expired allocations, the most overdue first.
 
         Args:
             now: Seconds on the monotonic clock.
-            most: The most entries to look at. If there are more, `wake_at` is not later than `now`.
+            most: The most heap entries to examine. If more are due, `wake_at` stays at or before `now`.
         """
         found: list[AllocationKey] = []
         for _ in range(most):
@@ -112,17 +115,17 @@ class Expirations:
         return found
 
     def _is_first_true(self) -> bool:
-        """Whether the first entry is at its allocation's end. If not, move or remove it."""
+        """Returns True if the top heap entry is current. Otherwise moves or removes it, and returns False."""
         at, holder = self._heap[0]
         ends_at = self._ends.get(holder)
-        if ends_at is None or ends_at < at:  # it is over, or has an earlier entry
+        if ends_at is None or ends_at < at:  # the timer is gone, or has an earlier entry
             heapq.heappop(self._heap)
         elif ends_at > at:
             heapq.heapreplace(self._heap, (ends_at, holder))
         return ends_at == at
 
     def _sweep(self) -> None:
-        """Remove outdated entries if there are many; constant time on average."""
+        """Rebuilds the heap if it has many stale entries. Takes amortized constant time."""
         if len(self._heap) > 2 * len(self._ends) + STALE_MAX:
             self._heap = [(ends_at, holder) for holder, ends_at in self._ends.items()]
             heapq.heapify(self._heap)

@@ -1,4 +1,9 @@
-"""Calculates the addresses that a change of the pools adds and removes."""
+"""
+Computes which addresses a pool change adds, removes or otherwise affects.
+
+The public functions return addresses as *spans*: a tuple with one `RingRanges` for each ring that has any,
+sorted by ring. The ranges within a span are sorted and disjoint.
+"""
 
 from __future__ import annotations
 
@@ -24,19 +29,20 @@ _SPACE_SETTINGS = attrgetter(
     "pod_cidr",
     "node_selector",
 )
+"""Extracts the settings of a pool, other than its ranges, on which its free space depends."""
 
 
 def added_ranges(before: Collection[Pool], after: Collection[Pool]) -> tuple[RingRanges, ...]:
-    """The addresses that are new in the pools; one entry for each ring, sorted."""
+    """Returns the addresses that are in a pool after the change, but were in none before."""
     return _spans(_beyond(after, before))
 
 
 def removed_ranges(before: Collection[Pool], after: Collection[Pool]) -> tuple[RingRanges, ...]:
     """
-    The addresses that leave the pools, or that are newly excluded; as `added_ranges`.
+    Returns the addresses that a change removes from the pools, or newly excludes.
 
-    Addresses that move between a pool of a kind and a pool inside it are included: allocations name their
-    pool.
+    Addresses that move between a pool with a `kind` and a pool nested in it count as removed too, because
+    each allocation records the name of its pool.
     """
     gone = {ring: [*ranges] for ring, ranges in _beyond(before, after).items()}
     for pool, pool_range, addresses in moved(before, after):
@@ -49,7 +55,7 @@ def removed_ranges(before: Collection[Pool], after: Collection[Pool]) -> tuple[R
 
 
 def changed_ranges(changes: Iterable[PoolDifference]) -> tuple[RingRanges, ...]:
-    """The addresses whose pool, range or rules of allocation differ after changes; as `added_ranges`."""
+    """Returns the addresses whose pool, pool range or allocation rules are affected by the changes."""
     found: dict[RingId, list[Range]] = {}
     for _, before, after in changes:
         kept: Collection[tuple[int, int]] = ()
@@ -67,7 +73,11 @@ def changed_ranges(changes: Iterable[PoolDifference]) -> tuple[RingRanges, ...]:
 
 
 def allocates_alike(pool: Pool, other: Pool) -> bool:
-    """Whether two states of a pool have the same settings that its free space depends on, besides ranges."""
+    """
+    Returns whether two versions of a pool agree in all settings that affect its free space.
+
+    The ranges are not compared.
+    """
     return bool(_SPACE_SETTINGS(pool) == _SPACE_SETTINGS(other))
 
 
@@ -76,7 +86,7 @@ def _is_same(part: PoolRange | None, other: PoolRange) -> bool:
 
 
 def without_owner(pools: Collection[Pool], known: Mapping[RingId, Ring]) -> tuple[RingRanges, ...]:
-    """The addresses of pools that have no owner in some rings; as `added_ranges`. Linear in the runs."""
+    """Returns the pool addresses that have no owner in the rings `known`. Linear in the number of runs."""
     return _spans(
         {
             ring: subtract(ranges, (run.range for run in known.get(ring, EMPTY)))
@@ -86,13 +96,13 @@ def without_owner(pools: Collection[Pool], known: Mapping[RingId, Ring]) -> tupl
 
 
 def merge_spans(spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
-    """All these addresses, as `added_ranges`."""
+    """Returns the union of the spans."""
     ranges = by_ring((span.ring, part) for span in spans for part in span.ranges)
     return _spans({ring: union(parts) for ring, parts in ranges.items()})
 
 
 def subtract_spans(spans: Iterable[RingRanges], others: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
-    """The addresses of `spans` that are not in `others`, as `added_ranges`."""
+    """Returns the addresses of `spans` that are not in `others`."""
     theirs = {span.ring: span.ranges for span in merge_spans(others)}
     return _spans(
         {span.ring: subtract(span.ranges, theirs.get(span.ring, ())) for span in merge_spans(spans)}
@@ -104,8 +114,9 @@ def _spans(ranges: dict[RingId, tuple[Range, ...]]) -> tuple[RingRanges, ...]:
 
 
 def _beyond(pools: Iterable[Pool], others: Collection[Pool]) -> dict[RingId, tuple[Range, ...]]:
-    """The addresses of some pools that none of the others has."""
-    # Most pools keep their ranges when one changes; those have nothing that the others lack.
+    """Returns the addresses of `pools` that are in none of `others`, by ring."""
+    # A change leaves most pools' ranges as they are. Skip those pools, because they cannot contribute
+    # anything.
     same = {(pool.name, pool.network): pool.ranges for pool in others}
     its = _ranges(pool for pool in pools if pool.ranges != same.get((pool.name, pool.network)))
     if not its:
@@ -115,7 +126,7 @@ def _beyond(pools: Iterable[Pool], others: Collection[Pool]) -> dict[RingId, tup
 
 
 def _set_aside(before: Pool | None, after: Pool, earlier: Nest) -> dict[RingId, list[Range]]:
-    """The addresses that stay in a pool, but are excluded from now on."""
+    """Returns the addresses that stay in a pool, but are newly excluded."""
     if before is None or before.ranges == after.ranges:
         return {}
     excluded = _ranges([before], excluded=True)
@@ -136,6 +147,7 @@ def _set_aside(before: Pool | None, after: Pool, earlier: Nest) -> dict[RingId, 
 
 
 def _ranges(pools: Iterable[Pool], *, excluded: bool = False) -> dict[RingId, tuple[Range, ...]]:
+    """Returns the addresses of the pools by ring, or with `excluded` only their excluded addresses."""
     found: dict[RingId, list[Range]] = {}
     for pool in pools:
         for addresses in pool.ranges:

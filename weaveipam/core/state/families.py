@@ -1,9 +1,10 @@
 """
-Decides which IPv6 pools give a second address to clients that name no family.
+Determines which IPv6 pools add a second address for clients that do not specify a family.
 
-An IPv6 pool that is created in a running cluster changes nothing for the clients of IPv4 pools. In release
-0.1.0 it did, and such a pool goes on serving them. Stored pools do not name their release. But 0.1.0 had no
-default gateways, and new pools are marked.
+Creating an IPv6 pool in a running cluster does not affect the clients of IPv4 pools. In release 0.1.0 it did,
+and a pool that 0.1.0 created must continue to serve those clients. A stored pool does not record which
+release created it, but there are two clues: 0.1.0 had no default gateways, and later releases set
+`keeps_families` on new IPv6-only pools.
 """
 
 from __future__ import annotations
@@ -16,17 +17,19 @@ from weaveipam.core.protocol.values import Pool, is_default
 
 
 def marked(pool: Pool, current: Pool | None) -> Pool:
-    """The pool to store. `current` is the pool that it replaces; None for a new one."""
+    """Returns `pool` with `keeps_families` set. `current` is the stored pool that it replaces, if any."""
     is_old = current is not None and _is_only_ipv6(current) and _may_be_old(current)
     return replace(pool, keeps_families=_is_only_ipv6(pool) and not is_old)
 
 
 def serving_all(pools: Collection[Pool], initial: Collection[Pool]) -> frozenset[str]:
     """
-    The names of the pools whose families a client gets, besides those of pools with IPv4.
+    Returns the pools that contribute their families to a request that specifies none.
+
+    The result has pool names. Pools with IPv4 ranges contribute in any case, whether or not they are listed.
 
     Args:
-        pools: The present pools.
+        pools: The current pools.
         initial: The pools that the cluster was formed with.
     """
     old = [pool for pool in pools if _may_be_old(pool)]
@@ -35,7 +38,7 @@ def serving_all(pools: Collection[Pool], initial: Collection[Pool]) -> frozenset
 
 
 def _may_be_old(pool: Pool) -> bool:
-    """Whether release 0.1.0 may have created a pool."""
+    """Returns whether release 0.1.0 may have created a pool."""
     return not pool.keeps_families and not any(map(is_default, pool.ranges))
 
 

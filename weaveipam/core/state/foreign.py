@@ -1,8 +1,9 @@
 """
-Foreign and lent addresses: one daemon owns them, and they are in use at another one.
+Tracks addresses that one daemon owns while they are in use on another daemon.
 
-This happens if a daemon was removed while it was away, or if a disk went back in time. `transfer/reclaim.py`
-resolves it.
+Such an address is *foreign* to the daemon that uses it, and *lent* from the point of view of its owner. This
+happens if a daemon was removed while it was unreachable, or if its disk was rolled back.
+`transfer/reclaim.py` resolves the situation.
 """
 
 from __future__ import annotations
@@ -21,66 +22,71 @@ from weaveipam.core.state.allocation_table import AllocationTable
 from weaveipam.core.state.rings import Rings
 
 Has: TypeAlias = Callable[[RingId, Range], bool]
-"""Whether this daemon owns a whole range; `LocalState.has_received`."""
+"""A function that returns whether this daemon owns a whole range, such as `LocalState.has_received`."""
 
 LOANS_MAX = 1 << 16
-"""Further loans are ignored, so that a faulty peer cannot fill memory and disk."""
+"""The most loans to track. Further ones are ignored, so that a faulty peer cannot fill memory and disk."""
 
 
 class ForeignAllocations:
-    """The allocations of this daemon whose addresses others may own."""
+    """This daemon's allocations that contain addresses which other daemons may own."""
 
     def __init__(self, me: Peer, allocations: AllocationTable) -> None:
         self._me = me
         self._allocations = allocations
         self._held: dict[tuple[str, str], Allocation] = {}
+        """The foreign allocations by network and key."""
         self.changed = False
-        """Whether these allocations or their owners may have changed. The reader resets it."""
+        """Whether the foreign allocations or their owners may have changed. The consumer resets it."""
 
     def __len__(self) -> int:
         return len(self._held)
 
     def includes(self, allocation: Allocation) -> bool:
-        """Whether others may own an address of this allocation."""
+        """Returns whether another daemon may own an address of the allocation."""
         return (allocation.network, allocation.key) in self._held
 
     def add(self, allocation: Allocation) -> None:
-        """Add an allocation; others own some of its addresses."""
+        """Records that other daemons own some addresses of an allocation."""
         self._held[allocation.network, allocation.key] = allocation
         self.changed = True
 
     def waiting(self) -> tuple[Allocation, ...]:
-        """The allocations that are only kept for a sticky name. The name may have other addresses by now."""
+        """Returns the foreign allocations of idle sticky names, which may have other addresses by now."""
         return tuple(allocation for allocation in self._held.values() if allocation.waits)
 
     def remove(self, allocation: Allocation) -> None:
-        """Remove an allocation that is being released, if it is one of these."""
+        """Stops tracking an allocation that is being released. Does nothing if it is not foreign."""
         if self._held.pop((allocation.network, allocation.key), None) is not None:
             self.changed = True
 
     def drop_owned(self, has: Has, ring: RingId, gained: Sequence[Range]) -> None:
-        """Remove the allocations that this daemon owns in full again, since it has gained some ranges."""
+        """Stops tracking the allocations that this daemon fully owns again now that it has `gained`."""
         for allocation in self._near(ring, gained):
             if is_owned_here(allocation, has):
                 self._held.pop((allocation.network, allocation.key), None)
 
     def _near(self, ring: RingId, ranges: Sequence[Range]) -> list[Allocation]:
-        """At least those within some ranges. An heir returns thousands of addresses one at a time."""
+        """
+        Returns a superset of the foreign allocations that overlap the ranges.
+
+        Single addresses are looked up directly, because an heir returns thousands of them one at a time.
+        """
         if not self._held or any(addresses.size > 1 for addresses in ranges):
             return [*self._held.values()]
         found = (self._allocations.at(ring, addresses.start) for addresses in ranges)
         return [allocation for allocation in found if allocation is not None and self.includes(allocation)]
 
     def loans(self, rings: Rings) -> list[tuple[Loan, Peer]]:
-        """The addresses that others own, with their owners."""
+        """Returns all foreign addresses, each with its owner."""
         return [found for allocation in self._held.values() for found in self.loans_of(allocation, rings)]
 
     def all(self) -> tuple[Allocation, ...]:
-        """All these allocations."""
+        """Returns all foreign allocations."""
         return tuple(self._held.values())
 
     def within(self, ring: RingId, addresses: Range) -> list[Range]:
-        """The parts of a range that these allocations contain, also those of others."""
+        """Returns the parts of a range that foreign allocations contain, regardless of their owner."""
         return [
             both
             for allocation in self._near(ring, (addresses,))
@@ -89,7 +95,7 @@ class ForeignAllocations:
         ]
 
     def loans_of(self, allocation: Allocation, rings: Rings) -> list[tuple[Loan, Peer]]:
-        """The addresses of one allocation that others own, with their owners."""
+        """Returns the addresses of an allocation that other daemons own, each with its owner."""
         found: list[tuple[Loan, Peer]] = []
         for ring, addresses in allocation.ranges:
             by: dict[Peer, list[Range]] = {}
@@ -102,43 +108,46 @@ class ForeignAllocations:
 
 
 class LentAddresses:
-    """The addresses that this daemon owns and that are in use at others; see `LocalState.lend`."""
+    """The addresses that this daemon owns, but that are in use on other daemons; see `LocalState.lend`."""
 
     def __init__(self) -> None:
         self._held: dict[RecordKey, tuple[Lent, float]] = {}
+        """
+        Each loan with its expiry time, by record key. The time is `-math.inf` once the loan is released.
+        """
         self._by_ring: dict[RingId, tuple[tuple[Lent, ...], tuple[Range, ...]]] = {}
-        """A cache of `of` and `ranges`."""
+        """The cached results of `of` and `ranges`, by ring."""
 
     def __len__(self) -> int:
         return len(self._held)
 
     def keys(self) -> tuple[RecordKey, ...]:
-        """The keys of their records, sorted."""
+        """Returns the sorted keys of the loans' records."""
         return tuple(sorted(self._held))
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when the first loan ends."""
+        """When the next loan expires, in seconds on the monotonic clock."""
         return min(until for _, until in self._held.values()) if self._held else math.inf
 
     def of(self, ring: RingId) -> tuple[Lent, ...]:
-        """The loans of a ring, by address and user. The same object until one changes."""
+        """Returns a ring's loans, sorted by address and holder. The tuple is reused until a loan changes."""
         return self._in(ring)[0]
 
     def ranges(self, ring: RingId) -> tuple[Range, ...]:
-        """The lent addresses of a ring; sorted, disjoint."""
+        """Returns the lent addresses of a ring, as sorted, disjoint ranges."""
         return self._in(ring)[1]
 
     def meeting(self, ring: RingId, addresses: Range) -> list[Lent]:
-        """The loans that overlap a range."""
+        """Returns the loans that overlap a range."""
         return [lent for lent in self.of(ring) if lent.loan.range.meet(addresses)]
 
     def keep(self, lent: Lent, until: float) -> bool:
         """
-        Add a loan, or let it last until a later time. A new one is ignored if there are `LOANS_MAX`.
+        Adds a loan, or extends it to `until`. A new loan is ignored if there are already `LOANS_MAX`.
 
         Returns:
-            Whether the record must be written: the loan is new, or its user has asked for it anew.
+            Whether the record must be written, because the loan is new or its holder has made a new request.
         """
         before, ends_at = self._held.get(lent.record_key, (None, until))
         if before is None and len(self._held) >= LOANS_MAX:
@@ -149,17 +158,17 @@ class LentAddresses:
         return before != lent
 
     def release(self, user: Peer, request: int) -> None:
-        """End the loan for a request of its user at the next `end`."""
+        """Marks the loan for a request of `user` as released, so that the next call of `end` removes it."""
         for key, (lent, _) in self._held.items():
             if (lent.holder, lent.request) == (user, request):
                 self._held[key] = lent, -math.inf
 
     def due(self, now: float) -> list[Lent]:
-        """The loans whose time is over, without those that their users have released."""
+        """Returns the loans that have expired, excluding those that their holders have released."""
         return [lent for lent, until in self._held.values() if -math.inf < until <= now]
 
     def end(self, now: float) -> list[Lent]:
-        """Remove and return the loans that were released, or whose time is over."""
+        """Removes and returns the loans that were released or have expired."""
         over = [lent for lent, until in self._held.values() if until <= now]
         for lent in over:
             del self._held[lent.record_key]
@@ -175,12 +184,12 @@ class LentAddresses:
 
 
 def is_owned_here(allocation: Allocation, has: Has) -> bool:
-    """Whether this daemon owns all addresses of an allocation."""
+    """Returns whether this daemon owns all addresses of an allocation."""
     return all(has(ring, addresses) for ring, addresses in allocation.ranges)
 
 
 def report_lost(ring: RingId, addresses: Range, rings: Rings, allocations: AllocationTable) -> Report:
-    """Report that another daemon owns addresses of this one now."""
+    """Reports that this daemon has lost addresses to another owner, as an error if any are in use."""
     text = range_in_words(ring.family, addresses)
     run = rings[ring].at(addresses.start)
     owner = "nobody" if run is None else str(run.owner)

@@ -1,8 +1,9 @@
 """
-Keeps the gateways of clients' networks from being allocated.
+Prevents the gateways of clients' networks from being allocated to clients.
 
-When a client's request names such an address, the daemon allocates it to a key of its own. If another daemon
-owns the address, `transfer.gateway_claims` asks for it. The client does not wait for that.
+A request can specify gateways that the pool does not know about. The daemon reserves such an address by
+allocating it to an internal key. If another daemon owns the address, this module records a *claim*, and
+`transfer.gateway_claims` requests the address in the background, so the client does not wait for it.
 """
 
 from __future__ import annotations
@@ -22,26 +23,30 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 
 CLAIMS_MAX = 256
-"""Gateways of other owners that are noted. The oldest is dropped first."""
+"""The most claims to track. The oldest claim is dropped first."""
 
 PAUSE_MAX = 16
-"""Times `refill_pause_s`: the longest pause between two requests for a gateway."""
+"""The longest pause between two requests for a gateway, as a multiple of `refill_pause_s`."""
 
 
 @dataclass(slots=True)
 class GatewayClaim:
-    """A gateway that another daemon owns."""
+    """The intent to obtain a gateway address that another daemon owns."""
 
     network: str
     """The name of the client's network."""
     retry: Retry
-    """When to ask the owner."""
+    """The timer for the next request to the owner."""
     is_due: bool = True
-    """Whether to ask then. If the address is in use there, only after a client has named it again."""
+    """
+    Whether to send that request.
+
+    False if the address is in use at its owner, until a client specifies it again.
+    """
 
 
 class GatewayReservations:
-    """Reserves gateways among the addresses of one daemon."""
+    """Reserves gateway addresses by allocating them to internal keys."""
 
     def __init__(
         self,
@@ -52,12 +57,12 @@ class GatewayReservations:
         self._local = local
         self._allocation_manager = allocation_manager
         self._assigned = assigned
-        """Adds prefix length and gateway to an address."""
+        """Returns an address together with its prefix length and gateway."""
         self.claims: dict[tuple[RingId, int], GatewayClaim] = {}
-        """By ring and address."""
+        """The open claims, by ring and gateway address."""
 
     def reserve_named(self, request: Allocate) -> list[Persist]:
-        """Reserve the gateways that a client's network names. Write the result before you answer."""
+        """Reserves the gateways that a request specifies. Commit the writes before responding."""
         return [
             reserved
             for family, address in request.gateways.named
@@ -66,26 +71,27 @@ class GatewayReservations:
 
     def reserve_taken(self, request: Allocate, taken: Taken) -> Persist | None:
         """
-        Reserve an address that was taken for a client, if it is a gateway of the client's network.
+        Reserves an address that was just taken for a client, if it turns out to be a gateway.
 
         Returns:
-            The write that reserves it. The client needs another address. None: it may have this one.
+            The write that reserves the address, in which case the client needs another one. None if the
+            client may have the address.
         """
         ring, address = taken.pool_slice.ring, taken.range.start
         if not (request.gateways.first or self.claims) or taken.range.size > 1:
             return None
         assigned = self._assigned(ring, taken.range)
         claim = self.claims.get((ring, address))
-        if claim is not None and claim.is_due:  # it has arrived before the owner's answer
+        if claim is not None and claim.is_due:  # gossip delivered the address before the owner's response
             return self._allocate(claim.network, ring, assigned)
         is_first = request.gateways.first and address == _gateway_of(assigned)
         return self._allocate(request.gateways.network, ring, assigned) if is_first else None
 
     def reserve_first(self, request: Allocate, given: Iterable[Assigned]) -> list[Persist]:
         """
-        Reserve the first addresses of links, which a client's network takes as gateways.
+        Reserves the first address of each link in `given`, if the client's network uses it as the gateway.
 
-        Write the result before you answer.
+        Commit the writes before responding.
         """
         if not request.gateways.first:
             return []
@@ -97,30 +103,30 @@ class GatewayReservations:
         ]
 
     def slice_of(self, ring: RingId, address: int) -> PoolSlice | None:
-        """The pool slice from which a request for any address could get a gateway. None: there is none."""
+        """Returns the slice from which a gateway could be allocated dynamically, or None if it cannot."""
         addresses = Range(address, address + 1)
         pool_slice = next((found for found, _ in self._local.pools.areas_in(ring, addresses)), None)
         if pool_slice is None or pool_slice.reserved:
             return None
-        # The block of a node keeps its gateway out already, and a router may use it.
+        # A node's block already keeps its own gateway from being allocated, and a router may be using it.
         return None if self._assigned(ring, addresses).gateway == address else pool_slice
 
     def reserve(self, network: str, pool_slice: PoolSlice, address: int) -> Persist | None:
-        """Reserve a gateway of a client's network. None: it is in use, or this daemon does not own it."""
+        """Reserves a gateway, or returns None if the address is in use or this daemon does not own it."""
         addresses = Range(address, address + 1)
         if self._allocation_manager.take(pool_slice, 1, (addresses,), cooling=True) is None:
             return None
         return self._allocate(network, pool_slice.ring, self._assigned(pool_slice.ring, addresses))
 
     def _reserve(self, request: Allocate, family: Family, address: int) -> Persist | None:
-        """Reserve a gateway if this daemon owns it, and otherwise note a claim."""
+        """Reserves a gateway if this daemon owns it, and otherwise records a claim."""
         ring, network = RingId(request.network, family), request.gateways.network
         pool_slice = self.slice_of(ring, address)
         if pool_slice is None:
             return None
         if self._local.rings.owns(ring, Range(address, address + 1)):
             return self.reserve(network, pool_slice, address)
-        if not self._local.pools[pool_slice.pool].per_node:  # its addresses move only in whole blocks
+        if not self._local.pools[pool_slice.pool].per_node:  # such pools transfer only whole blocks
             pause_s = self._local.settings.refill_pause_s
             claim = GatewayClaim(network, Retry(pause_s, PAUSE_MAX * pause_s, at=-math.inf))
             self.claims.setdefault((ring, address), claim).is_due = True
@@ -135,7 +141,7 @@ class GatewayReservations:
 
 
 def _gateway_of(assigned: Assigned) -> int | None:
-    """The address that a CNI plugin takes as gateway if the pool has none."""
+    """Returns the gateway that a CNI plugin would derive for an address, or None if the pool has one."""
     if assigned.gateway is not None:
         return None
     return first_of_link(assigned.family, assigned.range.start, assigned.prefix_length)

@@ -1,8 +1,9 @@
 """
-Grants under way: each is repeated until the receiver acknowledges it, so no lost message loses an address.
+Tracks the grants that this daemon has sent, and retransmits each until its receiver acknowledges it.
 
-A grant is in the ring and on disk before it is sent. So repeating it, even after a crash, tells the receiver
-nothing that gossip would not.
+A grant is the message that transfers addresses to another daemon. Retransmission ensures that a lost message
+cannot lose an address. It is safe even after a crash, because a grant is in the ring and on disk before it is
+first sent, and so tells the receiver nothing that gossip would not.
 """
 
 from __future__ import annotations
@@ -23,40 +24,46 @@ from weaveipam.core.state.rings import Rings
 from weaveipam.core.state.settings import AllocationSettings
 
 PAUSE_MAX = 32
-"""Times `repeat_s`: the longest pause before a grant is sent again."""
+"""The longest pause before a grant is retransmitted, as a multiple of `repeat_s`."""
 UNSOLICITED = 0
-"""The request number of a grant that its receiver has not requested."""
+"""The request number of a grant that its receiver did not request."""
 ANSWERED_MAX = 1024
-"""Requests that are stored as answered, so that a duplicated datagram is not granted twice."""
+"""How many granted requests are remembered, so that a duplicated datagram does not cause a second grant."""
 
 
 @dataclass(slots=True)
 class _Repeated:
+    """An unacknowledged grant, with the number of the request that it serves and its retransmission timer."""
+
     record: PendingGrant
     request: int
     retry: Retry
 
 
 class Grants:
-    """The grants of this daemon that are not acknowledged yet, by number."""
+    """This daemon's unacknowledged grants, and the receivers of the allocations that it has transferred."""
 
     def __init__(self, settings: AllocationSettings) -> None:
         self._settings = settings
         self._repeated: dict[int, _Repeated] = {}
+        """The unacknowledged grants by grant number."""
         self._answered: dict[tuple[Peer, int], int] = {}
+        """Maps the sender and number of each recently granted request to the grant number."""
         self._receivers: dict[tuple[str, str], Peer] = {}
+        """Maps the network and key of each transferred allocation to its receiver."""
         self._delivered: list[PendingGrant] = []
+        """Acknowledged grants that stay on disk, so that `receiver_of` still works after a restart."""
 
     def __len__(self) -> int:
         return len(self._repeated)
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when to repeat the next one."""
+        """When the next retransmission is due, in seconds on the monotonic clock."""
         return min([sent.retry.at for sent in self._repeated.values()]) if self._repeated else math.inf
 
     def restore(self, records: Iterable[PendingGrant], now: float) -> None:
-        """Load the grants from the records of a store. They are repeated at once."""
+        """Loads stored grants, and schedules the unacknowledged ones for immediate retransmission."""
         for record in records:
             self._note_allocations(record)
             if record.acknowledged:
@@ -70,21 +77,21 @@ class Grants:
         return retry
 
     def keys(self) -> tuple[RecordKey, ...]:
-        """The keys of all records, also of acknowledged grants that are kept for `receiver_of`."""
+        """Returns the keys of all grant records, including acknowledged grants kept for `receiver_of`."""
         return tuple(record.record_key for record in (*self.records(), *self._delivered))
 
     def allocations(self) -> tuple[Allocation, ...]:
-        """The allocations in grants under way."""
+        """Returns the allocations in unacknowledged grants."""
         return tuple(
             allocation for repeated in self._repeated.values() for allocation in repeated.record.allocations
         )
 
     def records(self) -> tuple[PendingGrant, ...]:
-        """The grants under way."""
+        """Returns the unacknowledged grants."""
         return tuple(repeated.record for repeated in self._repeated.values())
 
     def add(self, record: PendingGrant, request: int, now: float) -> None:
-        """Add a grant that is about to be written to disk and sent."""
+        """Starts tracking a grant that the caller is about to persist and send."""
         self._note_allocations(record)
         self._repeat(record, request).start(now)
         if request != UNSOLICITED:
@@ -93,47 +100,46 @@ class Grants:
             del self._answered[next(iter(self._answered))]
 
     def answered(self, asker: Peer, request: int) -> bool:
-        """Whether a request was granted before. Its grant is repeated anyway."""
+        """Returns whether a request was already granted. If so, retransmission delivers the grant."""
         return (asker, request) in self._answered
 
     def acknowledged(self, grant: int, receiver: Peer) -> list[Persist]:
-        """Stop repeating a grant that `receiver` has stored. Returns the write that records this."""
+        """Stops retransmitting a grant that `receiver` has stored, and returns the write to record it."""
         repeated = self._repeated.get(grant)
         if repeated is None or repeated.record.receiver != receiver:
             return []
         del self._repeated[grant]
-        if all(
-            allocation.waits for allocation in repeated.record.allocations
-        ):  # clients do not request these by key
+        # Clients do not request idle names by key, so there is no need to remember where those went.
+        if all(allocation.waits for allocation in repeated.record.allocations):
             return [Persist((), (repeated.record.record_key,), Durability.PROCESS)]
         self._delivered.append(replace(repeated.record, acknowledged=True))
         return [Persist((self._delivered[-1],), (), Durability.PROCESS)]
 
     def acknowledge_restated(self, rings: Rings) -> list[Persist]:
         """
-        Acknowledge grants whose receivers state the ownership themselves: they have received them.
+        Treats a grant as acknowledged if the ring has a later statement, which proves that the grant arrived.
 
-        Call this before a decision changes the owners of the same addresses.
+        Call it before a decision changes the owners of the same addresses.
         """
         found = [record for record in self.records() if _has_arrived(record, rings)]
         return [persist for record in found for persist in self.acknowledged(record.grant, record.receiver)]
 
     def receiver_of(self, network: str, key: str) -> Peer | None:
-        """The daemon to which a key's allocation was transferred; None if it was not."""
+        """Returns the daemon to which a key's allocation was transferred, or None if it was not."""
         return self._receivers.get((network, key))
 
     def includes_key(self, network: str, key: str) -> bool:
-        """Whether a key's allocation is in a grant under way. The receiver may not have it yet."""
+        """Returns whether a key's allocation is in an unacknowledged grant, and so may be in transit."""
         return any(
             (allocation.network, allocation.key) == (network, key) for allocation in self.allocations()
         )
 
     def has_grant_to(self, receiver: Peer) -> bool:
-        """Whether a grant to this identity is under way."""
+        """Returns whether a grant to this identity is unacknowledged."""
         return any(repeated.record.receiver == receiver for repeated in self._repeated.values())
 
     def count_by_receiver(self) -> tuple[tuple[str, int], ...]:
-        """The number of grants under way to each daemon, sorted by name."""
+        """Returns each receiver's name with its number of unacknowledged grants, sorted by name."""
         return tuple(
             sorted(Counter(repeated.record.receiver.name for repeated in self._repeated.values()).items())
         )
@@ -148,13 +154,13 @@ class Grants:
         self, left_of: Callable[[PendingGrant], PendingGrant | None]
     ) -> tuple[list[PendingGrant], list[PendingGrant]]:
         """
-        Stop repeating grants of addresses that a decision gave to others or removed.
+        Stops retransmitting the parts of grants that a decision has reassigned or removed from the pools.
 
         Args:
-            left_of: Returns what remains of a grant; None if nothing does.
+            left_of: Returns the part of a grant that is still valid, or None if no part is.
 
         Returns:
-            The grants that have become smaller, and those of which nothing remains, also acknowledged ones.
+            The grants that have shrunk, and the grants that are void. The latter include acknowledged grants.
         """
         less: list[PendingGrant] = []
         void = [record for record in self._delivered if left_of(record) is None]
@@ -171,12 +177,12 @@ class Grants:
             for record in void
             for allocation in record.allocations
         ]:
-            if self._receivers.get(key) == receiver:  # else it was transferred again since
+            if self._receivers.get(key) == receiver:  # otherwise it has been transferred again since
                 del self._receivers[key]
         return less, void
 
     def wake(self, membership: MembershipView, now: float) -> list[SendMessage]:
-        """Repeat the grants that are due, if the receiver's endpoint is known."""
+        """Retransmits the grants that are due, skipping receivers whose endpoint is unknown."""
         tells = []
         for repeated in self._repeated.values():
             if repeated.retry.at > now:
@@ -190,16 +196,19 @@ class Grants:
 
 
 def _has_arrived(record: PendingGrant, rings: Rings) -> bool:
+    """Returns whether the ring proves that the receiver has the grant."""
     runs = [(part.ring, run) for part in record.parts for run in part.runs]
     names = [(ring, run) for ring, run in runs if run.start in NAMES]
+    # A decision's statements have epoch 0, and prove nothing. If the grant moves a name, only the name
+    # address counts, because the other addresses can be restated even without the grant.
     return any(
-        stated.token > run.token and stated.token.epoch > 0  # a decision begins with 0
-        for ring, run in names or runs  # its other addresses are stated also without the grant
+        stated.token > run.token and stated.token.epoch > 0
+        for ring, run in names or runs
         for stated in rings[ring].within(run.range)
     )
 
 
 def grant_message(record: PendingGrant, request: int) -> Grant:
-    """The message for a grant."""
+    """Builds the wire message for a grant."""
     contents = (record.also, record.allocations, record.cooling, record.lent)
     return Grant(record.grant, request, record.ring, record.runs, *contents)

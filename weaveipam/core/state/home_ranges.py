@@ -1,9 +1,11 @@
 """
-The home ranges of a node: addresses that only this node is likely to use, so its daemon should own them.
+Determines a node's *home ranges*: addresses that only this node is likely to use, and so should own.
 
-These are pools whose `node_selector` matches only this node, and ranges smaller than their pool that requests
-on this node name, unless these are `Want.shared`.
-After a restart, the latter are unknown until a request names them again.
+There are two sources of home ranges:
+
+- pools whose `node_selector` matches only this node;
+- ranges that requests on this node specify, if they are smaller than their pool and not `Want.shared`. After
+  a restart, such a range is unknown until a request specifies it again.
 """
 
 from __future__ import annotations
@@ -19,16 +21,16 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 
 HOST_LABEL = "kubernetes.io/hostname"
-"""The label that distinguishes nodes."""
+"""The label that identifies a single node."""
 NAMED_MAX = 256
-"""Ranges of requests that are stored. The oldest is dropped first."""
+"""The most requested ranges to remember. The oldest entry is dropped first."""
 _EVERYTHING = Range(0, Family.V6.size)
 
 
 @lru_cache(1 << 14)
 def only_host(selector: str) -> str | None:
     """
-    The only host name that a node selector matches; None if there are several, or if it is invalid.
+    Returns the one hostname to which a node selector is restricted, or None if it is not or is invalid.
 
     >>> only_host("kubernetes.io/hostname=a,zone=x"), only_host("kubernetes.io/hostname in (a,b)")
     ('a', None)
@@ -47,7 +49,7 @@ def only_host(selector: str) -> str | None:
 
 
 def selects_node(selector: str, labels: Mapping[str, str]) -> bool:
-    """Whether a node selector matches a node. An invalid one matches none."""
+    """Returns whether a node selector matches a node's labels. An invalid selector matches no node."""
     try:
         return parse_selector(selector).matches(labels)
     except ValueError:
@@ -55,19 +57,20 @@ def selects_node(selector: str, labels: Mapping[str, str]) -> bool:
 
 
 class HomeRanges:
-    """Calculates the home ranges of this node, and which pools are for one other node."""
+    """Computes this node's home ranges, and detects pools that are dedicated to another node."""
 
     def __init__(self, local: LocalState) -> None:
         self._local = local
         self._named: dict[tuple[RingId, tuple[Range, ...]], None] = {}
+        """The ranges that local requests have specified, oldest first."""
         self._labels: Mapping[str, str] = {}
         self._revision: object = None
-        """With `_labels`, the state of the pools and labels for which `_own` is valid."""
+        """The pool revision for which, together with `_labels`, the cache `_own` is valid."""
         self._own: dict[PoolSlice, tuple[Range, ...]] = {}
-        """The results of `of` so far."""
+        """The cached results of `of`."""
 
     def name(self, request: Allocate) -> bool:
-        """Store the ranges that a request on this node names. Returns whether some are new."""
+        """Remembers the ranges that a local request specifies. Returns whether any of them are new."""
         fresh = [
             (RingId(request.network, family), want.within)
             for want in request.wants
@@ -85,12 +88,12 @@ class HomeRanges:
         return bool(fresh)
 
     def own(self) -> dict[PoolSlice, tuple[Range, ...]]:
-        """The home ranges of all pool slices that have any, as `of`."""
+        """Returns the home ranges of every pool slice that has any."""
         spaces = self._local.pools.spaces
         return {pool_slice: ranges for pool_slice in spaces if (ranges := self.of(pool_slice))}
 
     def of(self, pool_slice: PoolSlice) -> tuple[Range, ...]:
-        """The home ranges in a pool slice: sorted, disjoint, assignable."""
+        """Returns the home ranges of a pool slice, as sorted, disjoint ranges of assignable addresses."""
         pools = self._local.pools
         if self._revision is not pools.revision or self._labels is not self._local.node_labels:
             self._revision, self._labels, self._own = pools.revision, self._local.node_labels, {}
@@ -100,13 +103,13 @@ class HomeRanges:
         return found
 
     def inside(self, ring: RingId, ranges: Iterable[Range] = (_EVERYTHING,)) -> list[Range]:
-        """The home ranges of all pool slices that have addresses in some ranges of a ring."""
+        """Returns the home ranges of all pool slices that overlap the given ranges of a ring."""
         areas = (self._local.pools.areas_in(ring, addresses) for addresses in ranges)
         slices = dict.fromkeys(pool_slice for found in areas for pool_slice, _ in found)
         return [part for pool_slice in slices for part in self.of(pool_slice)]
 
     def is_elsewhere(self, pool: str) -> bool:
-        """Whether a pool is for one other node."""
+        """Returns whether a pool's node selector restricts it to a single node other than this one."""
         pools = self._local.pools
         host = only_host(pools[pool].node_selector) if pool in pools else None
         return host is not None and host != self._local.node_labels.get(HOST_LABEL)

@@ -1,8 +1,9 @@
 """
-The last known state of this node's network, and the inspections that clients wait for.
+The last reported state of this node's network, and the inspections that clients are waiting for.
 
-The node cannot look at the kernel. It notifies its daemon, which answers with `ReportNetwork`.
-Meanwhile the client repeats its request. None of this is stored: the daemon reports again after a restart.
+An inspection is a client's request to examine the host's network. The core performs no I/O, so it notifies
+the daemon, which responds with `ReportNetwork`. Meanwhile the client polls by repeating its request. Nothing
+here is persisted, because the daemon reports again after a restart.
 """
 
 from __future__ import annotations
@@ -14,19 +15,19 @@ from weaveipam.core.protocol.notifications import InspectionWanted
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
 
 INSPECTIONS_MAX = 256
-"""Inspections whose progress is kept. An earlier one begins again if its client still asks."""
+"""The most inspections to track. An evicted inspection starts again if its client is still polling."""
 
 
 class Inspections:
-    """The findings of this node."""
+    """Tracks requested inspections, and holds the latest findings about this node's network."""
 
     def __init__(self) -> None:
         self.network = NodeNetwork()
         self._done: dict[Inspection, bool] = {}
-        """In the order in which they were wanted."""
+        """Whether each inspection has finished, in the order in which they were requested."""
 
     def want(self, inspection: Inspection | None) -> list[Step]:
-        """Ask the daemon for an inspection, unless it was asked before."""
+        """Asks the daemon for an inspection, unless it was already requested or needs no new findings."""
         if inspection is None or inspection.depth is Depth.LAST or inspection in self._done:
             return []
         self._done[inspection] = False
@@ -36,16 +37,16 @@ class Inspections:
         return [report, Notify(InspectionWanted(inspection))]
 
     def take(self, report: ReportNetwork) -> None:
-        """Replace the state of the network, and mark the report's inspections as done."""
+        """Stores the reported network state, and marks the report's inspections as finished."""
         self.network = report.network
         self._done.update((inspection, True) for inspection in report.done if inspection in self._done)
 
     def is_open(self, inspection: Inspection | None) -> bool:
-        """Whether an inspection is wanted, and its result has not come yet."""
+        """Returns whether an inspection was requested and has not finished yet."""
         return inspection is not None and not self._done.get(inspection, True)
 
     def shown(self, inspection: Inspection | None) -> NodeNetwork | None:
-        """The state for the answer to a request. It has the probes only if they were asked for."""
+        """Returns the network state for a response. It includes probe results only if they were requested."""
         if inspection is None:
             return None
         return self.network if inspection.depth is Depth.PACKETS else replace(self.network, probes=())

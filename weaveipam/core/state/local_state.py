@@ -1,10 +1,14 @@
 """
-The state of one daemon: rings, free space and allocations, and the records that store them.
+A daemon's rings, free space and allocations, together with the writes that persist them.
 
-All changes of these three pass here, so that they agree at every return. The free, cooling and allocated
-addresses of a pool slice are together exactly the assignable addresses that this daemon owns, with two
-exceptions:
-*foreign* addresses are allocated here and owned by another daemon, and *lent* addresses are the reverse.
+All changes to these three go through `LocalState`, so that they are consistent whenever a method returns. The
+invariant is that the free, cooling and allocated addresses of a pool slice add up to exactly the assignable
+addresses that this daemon owns. The exceptions are:
+
+- *foreign* addresses, which are allocated here but owned by another daemon;
+- *lent* addresses, which are owned here but allocated on another daemon;
+- *awaited* addresses, which the ring assigns to this daemon although their grant has not arrived yet;
+- *withheld* addresses, which are not free because a pending decision may remove them from their pool.
 """
 
 from __future__ import annotations
@@ -56,9 +60,10 @@ from weaveipam.core.state.trust import TrustFilter
 
 class LocalState:
     """
-    The rings, pools and allocations of one daemon. Methods return the writes that store a change.
+    The rings, pools and allocations of one daemon.
 
-    Cooldowns are the exception: `record_cooldowns` returns one write for all, at the end of an input.
+    Methods that change the state return the writes that persist the change. Cooldowns are the exception:
+    `record_cooldowns` returns a single write for all of them after each input to the node.
     """
 
     def __init__(self, me: Peer, settings: AllocationSettings, advise: Advise = no_advice) -> None:
@@ -70,26 +75,32 @@ class LocalState:
         self.rings = Rings(me, b"")
         self.allocations = AllocationTable()
         self.grants = Grants(settings)
-        """Addresses that were sent to others, which have not confirmed them yet."""
+        """The grants that this daemon has sent, and that their receivers have not acknowledged yet."""
         self.loans = LentAddresses()
-        """Addresses that this daemon owns and that are in use at others. They are not free."""
+        """The addresses that this daemon owns, but that are in use on other daemons and so are not free."""
         self.foreign = ForeignAllocations(me, self.allocations)
         self.names = NameStore()
-        """The names in use in the cluster, if this daemon is an elector."""
+        """The records of the names that are in use in the cluster, if this daemon is an elector."""
         self.lost_names = LostNames()
         self.departing: dict[Peer, int] = {}
-        """Members that are leaving, and the number of the attempt; stored."""
+        """Maps each member that is leaving to the number of its attempt. Persisted as `Departing` records."""
         self.cordons = Cordons(settings)
         self.inspections = Inspections()
         self.vanished = ReportVanished(())
-        """The last comparison with the pods of this node. Its keys may have been released since."""
+        """
+        The latest comparison of allocations with this node's pods. Its keys may have been released since.
+        """
         self.node_labels: Mapping[str, str] = {}
-        """The labels of this node, by which pools select it. A change is another object."""
+        """
+        The labels by which pools select this node. Replaced on change, so that identity reveals a change.
+        """
         self.set_object_labels(settings.object_labels)
         self.clock_offset_s = settings.clock_offset_s
-        """Each `Allocate.at` corrects it, because the clock of a host can be set."""
+        """
+        Unix time minus monotonic time. Each `Allocate.at` updates it, because the host's clock can be set.
+        """
         self.pod_cidrs = dict(settings.pod_cidrs)
-        """The `podCIDRs` of this node, by family. Empty: not known yet."""
+        """This node's `podCIDRs` by family, or empty if they are not known yet."""
         self.cooldowns = CooldownRecords()
         self._reuse_order = ReuseOrder()
         self.trust = TrustFilter(me)
@@ -98,20 +109,20 @@ class LocalState:
         self._coalescer = Coalescer(me, settings.coalesce_s, self._restatable)
 
     def set_object_labels(self, labels: Iterable[tuple[str, str]]) -> None:
-        """Change the labels that this node has in Kubernetes."""
+        """Replaces the labels that come from this host's Kubernetes Node object."""
         self.node_labels = dict((*self.settings.node_labels, *labels))
         self.pools.review_all()
         self.changes.conditions = True
 
     def set_pod_cidrs(self, ranges: Iterable[tuple[Family, Range]]) -> None:
-        """Change the `podCIDRs` of this node, which it takes as its blocks."""
+        """Replaces this node's `podCIDRs`, which become its blocks in pools with `pod_cidr`."""
         self.pod_cidrs = dict(ranges)
         self.changes.conditions = True
 
-    # Start
+    # Startup
 
     def join_cluster(self, genesis: ClusterGenesis) -> list[Step]:
-        """Begin with the pools of a cluster, and the first division of their addresses."""
+        """Initializes the state with a cluster's initial pools, divided among its seeds."""
         self.pools = self._pools_of(genesis.pools, genesis)
         self.rings = Rings(self.me, digest_key(genesis))
         split = self._split(genesis)
@@ -122,10 +133,10 @@ class LocalState:
         self, genesis: ClusterGenesis, pools: Iterable[Pool], records: Sequence[Record], now: float
     ) -> list[Step]:
         """
-        Load the state from the records of a store.
+        Loads the state from stored records.
 
-        Where the rings have gaps, the first division is repeated: the daemon may have crashed before it was
-        stored.
+        Gaps in the rings are filled by repeating the initial division among the seeds, because the daemon may
+        have crashed before it had persisted that division.
         """
         leased = [record for record in records if isinstance(record, Leased)]
         records = [record for record in records if not isinstance(record, Leased)]
@@ -155,10 +166,15 @@ class LocalState:
         return Pools(pools, self.settings.cooldown_s, genesis.pools)
 
     def identity_keys(self) -> tuple[RecordKey, ...]:
-        """The records that a new identity must delete: cooldowns, loans and names. Allocations stay."""
+        """
+        Returns the keys of the cooldown, loan and name records, which a new identity must delete.
+
+        Allocations are not included, because they survive a change of identity.
+        """
         return (*self.cooldowns.keys(), *self.loans.keys(), *self.names.keys())
 
     def _split(self, genesis: ClusterGenesis) -> list[Step]:
+        """Assigns pool addresses that have no owner to the seeds, as in the cluster's initial division."""
         steps: list[Step] = []
         for ring in self.pools.rings():
             domain = self.pools.domain(ring)
@@ -171,14 +187,14 @@ class LocalState:
         return steps
 
     def _fill_spaces(self) -> None:
-        """Fill the free space of new pools with the unused addresses that this daemon owns."""
+        """Fills the free space of newly built `Pools` with the unused addresses that this daemon owns."""
         for ring, run in self.rings.owned():
             if not self._is_awaited(run):
                 self.pools.gain(ring, run.range)
         taken = [
             (ring, addresses) for ring, ranges in self.allocations.taken().items() for addresses in ranges
         ]
-        for ring, addresses in taken:  # joined, as there may be a million leases
+        for ring, addresses in taken:  # merged ranges, because there may be a million allocations
             self.pools.mark_used(ring, addresses)
         if not all(self.has_received(ring, addresses) for ring, addresses in taken):
             for allocation in self.allocations:
@@ -192,18 +208,19 @@ class LocalState:
             self.foreign.add(allocation)
 
     def can_allocate(self, size: int, pool_slice: PoolSlice) -> bool:
-        """Whether this daemon may allocate `size` more addresses of a pool slice."""
-        if pool_slice.pool not in self.pools.bounded:  # a request may be about thousands of parts
+        """Returns whether a slice's pool is enabled, and has room for `size` more addresses on this node."""
+        # A fast path: one request may check thousands of slices.
+        if pool_slice.pool not in self.pools.bounded:
             return True
         return self.pools.enabled(pool_slice) and self.has_room(size, pool_slice.pool)
 
     def has_room(self, size: int, pool: str) -> bool:
-        """Whether the `node_limit` of a pool lets this daemon allocate `size` more addresses."""
+        """Returns whether a pool's `node_limit` allows this daemon to allocate `size` more addresses."""
         limit = self.pools[pool].node_limit
         return limit is None or self.used_in(pool) + size <= limit
 
     def used_in(self, pool: str) -> int:
-        """How many addresses of a pool clients use here; those that wait for a sticky name do not count."""
+        """Returns how many addresses of a pool local clients use. Idle names and gateways do not count."""
         spaces = (self.pools.spaces[pool_slice] for pool_slice in self.pools.slices_of(pool))
         return sum(pool_space.used for pool_space in spaces) - self.allocations.waiting[pool]
 
@@ -211,14 +228,14 @@ class LocalState:
 
     @property
     def cooldown_ends_at(self) -> float:
-        """Seconds on the monotonic clock: when to call `end_cooldowns` next."""
+        """When to call `end_cooldowns` next, in seconds on the monotonic clock."""
         if not self.pools.cooling:
             return math.inf
         spaces = [self.pools.spaces[pool_slice].space for pool_slice in self.pools.cooling]
         return min([space.cooldown_ends_at for space in spaces])
 
     def end_cooldowns(self, now: float) -> list[Step]:
-        """Free the addresses whose cooldown is over."""
+        """Frees the addresses whose cooldown has ended."""
         ended = [
             (pool_slice, addresses)
             for pool_slice in list(self.pools.cooling)
@@ -230,18 +247,19 @@ class LocalState:
         return [self._reuse_order.note(self.pools, ended)]
 
     def record_cooldowns(self) -> Persist | None:
-        """The write that makes the disk agree with the addresses that are cooling now; None if it does."""
+        """Returns the write that brings the stored cooldowns up to date, or None if they already are."""
         return self.cooldowns.note(self.pools)
 
     def start_cooldown(self, ring: RingId, addresses: Range, now: float, *, withheld: bool = False) -> None:
         """
-        Start a full cooldown of the free and cooling addresses of a range.
+        Starts a full cooldown for the free and cooling addresses within a range.
 
         Args:
-            ring: The ring of the range.
-            addresses: The range.
+            ring: The ring that contains the range.
+            addresses: The range to cool down.
             now: Seconds on the monotonic clock.
-            withheld: Include addresses that this daemon owns, but that are neither free nor allocated.
+            withheld: Whether to include owned addresses that are neither free nor allocated, such as those of
+                a loan that has just ended.
         """
         parts: Sequence[Range] = (addresses,)
         if withheld:
@@ -251,13 +269,13 @@ class LocalState:
             for pool_space, piece in self.pools.spaces_in(ring, part):
                 unused = pool_space.space.remove(piece)
                 if withheld:
-                    unused = (piece,)  # the space does not list withheld addresses
+                    unused = (piece,)  # the space does not track such addresses
                 for cooling in unused:
                     pool_space.space.release(cooling, now)
         self.cooldowns.set_aside(self.pools, ring, addresses)
 
     def release(self, ring: RingId, assigned: Assigned, now: float) -> None:
-        """Start the cooldown of a released address, if this daemon owns it."""
+        """Marks released addresses as unused, and starts the cooldown of those that are `exclusive`."""
         self.pools.unmark_used(ring, assigned.range)
         for owned in self.exclusive(ring, assigned.range):
             for pool_space, addresses in self.pools.spaces_in(ring, owned):
@@ -265,19 +283,21 @@ class LocalState:
             self.cooldowns.set_aside(self.pools, ring, owned)
 
     def exclusive(self, ring: RingId, addresses: Range) -> tuple[Range, ...]:
-        """The addresses of a range that this daemon owns and that are not lent."""
+        """Returns the addresses of a range that this daemon owns, has received, and has not lent."""
         return subtract(self._received(ring, addresses), meeting(self.loans.ranges(ring), addresses))
 
     def lend(self, lent: Iterable[Lent], until: float) -> list[Step]:
         """
-        Neither allocate nor transfer addresses that other daemons use, if this daemon owns them.
+        Protects addresses that are in use on other daemons from being allocated or transferred.
+
+        Addresses that this daemon does not own are ignored.
 
         Args:
-            lent: The addresses and their users.
-            until: Seconds on the monotonic clock. It never shortens a loan.
+            lent: The addresses, with the daemons that use them.
+            until: When the loans expire, on the monotonic clock. An existing loan is never shortened.
 
         Returns:
-            The write that stores new loans; nothing if there are none.
+            The write that persists the new loans, or an empty list if there are none.
         """
         added: list[Lent] = []
         for record in lent:
@@ -287,7 +307,7 @@ class LocalState:
         return [Persist(tuple(added), (), Durability.HOST)] if added else []
 
     def end_loans(self, now: float) -> list[Step]:
-        """Start the cooldown of lent addresses that were released, or not requested again in time."""
+        """Ends the loans that were released or not renewed in time, and starts their cooldown."""
         over = self.loans.end(now)
         if not over:
             return []
@@ -299,14 +319,14 @@ class LocalState:
 
     def set_pools(self, pools: Iterable[Pool], vacated: Sequence[RingRanges], now: float) -> Persist:
         """
-        Replace all pools, as a decision says. The write must be committed together with the decision.
+        Replaces all pools with those of a decision. Commit the write together with the decision.
 
-        Only the addresses that change, or were withheld so far, are recounted.
+        Only addresses that change, or that were withheld until now, are recounted. Their cooldowns restart.
 
         Args:
             pools: The new pools.
-            vacated: Addresses that must not be allocated, as a later decision is about to remove them.
-            now: Seconds on the monotonic clock. The cooldowns of those addresses restart.
+            vacated: Addresses to withhold from now on, because a later decision is about to remove them.
+            now: Seconds on the monotonic clock.
         """
         pools = tuple(pools)
         changes = differences(self.pools.listed, pools)
@@ -330,7 +350,7 @@ class LocalState:
         return combine(*writes)
 
     def _empty_spaces(self, span: RingRanges, deleted: Container[str]) -> None:
-        """Count nothing of some ranges as free, cooling, owned or used, except in pools that are deleted."""
+        """Removes a span from the free space and the counters, except in pools that are being deleted."""
         ring = span.ring
         for addresses in span.ranges:
             for pool_slice, piece in self.pools.areas_in(ring, addresses):
@@ -342,7 +362,7 @@ class LocalState:
                 pool_space.used -= sum(loan.range.size for loan in self.allocations.held_within(ring, piece))
 
     def _refill_spaces(self, span: RingRanges) -> None:
-        """As `_fill_spaces`, after `_empty_spaces`."""
+        """Rebuilds the free space and the counters of a span after `_empty_spaces`."""
         ring, lent = span.ring, self.loans.ranges(span.ring)
         in_use = self.allocations.has_any(ring)
         for addresses in span.ranges:
@@ -360,11 +380,11 @@ class LocalState:
                 self.pools.remove_free(ring, piece)
 
     def withhold(self, spans: Iterable[RingRanges]) -> None:
-        """Allocate none of these addresses until the next `set_pools`: a decision may remove them."""
+        """Stops allocating these addresses until the next `set_pools`, because a decision may remove them."""
         self.cooldowns.withhold(self.pools, spans)
 
     def uses(self, spans: Sequence[RingRanges]) -> Iterator[AddressUse]:
-        """The allocations within some ranges: here, in unconfirmed grants, and of lent addresses."""
+        """Yields the addresses in `spans` that are allocated here, in an unacknowledged grant, or lent."""
         yield from self.allocations.uses(spans, self.grants.allocations())
         for span in spans:
             for loan in (lent.loan for lent in self.loans.of(span.ring)):
@@ -372,7 +392,7 @@ class LocalState:
                     yield AddressUse(loan.key, span.ring, both)
 
     def received(self, spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
-        """The addresses of some ranges that this daemon owns, and whose grants have arrived."""
+        """Returns the addresses in `spans` that this daemon owns and whose grants have arrived."""
         return merge_spans(
             RingRanges(span.ring, tuple(self._received(span.ring, addresses)))
             for span in spans
@@ -380,7 +400,7 @@ class LocalState:
         )
 
     def foreign_uses(self, spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
-        """The foreign addresses within some ranges that are allocated here, or in unconfirmed grants."""
+        """Returns the addresses in `spans` of foreign allocations, and of allocations in transit."""
         holders = (*self.foreign.all(), *self.grants.allocations())
         return merge_spans(
             RingRanges(
@@ -392,9 +412,10 @@ class LocalState:
 
     def apply_decision(self, decided: RingRuns, now: float) -> RingChange:
         """
-        Merge the owners that a decision sets. Addresses of removed members start a cooldown.
+        Merges the owners that a decision assigns. Addresses gained from removed members start a cooldown.
 
-        A decision also sets owners of addresses that it removes from a pool. Those are ignored.
+        A decision can also assign owners to addresses that it removes from a pool. Those statements are
+        ignored.
         """
         before = self.rings[decided.ring]
         runs: Iterable[Run] = decided.runs
@@ -405,27 +426,31 @@ class LocalState:
         was_awaiting = change.won and any(map(self._is_awaited, before.owned_by(self.me)))
         earlier = (run for addresses in mine for run in before.within(addresses)) if was_awaiting else ()
         for awaited in self.awaited(earlier):
-            self.receive_awaited(decided.ring, awaited, now)  # its grant is void
+            self.receive_awaited(decided.ring, awaited, now)  # the decision has superseded the grant
         for gained in change.gained:
             if gained.start in NAMES:
-                continue  # no ARP cache has the address of a name
+                continue  # a name address is in no ARP cache, so it needs no cooldown
             for run in before.within(gained):
                 self.start_cooldown(decided.ring, run.range, now)
         return change
 
-    # Changes of ownership
+    # Ownership changes
 
     @property
     def coalesce_at(self) -> float:
-        """Seconds on the monotonic clock: when to call `coalesce` next."""
+        """When to call `coalesce` next, in seconds on the monotonic clock."""
         return self._coalescer.wake_at
 
     def trusted(self, ownership: Ownership) -> Ring | None:
-        """The runs of a message that may be merged, as a ring; None if the message is invalid."""
+        """Returns the runs of a message that may be merged, as a ring, or None if the message is invalid."""
         return self.trust.trusted(ownership, self.rings, self.pools)
 
     def merge(self, ring: RingId, theirs: Ring) -> RingChange:
-        """Merge statements into a ring, and update the free space. Write `persist`, then call `announce`."""
+        """
+        Merges ownership statements into a ring, and updates the free space.
+
+        The caller must commit the result's `persist`, and then pass the result to `announce`.
+        """
         before = self.rings[ring]
         change = self.rings.merge(ring, theirs)
         self.changes.gained += ((ring, gained) for gained in change.gained)
@@ -443,8 +468,10 @@ class LocalState:
         return change
 
     def _gain(self, ring: RingId, gained: Range) -> None:
+        """Adds a newly owned range to the free space, except for used, lent or withheld addresses."""
         self.pools.gain(ring, gained)
-        in_use = self.foreign.within(ring, gained)  # what comes back in use is not free
+        # Addresses that this daemon regains may still be in use here.
+        in_use = self.foreign.within(ring, gained)
         for kept in (
             *in_use,
             *meeting(self.loans.ranges(ring), gained),
@@ -454,9 +481,9 @@ class LocalState:
 
     def give_away(self, ring: RingId, addresses: Range, receiver: Peer) -> RingChange:
         """
-        Transfer addresses to another daemon.
+        Makes another daemon the owner of addresses in the local ring. The caller sends the grant.
 
-        They are free, or `Space.donate` has removed them from the free ones.
+        The addresses must be unused: either still free, or already taken out by `Space.donate`.
         """
         delta = grant(self.rings[ring], addresses, self.me, receiver)
         self.pools.lose(ring, addresses)
@@ -464,14 +491,14 @@ class LocalState:
         return self.rings.merge(ring, delta)
 
     def restate(self, ring: RingId, addresses: Range, now: float) -> list[Step]:
-        """Raise the token of addresses that this daemon owns."""
+        """Raises the token of owned addresses, and returns the steps that persist and gossip the change."""
         change = self.rings.merge(ring, grant(self.rings[ring], addresses, self.me, self.me))
         assert change.persist is not None, "a higher epoch always changes the ring"
         self._coalescer.expect(ring, addresses, now)
         return [change.persist, *change.news]
 
     def has_received(self, ring: RingId, addresses: Range) -> bool:
-        """Whether this daemon owns a whole range, and every grant of it has arrived."""
+        """Returns whether this daemon owns a whole range, and no part of it is still awaited."""
         run = self.rings[ring].at(addresses.start)
         if run is not None and addresses.stop <= run.stop and run.author == self.me:
             return run.owner == self.me
@@ -484,43 +511,48 @@ class LocalState:
 
     def awaited(self, runs: Iterable[Run]) -> list[Range]:
         """
-        The ranges of those runs that this daemon owns by gossip, while their grant is still under way.
+        Returns the ranges of the runs that this daemon owns according to gossip, but has no grant for yet.
 
-        A leaving daemon, or the owner of a sticky name, also grants allocations. So the addresses are not
-        used before.
+        A grant from a leaving daemon, or one that moves a sticky name, also carries allocations. So its
+        addresses must not be used until the grant itself has arrived.
         """
         return [run.range for run in runs if self._is_awaited(run)]
 
     def current_holder(self, run: Run) -> Peer:
-        """The daemon that has the allocations of a run: the owner, or the donor until its grant arrives."""
+        """Returns the daemon that has a run's allocations: the owner, or the donor if the run is awaited."""
         return run.author if self._is_awaited(run) else run.owner
 
     def holder_at(self, ring: RingId, address: int) -> Peer | None:
-        """As `current_holder`, of one address; None if it has no owner."""
+        """Returns the `current_holder` of one address, or None if the address has no owner."""
         run = self.rings[ring].at(address)
         return None if run is None else self.current_holder(run)
 
     def is_earlier(self, peer: Peer | None) -> bool:
-        """Whether a peer is another identity of this daemon."""
+        """Returns whether a peer is an earlier identity of this daemon: same name, different incarnation."""
         return peer is not None and peer.name == self.me.name and peer != self.me
 
     def _is_awaited(self, run: Run) -> bool:
-        """As `awaited`, of one run."""
+        """Returns whether this daemon must wait for the grant of a run before using it; see `awaited`."""
         if run.author == self.me or run.owner != self.me:
             return False
         return run.author in self.departing or run.start in NAMES or is_marked(run)
 
     def receive_awaited(self, ring: RingId, addresses: Range, now: float) -> None:
-        """Start to use addresses that were awaited: their grant has arrived."""
+        """Makes awaited addresses usable, now that their grant has arrived."""
         self._gain(ring, addresses)
         self.changes.gained.append((ring, addresses))
-        for loan in self.allocations.held_within(ring, addresses):  # they may no longer count as foreign
+        # These may no longer be tracked as foreign.
+        for loan in self.allocations.held_within(ring, addresses):
             self.pools.remove_free(ring, loan.range)
         self.foreign.drop_owned(self.has_received, ring, (addresses,))
         self._coalescer.expect(ring, addresses, now)
 
     def dated(self, allocation: Allocation, now: float) -> Allocation:
-        """An allocation that begins now, without a request that has the time."""
+        """
+        Returns the allocation with `since` set to the current time, for when no request supplies the time.
+
+        The allocation is returned unchanged if the wall-clock time is unknown.
+        """
         offset_s = self.clock_offset_s
         if offset_s is None:
             return allocation
@@ -528,14 +560,14 @@ class LocalState:
         return allocation.idle_since(since) if allocation.waits else allocation._replace(since=since)
 
     def receive_allocation(self, allocation: Allocation, boot: str = "") -> None:
-        """Store an allocation that another daemon made, of addresses that are free here."""
+        """Adds an allocation that another daemon made. None of its addresses may be allocated here."""
         self.allocations.add(allocation, boot)
         for ring, addresses in allocation.ranges:
             self.pools.mark_used(ring, addresses)
         self._note_foreign(allocation)
 
     def drop_allocation(self, allocation: Allocation) -> tuple[RecordKey, ...]:
-        """Delete an allocation that goes to another daemon, and return the records to delete."""
+        """Removes an allocation that moves to another daemon, and returns the record keys to delete."""
         self.allocations.remove(allocation, Ending.TRANSFERRED)
         self.changes.lost = True
         for ring, addresses in allocation.ranges:
@@ -543,8 +575,9 @@ class LocalState:
         return (Leased(allocation).record_key,)
 
     def announce(self, change: RingChange, now: float) -> list[Step]:
-        """Publish a change that is on disk, report lost addresses, and coalesce gained ones later."""
-        lost = (part for part in change.lost if part.start not in NAMES)  # decisions take unused ones
+        """Gossips a persisted ring change, reports lost addresses, and schedules coalescing."""
+        # Losing name addresses is normal, because decisions reassign unused ones.
+        lost = (part for part in change.lost if part.start not in NAMES)
         for gained in change.gained:
             self._coalescer.expect(change.ring, gained, now)
         return [
@@ -553,11 +586,11 @@ class LocalState:
         ]
 
     def renew_tokens(self, at: float) -> None:
-        """Have `coalesce` renew all tokens of this daemon that are older than a mark, by this time."""
+        """Makes `coalesce` renew this daemon's tokens that predate an absence mark, starting by `at`."""
         self._coalescer.renew_at = min(self._coalescer.renew_at, at)
 
     def coalesce(self, now: float) -> list[Step]:
-        """Join neighbouring runs of this daemon where it has gained some, and renew old tokens."""
+        """Merges this daemon's adjacent runs where it has gained addresses, and renews old tokens."""
         generation_min = self.trust.generation_min
         if self._coalescer.renew_at <= now:
             self._coalescer.renew_at = math.inf
@@ -572,13 +605,13 @@ class LocalState:
             assert not change.gained, "coalescing moves no address"
             steps += [*change.writes, *change.news]
             removed += len(before) - len(self.rings[ring])
-            if removed > RUNS_MAX // 2:  # this range may have more neighbours, but clients come first
+            if removed > RUNS_MAX // 2:  # there may be more runs to merge, but clients come first
                 self._coalescer.expect(ring, addresses, now)
                 break
         return steps
 
     def _restatable(self, ring: RingId, run: Run) -> bool:
-        """Whether this daemon may give a run a new token: it owns the run, and every grant has arrived."""
+        """Returns whether this daemon may give a run a new token. It must own the run, and have its grant."""
         if run.owner != self.me or self._is_awaited(run):
             return False
         # A renewed token would let a removal free an address that the absent member still uses.

@@ -1,7 +1,8 @@
 """
-Names and durable allocations that could not keep their addresses, for their next client and for `check`.
+Remembers the sticky names and durable allocations that could not keep their addresses.
 
-The electors pass the loss of a name on to the daemon at which the name is requested next.
+A loss is reported by `weaveipam check`, and to the next client that requests the name. If that client asks
+another daemon, the electors pass the loss on to that daemon.
 """
 
 from __future__ import annotations
@@ -16,23 +17,25 @@ from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.replicas import record_place
 
 LOSSES_MAX = 1024
-"""How many losses are kept for the next client of their name."""
+"""The most losses to remember for the next client of their name."""
 
 
 class _Loss(NamedTuple):
+    """A lost allocation, and whether a client has been informed of the loss."""
+
     had: Allocation
     is_told: bool = False
 
 
 class LostNames:
-    """The latest losses. They are not on disk."""
+    """The most recent losses, which are kept only in memory."""
 
     def __init__(self) -> None:
         self._losses: dict[Place, _Loss] = {}
         self._new: list[Loss] = []
 
     def lose(self, had: Allocation) -> Report:
-        """Note that the addresses of a name are in use by another key, or in no pool any more."""
+        """Records and reports that an allocation's addresses are now used by another key, or in no pool."""
         self._add(_Loss(had))
         addresses = _in_words(had)
         if not had.waits:
@@ -42,7 +45,7 @@ class LostNames:
         return Report.warning("name-lost", name=had.name, range=addresses)
 
     def exchange(self, had: Allocation) -> None:
-        """Note that a client has asked for other addresses than its name had. That is no problem."""
+        """Records that a client has requested different addresses for its name, which is not a problem."""
         self._add(_Loss(had))
 
     def _add(self, loss: _Loss) -> None:
@@ -52,16 +55,16 @@ class LostNames:
             del self._losses[next(iter(self._losses))]
 
     def forget(self, place: Place) -> None:
-        """Forget the loss of a name, if there was one."""
+        """Forgets the loss of the name at `place`, if there was one."""
         self._losses.pop(place, None)
 
     def untold(self, place: Place) -> Allocation | None:
-        """The allocation that a name has lost, if no client here was told yet."""
+        """Returns the allocation that a name has lost, or None if there is none or a client already knows."""
         loss = self._losses.get(place)
         return None if loss is None or loss.is_told else loss.had
 
     def tell(self, allocation: Allocation) -> tuple[Assigned, ...]:
-        """The addresses that the name of an allocation has lost, for its first client since then."""
+        """Returns the addresses that an allocation's name has lost, but only once, for its next client."""
         place = allocation.name_place if allocation.name and self._losses else None
         if place is None or (had := self.untold(place)) is None:
             return ()
@@ -72,7 +75,7 @@ class LostNames:
         return lost
 
     def take_new(self) -> list[Loss]:
-        """The losses since the last call, which the daemon stores for `check`."""
+        """Returns the losses since the last call, which the daemon stores for `check`."""
         new, self._new = self._new, []
         return new
 

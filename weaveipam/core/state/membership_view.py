@@ -1,4 +1,9 @@
-"""The view of other members for all code outside of gossip, which implements it."""
+"""
+The read-only interface through which the rest of the core sees the cluster's membership.
+
+The gossip layer implements these protocols. An *identity* (`Peer`) is a daemon's name plus its incarnation,
+so one name can have several identities over time.
+"""
 
 from __future__ import annotations
 
@@ -11,69 +16,69 @@ from weaveipam.core.protocol.values import Endpoint, MemberState
 
 
 class MemberView(Protocol):
-    """Another member."""
+    """Another member of the cluster."""
 
     @property
     def peer(self) -> Peer:
-        """Its identity."""
+        """The member's identity."""
 
     @property
     def endpoint(self) -> Endpoint:
-        """Where it listens."""
+        """The endpoint on which the member listens."""
 
     @property
     def present(self) -> bool:
-        """Whether it seems to be running."""
+        """Whether the member appears to be running."""
 
 
 class MembershipView(Protocol):
-    """The other members. All of this is a hint that may be wrong at any time."""
+    """The other members of the cluster. All of this information is a hint that may be wrong at any time."""
 
     def alive(self) -> Sequence[MemberView]:
-        """The members that seem to be running, sorted by name."""
+        """Returns the members that appear to be running, sorted by name."""
 
     def get(self, name: str) -> MemberView | None:
-        """The latest known identity of a name."""
+        """Returns the member with the latest known identity for a name, or None if the name is unknown."""
 
     def state_of(self, peer: Peer) -> MemberState | None:
-        """The state of an identity; None if it is unknown."""
+        """Returns the state of an identity, or None if the identity is unknown."""
 
     def hints_of(self, peer: Peer) -> tuple[FreeHint, ...]:
-        """The free space that a member reported last."""
+        """Returns the free-space hints that a member last reported."""
 
 
 Advise: TypeAlias = Callable[[Collection[Peer]], str]
-"""Advice about some members, as the end of a message; empty if they all answer."""
+"""A function that returns advice to append to a message about some members, or "" if they all respond."""
 
 
 def no_advice(_about: Collection[Peer]) -> str:
-    """The default `Advise`, which has no advice."""
+    """Returns no advice. This is the default `Advise`."""
     return ""
 
 
 def with_advice(sentence: str, advice: str) -> str:
-    """A sentence, followed by the advice if there is any."""
+    """Appends the advice to a sentence, if there is any advice."""
     return f"{sentence}; {advice}" if advice else sentence
 
 
 def as_identity(identity: Peer, membership: MembershipView) -> MemberView | None:
-    """The member with exactly this identity, running or not; None if it is unknown or replaced."""
+    """Returns the member with exactly this identity, running or not, or None if it is unknown or replaced."""
     latest = membership.get(identity.name)
     return latest if latest is not None and latest.peer == identity else None
 
 
 def is_present(identity: Peer, membership: MembershipView) -> bool:
-    """Whether another member with exactly this identity seems to run."""
+    """Returns whether another member with exactly this identity appears to be running."""
     member = as_identity(identity, membership)
     return member is not None and member.present
 
 
 def reachable(me: Peer, membership: MembershipView) -> frozenset[Peer]:
-    """This daemon, and all members that seem to run."""
+    """Returns the identities of this daemon and of all members that appear to be running."""
     return frozenset((me, *(member.peer for member in membership.alive())))
 
 
 def display_name(identity: Peer, membership: MembershipView) -> str:
-    """The name of a member for operators; `name#incarnation` if the name has a newer identity."""
+    """Returns a member's name for operators, as `name#incarnation` if the name has a newer identity."""
     latest = membership.get(identity.name)
     return str(identity) if latest is not None and latest.peer > identity else identity.name

@@ -1,13 +1,14 @@
 """
-The names that are in use, as an elector stores them.
+An elector's store of the names (sticky names and cluster-wide keys) that are in use in the cluster.
 
-A name is used only after a majority of the electors has stored its record. So any majority knows all names in
-use, and a decision can take the other name addresses from an owner that is away.
+A name is used only after a quorum of electors has stored its *record*. So every quorum knows all names in
+use, and a decision can safely take the unused name addresses from an unreachable owner.
 
-An elector can miss the end of a name. So the others store that end, and it wins against the record. They
-forget it when a ballot gives them the list of all names, which wins against all earlier records.
+When a name is released, the electors store its *end*, a tombstone. The end supersedes the stale record at any
+elector that missed the release. Ends are deleted when a ballot delivers the *list* of all names in use,
+because the list supersedes all earlier records.
 
-Durable allocations without a name have records too, which follow the same rules (`replicas`).
+Durable allocations without a name have records too, which follow the same rules; see `replicas`.
 """
 
 from __future__ import annotations
@@ -29,14 +30,16 @@ from weaveipam.core.rules import RULES, Rules
 from weaveipam.core.state.rings import combine
 
 Place: TypeAlias = tuple[RingId, Range]
-"""The address of a name, with its ring."""
+"""The ring and address under which a record is filed."""
 
 ENDS_MAX = 256
-"""Ends that an elector stores before it asks for a new list, unless it has even more names in use."""
+"""
+How many ends an elector stores before it asks for a new list, unless it has even more records than that.
+"""
 
 
 class NameList(NamedTuple):
-    """What one member knows of names. The fields are as in `Promise`."""
+    """One member's records, its ends, and the decision number of its last list, as in `Promise`."""
 
     names: tuple[NameRecord, ...] = ()
     ended: tuple[NameRecord, ...] = ()
@@ -44,7 +47,7 @@ class NameList(NamedTuple):
 
 
 def names_in_use(lists: Sequence[NameList], rules: Rules = RULES) -> tuple[NameRecord, ...]:
-    """The newest record of each name that has not ended, by the lists of a majority; sorted."""
+    """Merges the lists of a quorum, and returns the newest record of each name that has not ended, sorted."""
     merged = NameStore(rules=rules)
     for _ in merged.merge(lists, None):
         pass
@@ -52,14 +55,14 @@ def names_in_use(lists: Sequence[NameList], rules: Rules = RULES) -> tuple[NameR
 
 
 def in_pages(records: Iterable[NameRecord], size: int | None) -> Iterator[tuple[NameRecord, ...]]:
-    """Some records, `size` at a time. None: all at once."""
+    """Splits records into pages of `size`, or into a single page if `size` is None."""
     rest = iter(records)
     while page := tuple(islice(rest, size)):
         yield page
 
 
 class NameStore:
-    """The newest record or end of each name that this member was told of."""
+    """The newest record or end of each name that this member has received."""
 
     def __init__(
         self,
@@ -72,17 +75,22 @@ class NameStore:
         self._records: dict[Place, NameRecord] = {}
         self._ended: dict[Place, NameRecord] = {}
         self._listed = listed
+        """
+        The number of the decision whose ballot delivered the last complete list, or 0 if there was none.
+        """
         self._garbage: tuple[dict[Place, NameRecord], dict[Place, NameRecord]] = {}, {}
-        """The records and the ends that `clear` has left on disk."""
+        """The records and the ends that `clear` has left on disk for `sweep` to delete."""
         self._index: list[Place] | None = None
-        """For `page`: the addresses of all records and ends, and of some that are deleted; sorted."""
+        """
+        The sorted places of all records and ends, including some deleted ones. Built on demand by `page`.
+        """
         _keep_newest(self._ended, ended)
         _keep_newest(self._records, filterfalse(self.has_ended, records))
         self._nameless = {place for place in self._records if place[1].start not in NAMES}
-        """The records of durable allocations without a name."""
+        """The places of the records that belong to durable allocations without a name."""
 
     def merge(self, lists: Sequence[NameList], size: int | None) -> Iterator[None]:
-        """Fill an empty store as `names_in_use`. Yields after `size` records."""
+        """Fills an empty store from the lists of a quorum, yielding after every `size` records."""
         latest = max((known.listed for known in lists), default=0)
         for page in in_pages(chain.from_iterable(known.ended for known in lists), size):
             _keep_newest(self._ended, page)
@@ -98,7 +106,7 @@ class NameStore:
 
     @classmethod
     def restore(cls, records: Sequence[Record]) -> NameStore:
-        """The state that is on disk."""
+        """Creates a store from the records on disk."""
         return cls(
             (record.name for record in records if isinstance(record, StoredName)),
             ended=(record.name for record in records if isinstance(record, EndedName)),
@@ -123,41 +131,41 @@ class NameStore:
 
     @property
     def has_garbage(self) -> bool:
-        """Whether `sweep` has something to do."""
+        """Whether `clear` has left records on disk that `sweep` must still delete."""
         return any(self._garbage)
 
     @property
     def needs_list(self) -> bool:
-        """Whether so many names have ended that a ballot should list the others."""
+        """Whether so many ends have accumulated that a ballot should replace them with a new list."""
         return len(self._ended) > max(ENDS_MAX, len(self._records))
 
     def get(self, place: Place) -> NameRecord | None:
-        """The record of a name, if it has one."""
+        """Returns the record at a place, or None."""
         return self._records.get(place)
 
     def shared(self, record: NameRecord) -> NameRecord:
-        """An equal record: the one here, if possible. That saves memory."""
+        """Returns the stored record if it equals `record`, and otherwise `record`. Sharing saves memory."""
         known = self._records.get(record.place, record)
         return known if known == record else record
 
     def by_place(self) -> dict[Place, NameRecord]:
-        """A copy of all records."""
+        """Returns a copy of the mapping from places to records."""
         return self._records.copy()
 
     def snapshot(self) -> NameList:
-        """As `as_list`, but quick and not sorted."""
+        """Returns the same contents as `as_list`, but faster, because they are not sorted."""
         return NameList(tuple(self._records.values()), tuple(self._ended.values()), self._listed)
 
     def all(self) -> tuple[NameRecord, ...]:
-        """All records, sorted by ring and address."""
+        """Returns all records, sorted by ring and address."""
         return tuple(self._records[place] for place in sorted(self._records))
 
     def as_list(self) -> NameList:
-        """All that this member knows, for a promise."""
+        """Returns the store's sorted contents, for use in a promise."""
         return NameList(self.all(), tuple(self._ended[place] for place in sorted(self._ended)), self._listed)
 
     def keys(self) -> tuple[RecordKey, ...]:
-        """The keys of all records on disk."""
+        """Returns the keys of everything that this store has on disk, including garbage."""
         names, ended, listed = self.as_list()
         names, ended = (*names, *self._garbage[0].values()), (*ended, *self._garbage[1].values())
         stored = (*map(StoredName, names), *map(EndedName, ended), *([NamesListed(listed)] if listed else ()))
@@ -165,9 +173,9 @@ class NameStore:
 
     def store(self, records: Iterable[NameRecord], number: int = 0) -> list[Persist]:
         """
-        Store the records that are not older than those here. Write the result before you answer.
+        Stores each record, unless a newer record or an end supersedes it.
 
-        `number` is that of the next decision.
+        `number` is the number of the next decision. Commit the writes before responding.
         """
         changed: dict[Place, NameRecord] = {}
         for record in records:
@@ -178,12 +186,12 @@ class NameStore:
         return self._write(tuple(map(StoredName, changed.values())), ())
 
     def take_list(self, records: Iterable[NameRecord], number: int) -> list[Persist]:
-        """Replace everything by the names in use, as a ballot for the decision `number` has listed them."""
+        """Replaces the store's contents with the list from a ballot for decision `number`, in one write."""
         intake = ListIntake(self, number)
         return [combine(*intake.add(records), *chain(*intake.finish(None)))]
 
     def set_listed(self, number: int, put: Iterable[NameRecord], delete: Iterable[Place]) -> list[Persist]:
-        """Make the records equal to the list for a decision, in one write."""
+        """Applies the last differences from the list for decision `number`, and marks the list complete."""
         records = {record.place: replace(record, number=number) for record in put}
         names = [self._records.pop(place) for place in delete]
         ended = [self._ended.pop(place) for place in records if place in self._ended]
@@ -193,17 +201,21 @@ class NameStore:
         return self._write(stored, (*map(StoredName, names), *map(EndedName, ended)))
 
     def forget_ends(self, count: int | None) -> list[Persist]:
-        """Delete so many ends, or all. Only a list can take their place."""
+        """Deletes `count` ends, or all if it is None. This is safe only once a list has superseded them."""
         return self._write((), map(EndedName, _pop(self._ended, count)))
 
     def drop(self, is_over: Callable[[NameRecord], bool]) -> list[Persist]:
-        """Delete the records and ends that a decision has made obsolete at all electors."""
+        """Deletes the records and ends that a decision has made obsolete at all electors."""
         names = [self._records.pop(record.place) for record in list(filter(is_over, self._records.values()))]
         ended = [self._ended.pop(record.place) for record in list(filter(is_over, self._ended.values()))]
         return self._write((), (*map(StoredName, names), *map(EndedName, ended)))
 
     def clear(self, count: int | None = None) -> list[Persist]:
-        """Delete everything: this member is no elector. Records beyond `count` are left to `sweep`."""
+        """
+        Empties the store, because this member is not an elector.
+
+        At most `count` records are deleted from disk now, or all if it is None. `sweep` deletes the rest.
+        """
         writes = self._write((), [NamesListed(self._listed)] if self._listed else ())
         if self.size:
             self._garbage = self._records, self._ended
@@ -211,7 +223,11 @@ class NameStore:
         return [*writes, *self.sweep(count)]
 
     def sweep(self, count: int | None = None) -> list[Persist]:
-        """Delete so many of the records that `clear` has left on disk, or all. Their ends go last."""
+        """
+        Deletes `count` of the records that `clear` has left on disk, or all if it is None.
+
+        The ends are deleted last, so that a crash cannot revive a record that an end has superseded.
+        """
         if not self.has_garbage:
             return []
         records, ended = self._garbage
@@ -224,9 +240,9 @@ class NameStore:
 
     def answer(self, entries: Sequence[NameEntry], number: int = 0) -> tuple[list[Persist], NameReply]:
         """
-        Store, end or look up the entries of a `NameRequest`. Write the result before you reply.
+        Stores, ends or looks up the entries of a `NameRequest`, and returns the writes and the reply.
 
-        `number` is that of the next decision.
+        `number` is the number of the next decision. Commit the writes before sending the reply.
         """
         looks = (entry for entry in entries if entry.action is NameAction.LOOK)
         in_use = tuple(entry.request for entry in looks if entry.record.place in self._records)
@@ -238,7 +254,7 @@ class NameStore:
         return writes, NameReply(tuple(entry.request for entry in entries), in_use, lost)
 
     def page(self, query: RecordQuery, size: int) -> RecordPage:
-        """The answer to a query, for at most `size` addresses. Only the first call sorts all records."""
+        """Returns up to `size` records and ends that match a query. Later calls reuse the sorted index."""
         if self._index is None:
             self._index = sorted(self._records | self._ended, key=_start)
         index, places = self._index, list[Place]()
@@ -260,11 +276,11 @@ class NameStore:
         return place in self._ended and not query.is_brief
 
     def end_of(self, place: Place) -> NameRecord | None:
-        """The latest end of a name, if it has one."""
+        """Returns the latest end at a place, or None."""
         return self._ended.get(place)
 
     def end(self, records: Iterable[NameRecord]) -> list[Persist]:
-        """Store some ends, and delete the records that they supersede."""
+        """Stores ends, and deletes the records that they supersede."""
         put: list[Record] = []
         delete: list[Record] = []
         for record in records:
@@ -279,12 +295,16 @@ class NameStore:
         return self._write(put, delete)
 
     def has_ended(self, record: NameRecord) -> bool:
-        """Whether an end here supersedes a record."""
+        """Returns whether a stored end supersedes a record."""
         end = self._ended.get(record.place)
         return end is not None and record.token <= end.token
 
     def _write(self, put: Sequence[Record], delete: Iterable[Record]) -> list[Persist]:
-        """Garbage goes first: after a restart it must not be taken for a part of the new state."""
+        """
+        Updates the indexes, and returns the writes for a change.
+
+        Any garbage is deleted first, because after a restart it would be mistaken for part of the new state.
+        """
         delete = tuple(delete)
         self._nameless.difference_update(_nameless_places(delete))
         self._nameless.update(_nameless_places(put))
@@ -304,20 +324,22 @@ class NameStore:
 
 class ListIntake:
     """
-    Replaces the records of a store by the list of a ballot, page by page. Nothing else may change the store.
+    Replaces the records of a store with the list from a ballot, one page at a time.
 
-    It can stop after any write: pages only add names in use, and the store loses nothing until it has all.
+    Nothing else may change the store in the meantime. It is safe to stop after any write, because pages only
+    add names that are in use, and nothing is deleted until the whole list has arrived.
     """
 
     def __init__(self, store: NameStore, number: int) -> None:
         self._store = store
         self._number = number
         self._unlisted = store.by_place()
+        """The stored records that have not appeared in the list so far."""
         self._older: list[NameRecord] = []
-        """Listed records for which the store has a newer one, or an end."""
+        """The listed records for which the store has a newer record or an end."""
 
     def add(self, records: Iterable[NameRecord]) -> list[Persist]:
-        """Take the next page."""
+        """Stores the next page of the list."""
         new = []
         for record in records:
             known = self._unlisted.pop(record.place, None)
@@ -332,7 +354,7 @@ class ListIntake:
         return writes
 
     def finish(self, size: int | None) -> Iterator[list[Persist]]:
-        """The writes after the last page: one that completes the list, then one for each `size` ends."""
+        """Yields the final writes: one that completes the list, then one for every `size` deleted ends."""
         yield self._store.set_listed(self._number, self._older, self._unlisted)
         while writes := self._store.forget_ends(size):
             yield writes
@@ -360,5 +382,9 @@ def _pop(records: dict[Place, NameRecord], count: int | None) -> list[NameRecord
 
 
 def _age(record: NameRecord) -> tuple[Token, bool]:
-    """With one token, a name can first be stored without its addresses, and then with them."""
+    """
+    Returns a sort key by which newer records are greater.
+
+    A name can be stored twice with the same token, first without its addresses and then with them.
+    """
     return record.token, record.kept is not None

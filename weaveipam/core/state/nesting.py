@@ -1,4 +1,9 @@
-"""Pools inside other pools. `protocol/nesting.py` has the rules; the pools here obey them."""
+"""
+Computes the hierarchy of nested pools.
+
+Only pools with a `kind` can contain other pools. `protocol/nesting.py` defines the rules, and this module
+assumes that the pools obey them.
+"""
 
 from __future__ import annotations
 
@@ -15,22 +20,22 @@ class Nest:
     """The parent and the children of each nested pool."""
 
     parents: Mapping[str, str]
-    """By name of a pool, the one that directly contains it. Top-level pools are missing."""
+    """Maps a pool's name to the name of the pool that directly contains it. Top-level pools have no entry."""
     children: Mapping[str, tuple[Range, ...]]
-    """By name of a pool, the ranges of the pools directly inside it; sorted, disjoint."""
+    """Maps a pool's name to the sorted, disjoint ranges of the pools directly inside it."""
 
     def own_ranges(self, pool: Pool, pool_range: PoolRange) -> tuple[Range, ...]:
-        """The parts of a pool's range that are in no other pool inside it."""
+        """Returns the parts of a pool's range that do not belong to a pool nested in it."""
         below = self.children.get(pool.name)
         return subtract((pool_range.range,), below) if below else (pool_range.range,)
 
 
 def nest(pools: Iterable[Pool]) -> Nest:
     """
-    Find the parent and the children of each pool that has a kind.
+    Finds the parent and the children of each pool that has a kind.
 
     Invariant: no two pools conflict.
-    Cost: n log n in the number of pools with a kind. The others do not take part.
+    Cost: O(n log n) in the number of pools with a kind. Other pools are ignored.
     """
     nested = [
         (pool.network, addresses.family, addresses.range, pool.name)
@@ -54,10 +59,10 @@ def nest(pools: Iterable[Pool]) -> Nest:
 
 def prefix_of(pool: Pool) -> Prefix:
     """
-    A pool of a kind as a prefix.
+    Converts a pool with a kind to a `Prefix`.
 
     Raises:
-        ValueError: the kind is unknown, or the pool is not one CIDR.
+        ValueError: the kind is unknown, or the pool is not a single CIDR with more than one address.
     """
     kinds = ", ".join(PrefixKind)
     if pool.kind not in list(PrefixKind):
@@ -76,13 +81,13 @@ def prefix_of(pool: Pool) -> Prefix:
 
 
 def prefixes(pools: Collection[Pool], network: str) -> list[Prefix]:
-    """The pools of a kind in a network, as prefixes. Kinds of later releases are left out."""
+    """Returns a network's pools with a kind as prefixes, skipping kinds that only later releases know."""
     kinds = list(PrefixKind)
     return [prefix_of(pool) for pool in pools if pool.network == network and pool.kind in kinds]
 
 
 def moved(before: Collection[Pool], after: Collection[Pool]) -> Iterator[tuple[Pool, PoolRange, Range]]:
-    """The addresses that each pool with a kind loses by a change, also to a pool inside it."""
+    """Yields the addresses that each pool with a kind loses in a change, even to a pool nested in it."""
     kinds = [pool for pool in before if pool.kind]
     if not kinds:
         return

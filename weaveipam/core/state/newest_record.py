@@ -1,8 +1,9 @@
 """
-The rule for a disk and the electors that disagree about a durable allocation: the newer statement wins.
+Resolves disagreements between the local disk and the electors about a durable allocation.
 
-They can disagree after a daemon has taken a new identity, because its disk may be older than the records of
-its earlier identities. A release is a statement too. `docs/design/safety.md` has the argument.
+The two can disagree after a daemon has taken a new identity, because its disk may be older than the records
+that its earlier identities sent to the electors. The newer statement wins, and a release counts as a
+statement too. `docs/design/safety.md` explains why this is safe.
 """
 
 from __future__ import annotations
@@ -21,19 +22,21 @@ from weaveipam.core.state.replicas import is_durable_record, record_place, renam
 
 
 class Rivalry(NamedTuple):
-    """The allocations here that have the key or an address of a record."""
+    """The local allocations that share a key or an address with an elector's record."""
 
     older: list[Allocation]
+    """The allocations that the record supersedes."""
     others: list[Allocation]
-    """Those that are newer than the record, or that this identity has made."""
+    """The allocations that are newer than the record, or that the current identity has made."""
 
 
 def rivals_of(local: LocalState, kept: Allocation, is_from_disk: Callable[[Allocation], bool]) -> Rivalry:
     """
-    Compare the record of an earlier identity with the allocations here.
+    Finds the local allocations that conflict with `kept`, the record of an earlier identity.
 
-    That identity has dated both with one clock, in seconds. A snapshot within the same second is unlikely,
-    so on a tie a durable allocation on the disk wins, unless it is doubted.
+    `is_from_disk` returns whether an allocation dates from an earlier identity too. In that case both
+    timestamps come from the same clock, in whole seconds. A disk snapshot within that very second is
+    unlikely, so a durable allocation on disk wins a tie, unless it is doubted (see `replica_marks`).
     """
     rivals = {
         allocation.key: allocation
@@ -51,7 +54,7 @@ def rivals_of(local: LocalState, kept: Allocation, is_from_disk: Callable[[Alloc
 
 
 def is_same(allocation: Allocation | None, kept: Allocation | None) -> bool:
-    """Whether a record is that of an allocation. An heir may have renamed the key of either."""
+    """Returns whether `kept` is the record of `allocation`, even if an heir has renamed either key."""
     if allocation is None or kept is None or kept.ranges != allocation.ranges:
         return False
     shorter, longer = sorted((allocation.key, kept.key), key=len)
@@ -61,7 +64,11 @@ def is_same(allocation: Allocation | None, kept: Allocation | None) -> bool:
 def drop_outdated(
     local: LocalState, allocations: Sequence[Allocation], now: float, newer: Place | None = None
 ) -> list[Step]:
-    """Delete allocations that had ended before this disk came back, but not the record under `newer`."""
+    """
+    Releases and reports allocations that had already ended before this disk came back into use.
+
+    `newer` is the place of a newer record, which the release must not end.
+    """
     for allocation in allocations:
         if record_place(allocation) == newer:
             local.allocations.marks.forget(allocation)

@@ -1,9 +1,10 @@
 """
-The blocks of a pool that is divided among nodes (`per_node`): which node has which, and which are spare.
+Derives from the ring which node has which block of a `per_node` pool, and which blocks are spare.
 
-All of this follows from the ring. A daemon claims a block by stating its ownership again, with a higher epoch
-than all its other statements on the pool. So its block is the one with the highest epoch among those that it
-owns completely and has stated itself. If there are several, it is the lowest. All other blocks are spare.
+There is no separate record of the blocks. A daemon *claims* a block by restating its ownership with a higher
+epoch than all its other statements in the pool. So a daemon's block is the one with the highest epoch among
+those that it owns completely and whose statement it authored. If several qualify, the lowest block counts.
+All other blocks are spare.
 """
 
 from __future__ import annotations
@@ -16,34 +17,34 @@ from ring.ring import Peer, Ring, Run, Token
 from weaveipam.core.protocol.values import NodeBlock, Pool
 
 LOOKS_MAX = 100_000
-"""Blocks that a search for a spare one looks at: more than there can be nodes."""
+"""The most blocks that a search for a spare block examines. No cluster has this many nodes."""
 
 
 class PodSubnet(NamedTuple):
     """The subnet of a node's pods."""
 
     usable: Range
-    """The addresses for pods."""
+    """The addresses that pods can get."""
     gateway: int | None
 
 
 def block_size(pool: Pool, family: Family) -> int:
-    """The number of addresses of a node's block; 0 if the pool is not divided in this family."""
+    """Returns the number of addresses in a node's block, or 0 if the pool has no blocks in this family."""
     lengths = [node_block.prefix_length for node_block in pool.per_node if node_block.family is family]
     return 1 << (family.bits - lengths[0]) if lengths else 0
 
 
 def ranges_of(pool: Pool, family: Family) -> list[Range]:
-    """The ranges of a pool in one family, sorted."""
+    """Returns a pool's sorted ranges in one family."""
     return [addresses.range for addresses in pool.ranges if addresses.family is family]
 
 
 def pod_subnet(block: Range, node_block: NodeBlock) -> PodSubnet:
     """
-    The addresses of a node's block that its pods can get, and their gateway.
+    Returns the addresses of a node's block that pods can get, and their gateway.
 
-    As in any subnet the network and broadcast address (IPv4) and the subnet-router anycast address (IPv6) are
-    never allocated; blocks of one or two addresses have neither these nor a gateway.
+    As in any subnet, the network and broadcast addresses (IPv4) and the subnet-router anycast address (IPv6)
+    are never allocated. A block of one or two addresses has none of these, and no gateway either.
 
     >>> pod_subnet(Range(256, 512), NodeBlock(Family.V4, 24))
     PodSubnet(usable=Range(start=258, stop=511), gateway=257)
@@ -51,14 +52,14 @@ def pod_subnet(block: Range, node_block: NodeBlock) -> PodSubnet:
     if block.size <= 2:  # noqa: PLR2004  # RFC 3021, RFC 6164
         return PodSubnet(block, None)
     start, stop = block.start + 1, block.stop - (node_block.family is Family.V4)
-    if not node_block.gateway or stop - start < 2:  # noqa: PLR2004  # the gateway, and somebody to use it
+    if not node_block.gateway or stop - start < 2:  # noqa: PLR2004  # the gateway and at least one pod
         return PodSubnet(Range(start, stop), None)
     return PodSubnet(Range(start + 1, stop), start)
 
 
 def usable_blocks(addresses: Iterable[Range], node_block: NodeBlock) -> tuple[Range, ...]:
     """
-    The blocks in which a pod could get at least one of these addresses; sorted, with neighbours joined.
+    Returns the blocks in which a pod could get one of `addresses`, sorted and with adjacent blocks merged.
 
     >>> usable_blocks([Range(255, 600), Range(768, 770)], NodeBlock(Family.V4, 24))
     (Range(start=256, stop=768),)
@@ -80,14 +81,14 @@ def usable_blocks(addresses: Iterable[Range], node_block: NodeBlock) -> tuple[Ra
 
 def blocks_of(ring: Ring, areas: Sequence[Range], size: int) -> dict[Peer, Range]:
     """
-    The block of each member that has one.
+    Returns the block of each member that has one.
 
     Args:
-        ring: The owners.
-        areas: The ranges of the pool in this ring; sorted, disjoint.
-        size: Addresses of a block.
+        ring: The ring that contains the pool.
+        areas: The pool's sorted, disjoint ranges in this ring.
+        size: The number of addresses in a block.
 
-    Cost: linear in the runs.
+    Cost: linear in the number of runs.
     """
     best: dict[Peer, tuple[int, Range]] = {}
     for area in areas:
@@ -100,12 +101,16 @@ def blocks_of(ring: Ring, areas: Sequence[Range], size: int) -> dict[Peer, Range
 
 
 def block_of(peer: Peer, ring: Ring, areas: Sequence[Range], size: int) -> Range | None:
-    """As `blocks_of` for one daemon. It is much faster, as each change of a ring calls it."""
+    """
+    Returns the block of one daemon, or None if it has none.
+
+    This is much faster than `blocks_of`, which matters because it is called on every ring change.
+    """
     return blocks_of(Ring.of(ring.owned_by(peer)), areas, size).get(peer)
 
 
 def _claimed(ring: Ring, area: Range) -> Iterator[tuple[Peer, int, Range]]:
-    """The ranges that their owners have stated themselves with one epoch, in order."""
+    """Yields the owner, epoch and range of each stretch that its owner has restated with one epoch."""
     last: tuple[Peer, int, Range] | None = None
     for run in ring.within(area):
         owner, epoch = run.owner, run.token.epoch
@@ -122,9 +127,9 @@ def _claimed(ring: Ring, area: Range) -> Iterator[tuple[Peer, int, Range]]:
 
 def claim(ring: Ring, areas: Sequence[Range], block: Range, me: Peer) -> Ring:
     """
-    The change by which a daemon claims a block that it owns.
+    Returns the ring change by which a daemon claims a block that it owns.
 
-    Its epoch is above those of all other addresses that the daemon owns in the pool.
+    The new epoch is higher than that of every other address that the daemon owns in the pool.
     """
     owned = (run for area in areas for run in ring.within(area) if run.owner == me)
     epoch = 1 + max(run.token.epoch for run in owned)
@@ -137,14 +142,14 @@ def spare_blocks(
     ring: Ring, areas: Sequence[Range], size: int, taken: Collection[Range], there: Container[Peer]
 ) -> Iterator[Range]:
     """
-    The blocks that a daemon could claim, the lowest first.
+    Yields the blocks that this daemon could claim, lowest first.
 
     Args:
-        ring: The owners.
-        areas: As in `blocks_of`.
-        size: Addresses of a block.
-        taken: Blocks to leave out.
-        there: This daemon, and the members that it can reach.
+        ring: The ring that contains the pool.
+        areas: The sorted, disjoint ranges to search.
+        size: The number of addresses in a block.
+        taken: The blocks to skip.
+        there: This daemon and the members that it can reach. Blocks with other owners are skipped.
     """
     starts = {addresses.start for addresses in taken}
     looks = 0

@@ -1,4 +1,11 @@
-"""The pools, and how many addresses of each this daemon owns, uses, and has free or cooling."""
+"""
+The cluster's pools, and how many addresses of each this daemon owns, uses, and has free or cooling.
+
+A pool is split into *slices*: for each address family, one slice for dynamic allocation, and one for reserved
+addresses if it has any. Each slice has a `PoolSpace` with this daemon's free addresses and counters. `Pools`
+indexes the slices by address. It knows nothing about rings or keys, so `LocalState` tells it which addresses
+are owned and used.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +30,11 @@ from weaveipam.core.state.nesting import Nest, nest
 from weaveipam.core.state.range_map import RangeMap
 
 HINTS_BYTES = 512
-"""The size limit of all hints together. With more, a ping with long names would not fit into a datagram."""
+"""
+The size limit for all free-space hints together, so that a ping with long names still fits in a datagram.
+"""
 HINT_BYTES = 8
-"""The largest size of one hint without its pool's name."""
+"""The maximum encoded size of one hint, excluding its pool name."""
 
 _T = TypeVar("_T")
 
@@ -36,11 +45,11 @@ class PoolSlice(NamedTuple):
     pool: str
     ring: RingId
     reserved: bool = False
-    """Whether they are only for requests that name the address: reserved or pre-allocated ones."""
+    """Whether the addresses are reserved or pre-allocated, and so only for requests that specify them."""
 
 
 class PoolSpace:
-    """The addresses of one pool slice at this daemon: owned, free, cooling and used."""
+    """This daemon's share of one pool slice: its owned, free, cooling and used addresses."""
 
     def __init__(
         self,
@@ -53,55 +62,60 @@ class PoolSpace:
         block: int = 0,
     ) -> None:
         self.assignable = assignable
-        """The addresses of the slice without excluded ones; sorted, disjoint."""
+        """All addresses of the slice that are not excluded, as sorted, disjoint ranges."""
         self.size = sum(addresses.size for addresses in assignable)
         """The number of assignable addresses in the whole cluster."""
         self.block = block
-        """The addresses of a block of `block_size`, in which members exchange them. 0: any number."""
+        """
+        The number of addresses in the pool's `block_size`, in which members transfer them, or 0 if unset.
+        """
         self.space = Space(cooldown_s, on_cooling, on_free, lowest_first=sequential, packed=block > 0)
         self.sequential = sequential
-        """Whether the lowest free address of the cluster is allocated first."""
+        """Whether the lowest free address in the whole cluster is allocated first."""
         self.owned = 0
         """The number of assignable addresses that this daemon owns."""
         self.used = 0
-        """The number of addresses allocated here, also if another daemon owns them now."""
+        """The number of addresses that are allocated here, even if another daemon now owns them."""
         self.in_surplus = False
         """
-        Whether addresses were transferred to others, and none was allocated since.
+        Whether this daemon has transferred addresses away, and has allocated none since.
 
-        Then no more are requested.
+        While this is set, the daemon starts no refill unless it has no free address left.
         """
         self.collecting: Range | None = None
         """
-        A block whose parts this daemon collects.
+        The block whose pieces this daemon is collecting, if any.
 
-        It gives none of them to a daemon whose name sorts later.
+        The daemon grants none of those pieces to a competing daemon whose name sorts later.
         """
 
     def assignable_within(self, addresses: Range) -> tuple[Range, ...]:
-        """The assignable addresses of a range."""
+        """Returns the assignable addresses within a range."""
         return meeting(self.assignable, addresses)
 
     def covers(self, addresses: Range) -> bool:
-        """Whether all of a range is assignable."""
+        """Returns whether a whole range is assignable."""
         return sum(piece.size for piece in self.assignable_within(addresses)) == addresses.size
 
     def replace(self, region: Sequence[Range], assignable: Sequence[Range]) -> None:
-        """Set the assignable addresses within a region, of which nothing is free, owned or used here."""
+        """Replaces the assignable addresses in a region, where nothing may count as free, owned or used."""
         self.assignable, removed = spliced(self.assignable, region, assignable)
         self.size += sum(addresses.size for addresses in assignable) - removed
         self.in_surplus, self.collecting = False, None
 
 
 class _Layout:
-    """The pools of one ring, by address."""
+    """The pools of one ring, indexed by address."""
 
     def __init__(self) -> None:
         self.ranges = RangeMap[tuple[str, PoolRange]]()
-        """A pool's own addresses, without those of pools inside it, with its name and its range."""
+        """
+        Maps each address to the name and range of its pool. With nested pools, that is the innermost one.
+        """
         self.areas = RangeMap[PoolSlice]()
-        """The assignable addresses."""
+        """Maps each assignable address to its pool slice."""
         self.whole = RangeMap[None]()
+        """All addresses that are in any pool, with adjacent ranges merged."""
 
 
 _NO_LAYOUT = _Layout()
@@ -109,9 +123,9 @@ _NO_LAYOUT = _Layout()
 
 class Pools:
     """
-    All pools of the cluster, and what this daemon has of them.
+    All pools of the cluster, and this daemon's share of each.
 
-    A change costs as much as the ranges that it changes and the pools that overlap these.
+    The cost of a change depends only on the ranges that it affects, and on the pools that overlap them.
     """
 
     def __init__(self, pools: Iterable[Pool], cooldown_s: float, initial: Collection[Pool] = ()) -> None:
@@ -119,39 +133,44 @@ class Pools:
         """The pools that the cluster was formed with."""
         self._cooldown_s = cooldown_s
         self.listed: tuple[Pool, ...] = ()
-        """All pools, as they were given."""
+        """All pools, in the order in which they were passed in."""
         self.revision = object()
-        """Another object after each `change`."""
+        """A token that each `change` replaces, so that callers can detect changes by identity."""
         self._pools: dict[str, Pool] = {}
         self._names: dict[str, list[str]] = {}
+        """The sorted names of each network's pools, excluding pools of name addresses."""
         self._parents: dict[str, str] = {}
         self._kinds: Counter[str] = Counter()
-        """By network: the number of pools of a kind."""
+        """The number of pools with a `kind` in each network."""
         self._layouts: dict[RingId, _Layout] = {}
         self._name_space: dict[RingId, RingRanges] = {}
         self._preallocated: dict[tuple[RingId, int], str] = {}
-        """The names that addresses are pre-allocated to."""
+        """Maps the ring and address of each pre-allocation to its name."""
         self.spaces: dict[PoolSlice, PoolSpace] = {}
         self.size = 0
-        """The number of addresses in all rings."""
+        """The total number of pool addresses in all rings."""
         self.counts = (0, 0)
-        """The number of pools and of their ranges, without automatic pools."""
+        """The number of pools and the number of their ranges, excluding automatic pools."""
         self.bounded: set[str] = set()
-        """Pools that may refuse an allocation although they have free addresses."""
+        """The pools that may reject a request despite free addresses: disabled, or with a `node_limit`."""
         self.divided: set[str] = set()
-        """Pools with `per_node`."""
+        """The pools with `per_node`."""
         self.selective: set[str] = set()
-        """Pools that look at who asks: those with pre-allocations, or selectors for pods or namespaces."""
+        """The pools that depend on the client: those with pre-allocations, or pod or namespace selectors."""
         self.for_services: set[str] = set()
-        """Pools that hold the addresses of Services."""
+        """The pools for Service addresses."""
         self.cooling: dict[PoolSlice, None] = {}
         """The slices that have cooling addresses, or had some at the last `CooldownRecords.note`."""
         self.to_review: dict[PoolSlice, None] = {}
-        """The slices whose free addresses have changed, so they may need a refill. The reader clears it."""
+        """
+        The slices whose free addresses have changed, and that may need a refill. The consumer clears it.
+        """
         self._stocked: OrderedDict[PoolSlice, None] = OrderedDict()
-        """The slices that may have free addresses. If there is no room for all hints, the first ones go."""
+        """
+        The slices that may have free addresses. If not all hints fit, those of the first slices are sent.
+        """
         self.cache: dict[Hashable, Any] = {}
-        """Results that follow from these pools alone; see `requests/query_cache.py`."""
+        """Results that depend only on the pools, cleared by each `change`; see `requests/query_cache.py`."""
         self._derived: dict[Hashable, Any] = {}
         listed = tuple(pools)
         changes = differences((), listed)
@@ -167,7 +186,7 @@ class Pools:
         return self._pools[name]
 
     def _derive(self, key: Hashable, compute: Callable[[], _T]) -> _T:
-        """A result that is calculated when it is first needed after a change."""
+        """Returns the result of `compute`, which is cached under `key` until the next `change`."""
         if key not in self._derived:
             self._derived[key] = compute()
         result: _T = self._derived[key]
@@ -175,70 +194,74 @@ class Pools:
 
     @property
     def serving_all(self) -> frozenset[str]:
-        """The pools whose families a client gets if it names none, besides those of pools with IPv4."""
+        """The pools that, like all IPv4 pools, contribute their families to a request that specifies none."""
         return self._derive("serving all", lambda: serving_all(self.listed, self.initial))
 
     def names(self, network: str) -> tuple[str, ...]:
-        """The pools of a network that serve requests, sorted. The pool of sticky names is not among them."""
+        """Returns the sorted names of a network's pools, excluding pools of name addresses."""
         if network not in self._names:
             return ()
         return self._derive(("names", network), lambda: tuple(self._names[network]))
 
     def serves(self, network: str, name: str) -> bool:
-        """Whether a pool is among the `names` of a network."""
+        """Returns whether a pool is among the `names` of a network."""
         names = self._names.get(network, ())
         index = bisect_left(names, name)
         return index < len(names) and names[index] == name
 
     def parent(self, name: str) -> str:
-        """The name of the pool that contains a pool; empty if there is none."""
+        """Returns the name of the pool that directly contains a pool, or an empty string if there is none."""
         return self._parents.get(name, "")
 
     def has_kinds(self, network: str) -> bool:
-        """Whether a network has pools of a kind."""
+        """Returns whether a network has any pool with a `kind`."""
         return self._kinds[network] > 0
 
     def page(self, after: str, limit: int) -> tuple[Sequence[str], Sequence[RingId]]:
-        """The names of the next pools, sorted, and some rings. All pages together have each ring once."""
+        """
+        Returns the next `limit` pool names after `after`, and a proportional share of the rings.
+
+        The rings are unrelated to the pools on the page, but each ring appears on exactly one page.
+        """
         names, rings = self._derive("sorted", lambda: sorted(self._pools)), self.rings()
         start = bisect_right(names, after)
         first, last = (index * len(rings) // max(1, len(names)) for index in (start, start + limit))
         return names[start : start + limit], rings[first:last]
 
     def rings(self) -> tuple[RingId, ...]:
-        """The rings of all pools, sorted."""
+        """Returns the sorted IDs of all rings that have pools."""
         return self._derive("rings", lambda: tuple(sorted(self._layouts)))
 
     def name_space(self) -> tuple[RingRanges, ...]:
-        """The addresses that stand for names; by ring, in any order."""
+        """Returns the name addresses, which stand for sticky names, with one entry per ring in any order."""
         return tuple(self._name_space.values())
 
     def domain(self, ring: RingId) -> tuple[Range, ...]:
-        """The addresses that a ring must cover; sorted, disjoint."""
+        """Returns the addresses that a ring must cover, as sorted, disjoint ranges."""
         return tuple(self._layouts.get(ring, _NO_LAYOUT).ranges.ranges)
 
     def whole(self, ring: RingId) -> tuple[Range, ...]:
-        """As `domain`, touching ranges joined."""
+        """Returns the same addresses as `domain`, with adjacent ranges merged."""
         if ring not in self._layouts:
             return ()
         return self._derive(ring, lambda: tuple(self._layouts[ring].whole.ranges))
 
     def outside(self, span: RingRanges) -> tuple[Range, ...]:
-        """The addresses of some ranges that are in no pool."""
+        """Returns the addresses of a span that are in no pool."""
         whole = self._layouts.get(span.ring, _NO_LAYOUT).whole
         return subtract(span.ranges, (both for part in span.ranges for _, both in whole.within(part)))
 
     def covers(self, ring: RingId, start: int, stop: int) -> bool:
         """
-        Whether `[start, stop)` is within one range of `whole`.
+        Returns whether `[start, stop)` lies within a single range of `whole`.
 
-        Fast, as it is called for each run of each peer.
+        This must be fast, because it is called for every run that a peer sends.
         """
         found = self._layouts.get(ring, _NO_LAYOUT).whole.at(start)
         return found is not None and stop <= found[0].stop
 
     def clip(self, ring: RingId, run: Run) -> Iterator[Run]:
-        """The parts of a run that are within a ring's pools, in order."""
+        """Yields the parts of a run that lie within the ring's pools, in order."""
         if self.covers(ring, run.start, run.stop):
             yield run
             return
@@ -246,7 +269,7 @@ class Pools:
             yield run.clipped(addresses.start, addresses.stop)
 
     def overlapping(self, spans: Iterable[RingRanges], names: Iterable[str] = ()) -> tuple[Pool, ...]:
-        """The pools that overlap some addresses or have some names, and those around them; sorted by name."""
+        """Returns the pools that overlap `spans` or are in `names`, plus their ancestors, sorted by name."""
         inner = {name for name in names if name in self._pools}
         for span in spans:
             ranges = self._layouts.get(span.ring, _NO_LAYOUT).ranges
@@ -261,41 +284,42 @@ class Pools:
 
     def concerned(self, put: Iterable[Pool], drop: Iterable[str]) -> tuple[Pool, ...]:
         """
-        The pools that matter for a change as in `Command`; sorted by name.
+        Returns the pools that are relevant to a `Command` with this `put` and `drop`, sorted by name.
 
-        With only these, the change has the same problems, and adds and removes the same addresses.
+        Evaluating the change against only these pools finds the same problems, and the same added and removed
+        addresses, as evaluating it against all pools.
         """
         changes = [PoolDifference(pool.name, self._pools.get(pool.name), pool) for pool in put]
         changes += [PoolDifference(name, self._pools.get(name), None) for name in drop]
         return self.overlapping(changed_ranges(changes), (change.name for change in changes))
 
     def slice_for(self, pool: str, ring: RingId, within: Sequence[Range]) -> PoolSlice:
-        """The slice of a pool that serves a request for any address, or for those `within`."""
+        """Returns the pool slice that serves a request: the reserved one if it covers all of `within`."""
         kept = PoolSlice(pool, ring, reserved=True)
         is_kept = within and kept in self.spaces and all(map(self.spaces[kept].covers, within))
         return kept if is_kept else PoolSlice(pool, ring)
 
     def has_family(self, pool: str, family: Family) -> bool:
-        """Whether a pool has ranges of a family."""
+        """Returns whether a pool exists and has ranges in a family."""
         found = self._pools.get(pool)
         return found is not None and PoolSlice(pool, RingId(found.network, family)) in self.spaces
 
     def is_all_reserved(self, pool: str, family: Family) -> bool:
-        """Whether a pool has addresses of a family, and gives all of them only on request."""
+        """Returns whether a pool has assignable addresses in a family, and all of them are reserved."""
         ring = RingId(self._pools[pool].network, family)
         has_reserved = PoolSlice(pool, ring, reserved=True) in self.spaces
         return has_reserved and not self.spaces[PoolSlice(pool, ring)].size
 
     def preallocated_to(self, ring: RingId, addresses: Range) -> str | None:
-        """The name that the first address of a range is pre-allocated to; None if there is none."""
+        """Returns the name to which the first address of a range is pre-allocated, or None."""
         return self._preallocated.get((ring, addresses.start))
 
     def enabled(self, pool_slice: PoolSlice) -> bool:
-        """Whether the pool of a slice allows new allocations."""
+        """Returns whether a slice's pool allows new allocations."""
         return not self._pools[pool_slice.pool].disabled
 
     def slices_of(self, pool: str) -> list[PoolSlice]:
-        """All slices of one pool, also those of reserved addresses."""
+        """Returns all slices of a pool, including those of reserved addresses."""
         network = self._pools[pool].network
         parts = (
             PoolSlice(pool, RingId(network, family), kept) for family in Family for kept in (False, True)
@@ -303,15 +327,15 @@ class Pools:
         return [pool_slice for pool_slice in parts if pool_slice in self.spaces]
 
     def range_at(self, ring: RingId, address: int) -> tuple[str, PoolRange] | None:
-        """The pool of an address, and the range that contains it; None if there is no such pool."""
+        """Returns the name and range of the pool that contains an address, or None if no pool does."""
         found = self._layouts.get(ring, _NO_LAYOUT).ranges.at(address)
         return None if found is None else found[1]
 
     def assigned(self, ring: RingId, addresses: Range) -> Assigned:
         """
-        Addresses with their pool, prefix length, gateway and attributes.
+        Returns the addresses together with their pool, prefix length, gateway and attributes.
 
-        They must be in one range of a pool.
+        The addresses must lie within a single pool range.
         """
         found = self.range_at(ring, addresses.start)
         assert found is not None, "no pool has these addresses"
@@ -320,15 +344,15 @@ class Pools:
         return Assigned(pool, ring.family, addresses, *link)
 
     def spaces_in(self, ring: RingId, addresses: Range) -> Iterator[tuple[PoolSpace, Range]]:
-        """The assignable parts of a range, each with its space."""
+        """Yields each assignable part of a range, together with the `PoolSpace` that it belongs to."""
         return ((self.spaces[pool_slice], both) for pool_slice, both in self.areas_in(ring, addresses))
 
     def areas_in(self, ring: RingId, addresses: Range) -> Iterator[tuple[PoolSlice, Range]]:
-        """As `spaces_in`, with the slices instead of their spaces."""
+        """Yields each assignable part of a range, together with the slice that it belongs to."""
         return self._layouts.get(ring, _NO_LAYOUT).areas.within(addresses)
 
     def is_unused(self, ring: RingId, addresses: Range) -> bool:
-        """Whether all of a range is free or cooling here."""
+        """Returns whether every address of a range is free or cooling on this daemon."""
         found = self.spaces_in(ring, addresses)
         return addresses.size == sum(
             pool_space.space.free_within(addresses)
@@ -337,39 +361,39 @@ class Pools:
         )
 
     def gain(self, ring: RingId, addresses: Range) -> None:
-        """Own these addresses from now on. They are free."""
+        """Counts addresses as owned, and adds them to the free space."""
         for pool_space, piece in self.spaces_in(ring, addresses):
             pool_space.space.add(piece)
             pool_space.owned += piece.size
 
     def lose(self, ring: RingId, addresses: Range) -> None:
-        """Own these addresses no longer. Allocated ones stay with their users."""
+        """Stops counting addresses as owned, and removes them from the free space. Allocations remain."""
         for pool_space, piece in self.spaces_in(ring, addresses):
             pool_space.space.remove(piece)
             pool_space.owned -= piece.size
             pool_space.in_surplus = True
 
     def remove_free(self, ring: RingId, addresses: Range) -> None:
-        """Remove the free and cooling addresses of a range. They are neither allocated nor transferred."""
+        """Removes a range from the free and cooling addresses, so that it cannot be allocated or granted."""
         for pool_space, piece in self.spaces_in(ring, addresses):
             pool_space.space.remove(piece)
 
     def mark_used(self, ring: RingId, addresses: Range) -> None:
-        """Count addresses as allocated here, and remove them from the free ones."""
+        """Counts addresses as allocated here, and removes them from the free space."""
         for pool_space, piece in self.spaces_in(ring, addresses):
             pool_space.space.remove(piece)
             pool_space.used += piece.size
 
     def unmark_used(self, ring: RingId, addresses: Range) -> None:
-        """Count addresses as no longer allocated here. They do not become free by this."""
+        """Stops counting addresses as allocated here. This does not make them free."""
         for pool_space, piece in self.spaces_in(ring, addresses):
             pool_space.used -= piece.size
 
     def hints(self) -> tuple[FreeHint, ...]:
         """
-        How many free addresses this daemon has of each pool, roughly; pools with none are left out.
+        Returns roughly how many free addresses this daemon has in each pool, omitting pools with none.
 
-        If they need more than `HINTS_BYTES`, calls return them in turns.
+        If the hints need more than `HINTS_BYTES`, successive calls rotate through them.
         """
         left = HINTS_BYTES
         chosen: list[FreeHint] = []
@@ -390,24 +414,25 @@ class Pools:
         return tuple(sorted(chosen, key=attrgetter("pool", "family")))
 
     def review_all(self) -> None:
-        """Add all slices to `to_review`. Call it if the need for refills may have changed for any of them."""
+        """Adds all slices to `to_review`. Call it when any slice's need for a refill may have changed."""
         self.to_review.update(dict.fromkeys(self.spaces))
 
     def _note_free(self, pool_slice: PoolSlice) -> None:
         self.to_review[pool_slice] = self._stocked[pool_slice] = None
 
-    # Changes
+    # Pool changes
 
     def change(
         self, pools: tuple[Pool, ...], changes: Sequence[PoolDifference], region: Sequence[RingRanges]
     ) -> None:
         """
-        Switch to other pools. Outside of the region, all addresses stay as they are.
+        Switches to a new set of pools. Addresses outside `region` are not touched.
 
         Args:
-            pools: All pools from now on.
-            changes: Their `differences` from `listed`.
-            region: At least the `changed_ranges`. Pools that stay must count nothing in it as theirs here.
+            pools: All pools after the change.
+            changes: The `differences` between `listed` and `pools`.
+            region: A superset of the `changed_ranges`. The caller must already have removed these addresses
+                from the free space and counters of all pools that remain.
         """
         names = {pool.name for pool in self.overlapping(region)}.union(change.name for change in changes)
         within = {span.ring: span.ranges for span in region}
@@ -437,7 +462,7 @@ class Pools:
         self._derived.clear()
 
     def _list(self, pool: Pool) -> None:
-        """Enter a pool into the tables that do not depend on addresses."""
+        """Adds a pool to the indexes that do not depend on addresses."""
         self._pools[pool.name] = pool
         self._count(pool, 1)
         if not is_for_names(pool):
@@ -452,7 +477,7 @@ class Pools:
             self.for_services.add(pool.name)
 
     def _unlist(self, pool: Pool, after: Pool | None) -> None:
-        """The reverse of `_list`. The pool also loses the spaces that its next state cannot use."""
+        """Undoes `_list`, and drops the spaces that `after`, the pool's next version, cannot reuse."""
         is_alike = after is not None and allocates_alike(pool, after)
         families = {part.family for part in after.ranges} if after is not None and is_alike else ()
         for pool_slice in self.slices_of(pool.name):
@@ -479,7 +504,7 @@ class Pools:
                 del self._kinds[pool.network]
 
     def _sum_up(self, ring: RingId) -> None:
-        """Update what follows from the whole layout of a ring."""
+        """Updates the name addresses of a ring from its layout, and drops the layout if it is empty."""
         whole = self._layouts[ring].whole
         if names := tuple(both for _, both in whole.within(NAMES)):
             self._name_space[ring] = RingRanges(ring, names)
@@ -489,7 +514,7 @@ class Pools:
             del self._layouts[ring]
 
     def _add_pool(self, pool: Pool, nesting: Nest, within: Mapping[RingId, Sequence[Range]]) -> None:
-        """Lay out the addresses of a pool within a region. `nesting` has all pools that overlap that."""
+        """Indexes a pool's addresses within a region. `nesting` must include all pools in that region."""
         for family, parts in groupby(pool.ranges, key=attrgetter("family")):
             ring = RingId(pool.network, family)
             region = within.get(ring, ())
@@ -520,7 +545,7 @@ class Pools:
         met: Iterable[tuple[PoolRange, Sequence[Range]]],
         children: Sequence[Range],
     ) -> tuple[Range, ...]:
-        """Enter some parts of a pool's ranges, without the pools inside it, and return these addresses."""
+        """Indexes pieces of a pool's ranges, minus the nested `children`, and returns those addresses."""
         own: list[Range] = []
         for part, pieces in met:
             for addresses in subtract(pieces, children) if children else pieces:
@@ -533,7 +558,7 @@ class Pools:
         return joined
 
     def _set_space(self, pool_slice: PoolSlice, region: Sequence[Range], assignable: Sequence[Range]) -> None:
-        """Set the addresses of a slice within a region. A reserved slice without any does not exist."""
+        """Sets a slice's addresses within a region. A reserved slice exists only while it has addresses."""
         pool_space = self.spaces.get(pool_slice)
         if pool_space is None:
             if pool_slice.reserved and not assignable:
@@ -562,11 +587,11 @@ class Pools:
         self.spaces.pop(pool_slice).space.detach()
         self.cooling.pop(pool_slice, None)
         self._stocked.pop(pool_slice, None)
-        self.to_review[pool_slice] = None  # so that its refills end
+        self.to_review[pool_slice] = None  # so that its refills are cancelled
 
 
 def _preallocations(pool: Pool, within: Mapping[RingId, Sequence[Range]]) -> dict[tuple[RingId, int], str]:
-    """The names of a pool's pre-allocations within some ranges, by address."""
+    """Maps the ring and address of each of a pool's pre-allocations in `within` to its name."""
     places = (
         ((RingId(pool.network, family), address), name) for name, family, address in pool.preallocations
     )

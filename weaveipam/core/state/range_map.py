@@ -13,28 +13,28 @@ _T = TypeVar("_T")
 
 class RangeMap(Generic[_T]):
     """
-    Disjoint ranges, each with a value. Touching ranges with equal values are joined.
+    Disjoint address ranges, each with a value. Adjacent ranges with equal values are merged.
 
-    Cost: a search is logarithmic in the ranges. A change also moves the end of three lists.
+    Cost: a lookup is logarithmic in the number of ranges. A change also shifts the tails of three lists.
     """
 
     __slots__ = ("_starts", "_values", "ranges")
 
     def __init__(self) -> None:
         self.ranges: list[Range] = []
-        """Sorted. Do not change it."""
+        """The sorted ranges. Callers must not modify this list."""
         self._starts: list[int] = []
         self._values: list[_T] = []
 
     def at(self, address: int) -> tuple[Range, _T] | None:
-        """The range that contains an address, and its value."""
+        """Returns the range that contains an address, and its value, or None if the address has no value."""
         index = bisect_right(self._starts, address) - 1
         if index < 0 or address >= self.ranges[index].stop:
             return None
         return self.ranges[index], self._values[index]
 
     def within(self, addresses: Range) -> Iterator[tuple[_T, Range]]:
-        """The values in a range, each with the part of the range that has it; in order."""
+        """Yields each value within a range, together with the part of the range that has it, in order."""
         for index in range(*self._meeting(addresses)):
             found = self.ranges[index]
             if found.start < addresses.start or addresses.stop < found.stop:
@@ -42,7 +42,7 @@ class RangeMap(Generic[_T]):
             yield self._values[index], found
 
     def put(self, addresses: Range, value: _T) -> None:
-        """Give a value to addresses that have none."""
+        """Assigns a value to a range. None of its addresses may have a value yet."""
         ranges, values = self.ranges, self._values
         low = high = bisect_left(self._starts, addresses.start)
         if low and ranges[low - 1].stop == addresses.start and values[low - 1] == value:
@@ -58,7 +58,7 @@ class RangeMap(Generic[_T]):
         )
 
     def clear(self, addresses: Range) -> int:
-        """Remove the values of a range, and return the number of addresses that had one."""
+        """Removes the values within a range, and returns how many addresses had one."""
         low, high = self._meeting(addresses)
         if low == high:
             return 0
@@ -77,7 +77,7 @@ class RangeMap(Generic[_T]):
         return size
 
     def _meeting(self, addresses: Range) -> tuple[int, int]:
-        """The first index of the ranges that overlap another one, and the index after the last."""
+        """Returns the slice bounds of the stored ranges that overlap `addresses`."""
         low = bisect_right(self._starts, addresses.start)
         if low and addresses.start < self.ranges[low - 1].stop:
             low -= 1

@@ -1,4 +1,4 @@
-"""How far a daemon is with its start: whether it serves clients, and may own addresses."""
+"""A daemon's startup progress: whether it serves clients yet, and whether it may own addresses."""
 
 from __future__ import annotations
 
@@ -7,18 +7,22 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class Readiness:
-    """Shared by all parts of a daemon."""
+    """The readiness flags of a daemon. All of its components share one instance."""
 
     serving: bool = False
-    """Whether it answers allocations and states ownership. Before that, clients wait."""
+    """
+    Whether the daemon serves allocation requests and makes ownership statements. Until then, clients wait.
+    """
     admitted: bool = False
-    """Whether it may request and own addresses. Before that, requests that need more addresses wait."""
+    """
+    Whether the daemon may request and own addresses. Until then, requests that need more addresses wait.
+    """
     reason: str = "the daemon has just started"
-    """Why it does not serve yet, as a sentence for the status. Outdated once it serves."""
+    """Why the daemon is not serving yet, as a sentence for its status. Meaningless once it is serving."""
     may_lack_votes: bool = False
-    """Whether it is an elector, and its disk may be older than its promises; see `forming.rollback`."""
+    """Whether the daemon is an elector whose disk may lack promises that it made; see `forming.rollback`."""
 
     @property
     def voting(self) -> bool:
-        """Whether it takes part in decisions, admits members, and stores names."""
+        """Whether the daemon takes part in decisions, admits members, and stores names."""
         return self.serving and not self.may_lack_votes

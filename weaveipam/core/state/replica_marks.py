@@ -1,8 +1,9 @@
 """
-Remembers which durable allocations other members have stored.
+Remembers which durable allocations have been replicated to other members.
 
-If the electors have no record of such an allocation, it was released. Without the mark, it might just as well
-not have reached them. An allocation is *doubted* while its mark is that of an earlier identity.
+A *mark* on an allocation means that other members have stored its record. So if the electors have no record
+of a marked allocation, the allocation must have been released, whereas an unmarked one may simply never have
+reached them. An allocation is *doubted* while its mark dates from an earlier identity of this daemon.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from weaveipam.core.protocol.values import Allocation
 
 
 class ReplicaMarks:
-    """The marks of one daemon's allocations."""
+    """The replica marks of a daemon's allocations, by network and key."""
 
     def __init__(self) -> None:
         self._marks: dict[tuple[str, str], ReplicaMark] = {}
@@ -23,7 +24,7 @@ class ReplicaMarks:
         self._unsaved: dict[tuple[str, str], Allocation] = {}
 
     def restore(self, records: Iterable[Leased], me: Peer) -> None:
-        """Load the marks from the records of a store."""
+        """Loads the marks from stored records."""
         shared: dict[ReplicaMark, ReplicaMark] = {}
         for record in records:
             if (mark := record.replicated) is not None:
@@ -32,28 +33,28 @@ class ReplicaMarks:
                     self._doubted[_key(record.allocation)] = record.allocation
 
     def of(self, allocation: Allocation) -> ReplicaMark | None:
-        """The mark of an allocation, if it has one."""
+        """Returns the mark of an allocation, or None if it has none."""
         return self._marks.get(_key(allocation))
 
     @property
     def has_doubted(self) -> bool:
-        """Whether `doubted` has any."""
+        """Whether any allocation is doubted."""
         return bool(self._doubted)
 
     def doubted(self) -> list[Allocation]:
-        """The allocations that the electors have yet to confirm to this identity."""
+        """Returns the doubted allocations, which the electors have yet to confirm to the current identity."""
         return [self._doubted[key] for key in sorted(self._doubted)]
 
     def is_doubted(self, allocation: Allocation) -> bool:
-        """Whether an allocation is one of `doubted`."""
+        """Returns whether an allocation's mark dates from an earlier identity."""
         return bool(self._doubted) and _key(allocation) in self._doubted
 
     def is_confirmed(self, allocation: Allocation) -> bool:
-        """Whether this identity knows that other members have had the record of an allocation."""
+        """Returns whether the current identity knows that an allocation has been replicated."""
         return _key(allocation) in self._marks and not self.is_doubted(allocation)
 
     def set(self, allocation: Allocation, mark: ReplicaMark | None) -> None:
-        """Give an allocation a mark of this identity, or none."""
+        """Sets an allocation's mark on behalf of the current identity, or clears it if `mark` is None."""
         if mark != self.of(allocation):
             self.forget(allocation)
             self._unsaved[_key(allocation)] = allocation
@@ -61,13 +62,13 @@ class ReplicaMarks:
                 self._marks[_key(allocation)] = mark
 
     def forget(self, allocation: Allocation) -> None:
-        """Note that an allocation is being removed."""
+        """Forgets the mark of an allocation, typically because the allocation is being removed."""
         if self._marks or self._unsaved:
             for known in (self._marks, self._doubted, self._unsaved):
                 known.pop(_key(allocation), None)
 
     def take_unsaved(self) -> Iterable[Allocation]:
-        """The allocations whose marks have changed since the last call."""
+        """Returns the allocations whose marks have changed since the last call."""
         if not self._unsaved:
             return ()
         unsaved, self._unsaved = self._unsaved, {}

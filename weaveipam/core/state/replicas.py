@@ -1,9 +1,9 @@
 """
-Which allocations the electors replicate, and where they file them.
+Defines which allocations are replicated to the electors, and under which address they are filed.
 
-The electors store a record for each name (`name_store`). A durable allocation without a name has the same
-kind of record, filed under one of its own addresses. When a decision removes a member, an heir adopts the
-allocations in that member's records.
+The electors store a record for each name; see `name_store`. A durable allocation without a name has the same
+kind of record, filed under one of its own addresses. When a decision removes a member, another member, the
+*heir*, adopts the allocations in the removed member's records.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from weaveipam.core.state.name_store import Place
 
 def is_durable_record(allocation: Allocation) -> bool:
     """
-    Whether the allocation is replicated with its key and labels.
+    Returns whether an allocation is replicated in full, with its key and labels.
 
-    Of a sticky name only the addresses are replicated. Gateways and the addresses of a node itself are not
-    replicated, because the daemons allocate those automatically.
+    For a sticky name, only the addresses are replicated. Gateways and a node's own addresses are not
+    replicated at all, because the daemons allocate those automatically.
     """
     if not allocation.durable:
         return False
@@ -27,19 +27,19 @@ def is_durable_record(allocation: Allocation) -> bool:
 
 
 def record_place(allocation: Allocation) -> Place:
-    """The address under which the electors file an allocation: that of its name, or else one of its own."""
+    """Returns where the electors file an allocation: under its name address, or else one of its own."""
     last = allocation.addresses[-1]
     first = last.range if last.range.size == 1 else Range(last.range.start, last.range.start + 1)
     return RingId(allocation.network, last.family), first
 
 
 def is_name_place(place: Place) -> bool:
-    """Whether a record is filed under the address of a name."""
+    """Returns whether a record is filed under a name address."""
     return place[1].start in NAMES
 
 
 def replica_of(allocation: Allocation) -> Allocation | None:
-    """What survives of an allocation if its daemon is lost and removed; None if nothing does."""
+    """Returns the part of an allocation that survives the loss of its daemon, or None if nothing does."""
     if is_durable_record(allocation):
         return as_claimed(allocation)
     if allocation.name and not allocation.cluster_wide:
@@ -48,12 +48,16 @@ def replica_of(allocation: Allocation) -> Allocation | None:
 
 
 def as_inherited(allocation: Allocation, removed: str) -> Allocation:
-    """The allocation at its heir: labelled with the removed member, until its key repeats the request."""
+    """
+    Labels an allocation with the name of the removed member from which an heir inherits it.
+
+    The label stays until a client claims the allocation by repeating its request at the heir.
+    """
     return allocation._replace(labels=tuple(sorted((*allocation.labels, (KEPT_FROM_LABEL, removed)))))
 
 
 def as_claimed(allocation: Allocation) -> Allocation:
-    """The reverse of `as_inherited`. Other allocations are returned unchanged."""
+    """Removes the label that `as_inherited` adds. Other allocations are returned unchanged."""
     if not inherited_from(allocation):
         return allocation
     labels = tuple(label for label in allocation.labels if label[0] != KEPT_FROM_LABEL)
@@ -61,10 +65,10 @@ def as_claimed(allocation: Allocation) -> Allocation:
 
 
 def inherited_from(allocation: Allocation) -> str:
-    """The node name of the removed member that had an unclaimed allocation; empty for other allocations."""
+    """Returns the node from which an unclaimed allocation was inherited, or "" for any other allocation."""
     return next((value for name, value in allocation.labels if name == KEPT_FROM_LABEL), "")
 
 
 def renamed_key(key: str, donor: str) -> str:
-    """The new key of a transferred allocation whose key is in use here."""
+    """Returns the new key for a transferred allocation whose key is already in use on this daemon."""
     return f"{key} of {donor}"

@@ -1,8 +1,8 @@
 """
-The order in which released addresses are allocated again, on disk.
+Persists the order in which released addresses are reused, so that it survives a restart.
 
-It is written only with the end of a cooldown, for which no client waits. So a record can be out of date,
-and counts only if its address is free.
+The records are written only when a cooldown ends, because no client waits for that write. A record can
+therefore be out of date, and it counts only if its address is still free.
 """
 
 from __future__ import annotations
@@ -18,16 +18,17 @@ from weaveipam.core.state.pools import Pools, PoolSlice
 
 
 class ReuseOrder:
-    """The last `RECENT_MAX` addresses of each pool slice whose cooldown has ended."""
+    """Remembers, for each pool slice, the last `RECENT_MAX` addresses whose cooldown has ended."""
 
     def __init__(self) -> None:
         self._stored: dict[PoolSlice, dict[int, Cooled]] = {}
-        """By address, the oldest first."""
+        """The records of each slice by address, oldest first."""
         self._unwritten: dict[RecordKey, Cooled | None] = {}
+        """Changes for the next write: a record to store, or None to delete the record with that key."""
         self._number = 0
 
     def restore(self, pools: Pools, records: Iterable[Cooled]) -> None:
-        """Give stored addresses their order. Call it when the pools know their free addresses."""
+        """Restores the reuse order from records. Call it after the pools' free space has been filled."""
         for record in sorted(records, key=attrgetter("number")):
             self._number = max(self._number, record.number)
             area = next(pools.areas_in(record.ring, record.range), None)
@@ -35,11 +36,15 @@ class ReuseOrder:
                 self._unwritten[record.record_key] = None
 
     def withdraw(self, slices: Iterable[PoolSlice]) -> list[Cooled]:
-        """Take out the records of slices that are about to change. Pass them to `restore` afterwards."""
+        """Removes and returns the records of slices that are about to change, for a later `restore`."""
         return [record for pool_slice in slices for record in self._stored.pop(pool_slice, {}).values()]
 
     def note(self, pools: Pools, ended: Iterable[tuple[PoolSlice, Range]]) -> Persist:
-        """Put single addresses last, whose cooldown has just ended. Returns the write, which can be empty."""
+        """
+        Moves single addresses whose cooldown has just ended to the back of the reuse order.
+
+        Returns the write, which may be empty.
+        """
         for pool_slice, addresses in ended:
             self._number += 1
             record = Cooled(pool_slice.ring, addresses, self._number)

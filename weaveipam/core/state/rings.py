@@ -1,4 +1,10 @@
-"""The rings of this daemon. All changes pass here, so that memory, disk and fingerprint agree."""
+"""
+This daemon's replicas of the ownership rings, one for each network and address family.
+
+A ring maps addresses to their owners, and consists of *runs*: ranges with one owner, author and token. All
+changes go through `Rings`, so that the rings in memory, their records on disk, and their fingerprint stay
+consistent.
+"""
 
 from __future__ import annotations
 
@@ -19,34 +25,36 @@ from weaveipam.core.protocol.values import RingId, by_ring
 
 @dataclass(frozen=True, slots=True)
 class RingChange:
-    """The result of merging one ring."""
+    """The result of merging statements into one ring."""
 
     ring: RingId
     won: tuple[Run, ...]
-    """The runs that were new to this daemon, sorted; empty if nothing changed."""
+    """The merged runs that superseded what this daemon knew, sorted. Empty if nothing changed."""
     gained: tuple[Range, ...]
-    """Addresses that this daemon owns since the merge."""
+    """The addresses that this daemon owns as a result of the merge."""
     lost: tuple[Range, ...]
-    """Addresses that this daemon owned until the merge."""
+    """The addresses that this daemon no longer owns as a result of the merge."""
     conflicts: tuple[TokenConflict, ...]
-    """Addresses with one token and two owners. The rules prevent this, so each is worth a report."""
+    """
+    Addresses with two owners for the same token. The rules prevent this, so each case is worth reporting.
+    """
     persist: Persist | None
-    """Write this before you tell others of the change; None if nothing changed."""
+    """The write to commit before telling other members of the change, or None if nothing changed."""
 
     @property
     def writes(self) -> list[Step]:
-        """`persist` as a list of steps."""
+        """The write in `persist` as a list of steps, which is empty if nothing changed."""
         return [] if self.persist is None else [self.persist]
 
     @property
     def news(self) -> list[Step]:
-        """The step that tells all members of the change; empty if nothing changed."""
+        """The step that gossips the change to all members, as a list that is empty if nothing changed."""
         return [Publish(Ownership(self.ring, self.won))] if self.won else []
 
 
 @dataclass(frozen=True, slots=True)
 class RingTable:
-    """A ring as anti-entropy compares it. Each run is an entry at its first address."""
+    """A ring as a `reconcile.SharedTable` for anti-entropy. Each run is an entry at its first address."""
 
     name: RingId
     ring: Ring
@@ -54,33 +62,34 @@ class RingTable:
 
     @property
     def places(self) -> int:
-        """As `reconcile.SharedTable`."""
+        """The size of the address space."""
         return self.name.family.size
 
     def count(self, low: int, high: int) -> int:
-        """As `reconcile.SharedTable`."""
+        """Returns the number of runs that start in `[low, high)`."""
         return self.ring.rank(high) - self.ring.rank(low)
 
     def total(self, low: int, high: int) -> int:
-        """As `reconcile.SharedTable`."""
+        """Returns the sum of the digests of the runs that start in `[low, high)`."""
         return self.ring.total(Range(low, high), self.digest)
 
     def cuts(self, low: int, high: int, parts: int) -> Sequence[int]:
-        """As `reconcile.SharedTable`."""
+        """Returns addresses that split the runs in `[low, high)` evenly into at most `parts` groups."""
         first, count = self.ring.rank(low), self.count(low, high)
         ranks = sorted({first + count * part // parts for part in range(1, parts)} - {first})
         return [self.ring.nth(rank).start for rank in ranks]
 
     def share(self, low: int, high: int) -> RingShare:
-        """As `reconcile.SharedTable`."""
+        """Returns the runs that start in `[low, high)`, as a message that asks for the peer's in return."""
         return RingShare(low, high, True, self.name, tuple(self.ring.starting(Range(low, high))))
 
 
 class Rings:
     """
-    The rings by id, and a fingerprint of all of them.
+    The rings by ID, and a fingerprint of all of them.
 
-    Two daemons of a cluster have equal fingerprints if, and except for chance only if, their rings are equal.
+    Barring hash collisions, two daemons of a cluster have equal fingerprints exactly if their rings are
+    equal.
     """
 
     def __init__(self, me: Peer, key: bytes) -> None:
@@ -88,49 +97,54 @@ class Rings:
         self._key = key
         self._rings: dict[RingId, Ring] = {}
         self._sums: dict[RingId, int] = {}
-        """Each ring's share of the fingerprint."""
+        """Each ring's contribution to the fingerprint."""
         self.fingerprint = 0
         """
         The sum of the keyed hashes of all runs, modulo 2^64.
 
-        A change costs as much as the runs that it changes.
+        It is updated incrementally, so the cost of a change is proportional to the runs that change.
         """
         self.size = 0
         """The number of addresses that have an owner."""
         self.owners: Counter[Peer] = Counter()
-        """The number of runs of each daemon that has any."""
+        """The number of runs of each daemon that owns any."""
         self._audit = self._audits()
         self.merge_counts: dict[RingId, int] = {}
-        """How many merges have changed each ring since the start."""
+        """How often each ring has changed since this daemon started."""
 
     def __getitem__(self, ring: RingId) -> Ring:
         return self._rings.get(ring, EMPTY)
 
     def owns(self, ring: RingId, addresses: Range) -> bool:
-        """Whether this daemon owns a whole range by the ring. See also `LocalState.has_received`."""
+        """
+        Returns whether the ring assigns a whole range to this daemon.
+
+        The grant may not have arrived yet. `LocalState.has_received` checks that too.
+        """
         mine = (run.size for run in self[ring].within(addresses) if run.owner == self._me)
         return sum(mine) == addresses.size
 
     def all(self) -> Mapping[RingId, Ring]:
-        """All rings that have runs."""
+        """Returns all rings that have runs, by ID."""
         return self._rings
 
     def restore(self, records: Iterable[Owned]) -> None:
-        """Load the rings from the records of a store."""
+        """Loads the rings from stored records."""
         for ring, stored in by_ring((record.ring, record.run) for record in records).items():
             self._rings[ring] = Ring.of(stored)
             self._count(ring, (), self._rings[ring])
 
     def matches(self, ownership: Ownership) -> bool:
-        """Whether a message contains exactly the runs of this daemon's ring."""
+        """Returns whether a message contains exactly the runs of this daemon's ring."""
         mine = self[ownership.ring]
         return len(mine) == len(ownership.runs) and tuple(mine) == ownership.runs
 
     def knows(self, ownership: Ownership) -> bool:
         """
-        Whether merging a message would change nothing. False may be wrong; `merge` then finds out.
+        Returns whether merging a message would certainly change nothing.
 
-        Most messages bring nothing new, and this is many times as fast as merging them.
+        False negatives are possible, and `merge` then finds nothing new. Most messages contain nothing new,
+        and this check is many times faster than a merge.
         """
         if self.matches(ownership):
             return True
@@ -145,11 +159,10 @@ class Rings:
 
     def merge(self, ring: RingId, theirs: Ring) -> RingChange:
         """
-        Merge another ring into one of this daemon.
+        Merges statements into this daemon's replica of a ring.
 
-        The change must survive a power loss if it moves addresses of this daemon, or if this daemon is the
-        author of a statement. A daemon that has lost a statement that others know must not go on with the
-        same identity.
+        The write must survive a power loss if this daemon gains or loses addresses, or is the author of a
+        statement. A daemon that has lost a statement which other members know cannot keep its identity.
         """
         mine = self[ring]
         merged = merge(mine, theirs)
@@ -167,11 +180,14 @@ class Rings:
 
     def remove(self, ring: RingId, ranges: Sequence[Range]) -> Persist | None:
         """
-        Remove the runs of addresses that are in no pool any more. Returns the write; None if there were none.
+        Removes the runs of addresses that are no longer in any pool.
 
         Args:
-            ring: The ring.
-            ranges: The addresses; sorted, disjoint.
+            ring: The ID of the ring.
+            ranges: The addresses to remove, as sorted, disjoint ranges.
+
+        Returns:
+            The write, or None if the ring had none of these addresses.
         """
         after, removed, added = self[ring].without(ranges)
         if not removed:
@@ -182,20 +198,21 @@ class Rings:
         return _write(ring, removed, added, Durability.PROCESS)
 
     def tables(self) -> list[tuple[RingId, RingTable]]:
-        """All rings for comparison, by ring id."""
+        """Returns the anti-entropy tables of all rings, sorted by ring ID."""
         return [(ring, self.table(ring)) for ring in sorted(self._rings)]
 
     def table(self, ring: RingId) -> RingTable:
-        """One ring for comparison."""
-        # Peers name any ring, and `run_digests` keeps its results for ever: call it for known rings only.
+        """Returns the anti-entropy table of one ring."""
+        # A peer can send any ring ID, and `run_digests` caches its results forever, so call it only for known
+        # rings.
         digest = run_digests(ring, self._key) if ring in self._rings else _weightless
         return RingTable(ring, self[ring], digest)
 
     def missing_from(self, share: RingShare) -> RingShare | None:
         """
-        The runs here that a peer's share of a ring lacks; None if there are none.
+        Returns the local runs that are missing from a peer's share of a ring, or None if there are none.
 
-        Merge the share first.
+        Merge the share before calling this.
         """
         theirs = frozenset(share.runs)
         mine = self[share.ring].starting(Range(share.low, share.high))
@@ -204,16 +221,17 @@ class Rings:
 
     def audit(self) -> bool:
         """
-        Hash the next chunk of a ring anew. Returns whether the memory differed from the fingerprint.
+        Rehashes the next chunk of a ring, and returns whether it found a mismatch with the fingerprint.
 
-        The fingerprint is then corrected. So a run that a bug or a flipped bit has changed differs from what
-        others have, and anti-entropy corrects it.
+        On a mismatch, the fingerprint is corrected. A run that a bug or a flipped bit has corrupted then
+        shows up as a difference from other members, and anti-entropy repairs it.
 
         Cost: one chunk of a ring.
         """
         return next(self._audit)
 
     def _audits(self) -> Iterator[bool]:
+        """Verifies the rings in an endless loop, one chunk per step. Yields True after a correction."""
         while True:
             yield False
             for ring in sorted(self._rings):
@@ -232,13 +250,13 @@ class Rings:
                     yield True
 
     def owned(self) -> Iterator[tuple[RingId, Run]]:
-        """The runs that this daemon owns, by ring id."""
+        """Yields the runs that this daemon owns, each with its ring ID, sorted by ring."""
         for ring in sorted(self._rings):
             for run in self._rings[ring].owned_by(self._me):
                 yield ring, run
 
     def sizes(self) -> dict[Peer, int]:
-        """How many addresses each daemon owns in all rings. An owner of names only is listed with 0."""
+        """Returns how many addresses each daemon owns in all rings. Name addresses count as 0."""
         sizes: dict[Peer, int] = {}
         for ring in self._rings.values():
             for run in ring:
@@ -246,6 +264,7 @@ class Rings:
         return sizes
 
     def _count(self, ring: RingId, removed: Iterable[Run], added: Iterable[Run]) -> None:
+        """Updates the owner counts and the fingerprint for a change to a ring."""
         self._count_owners(added, 1)
         self._count_owners(removed, -1)
         digest = run_digests(ring, self._key)
@@ -263,6 +282,7 @@ class Rings:
         self.fingerprint = (self.fingerprint + weight) % TOTALS
 
     def _moved(self, before: Ring, won: Iterable[Run]) -> tuple[tuple[Range, ...], tuple[Range, ...]]:
+        """Returns the ranges that this daemon gains, and those that it loses, through the runs in `won`."""
         gained: list[Range] = []
         lost: list[Range] = []
         for run in won:
@@ -277,25 +297,25 @@ class Rings:
 
 
 def _write(ring: RingId, removed: Iterable[Run], added: Sequence[Run], durability: Durability) -> Persist:
-    """The write that replaces some runs of a ring by others."""
+    """Returns the write that replaces the `removed` runs of a ring with the `added` ones."""
     replaced = {run.start for run in added}
     delete = tuple(Owned(ring, run).record_key for run in removed if run.start not in replaced)
     return Persist(tuple(Owned(ring, run) for run in added), delete, durability)
 
 
 def _weightless(_run: Run) -> int:
-    """The digest for a ring without runs."""
+    """Serves as the digest function for a ring without runs."""
     return 0
 
 
 def combine(*persists: Persist | None) -> Persist:
-    """Several writes as one, in their order, as durable as the most durable of them."""
+    """Combines writes into one that has the same effect, and the strongest durability among them."""
     writes = [persist for persist in persists if persist is not None]
     if len(writes) == 1:
         return writes[0]
     kept: list[list[Record]] = []
     deleted_later: set[RecordKey] = set()
-    for write in reversed(writes):  # a write deletes before it puts
+    for write in reversed(writes):  # a write applies its deletions before its puts
         kept.append([put for put in write.put if not deleted_later or put.record_key not in deleted_later])
         deleted_later.update(write.delete)
     return Persist(

@@ -1,4 +1,4 @@
-"""The durations and limits by which a daemon allocates, waits and repeats."""
+"""The timeouts, intervals and limits that govern how a daemon allocates and transfers addresses."""
 
 from __future__ import annotations
 
@@ -8,42 +8,47 @@ from typing import Self
 from ring.address import Family, Range
 
 TURNS_MAX_S = 600.0
-"""Seconds in which all members have their turn to announce a change, however many they are."""
+"""The longest time, in seconds, over which members stagger their announcements, however large the cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AllocationSettings:
-    """Durations are in seconds on the monotonic clock."""
+    """The settings for allocation and transfers. Durations are in seconds on the monotonic clock."""
 
     cooldown_s: float = 30.0
     """
-    How long a released address cools before it is allocated again.
+    How long a released address stays in cooldown before it is reused.
 
-    With less, neighbours may still have the old holder in their ARP caches. With more, pools need more
-    addresses.
+    If this is too short, neighbours may still have the previous user in their ARP caches. The longer it is,
+    the more addresses a pool needs.
     """
     sync_wait_s: float = 5.0
-    """How long a restarted daemon waits for another member before it serves alone."""
+    """How long a restarted daemon waits to hear from another member before it serves requests on its own."""
     rollback_mark_s: float = 1.0
-    """How long after an allocation a daemon has other members store the count of its allocations."""
+    """How soon after an allocation a daemon has other members store its rollback counter."""
     donor_timeout_s: float = 0.5
-    """How long one donor may take to answer before the next one is asked; well above a round trip."""
+    """How long to wait for a donor's response before asking the next donor. Well above a round-trip time."""
     donor_tries: int = 3
-    """How often one search asks a silent donor before it counts as unreachable."""
+    """How many times a search asks an unresponsive donor before it considers the donor unreachable."""
     refill_pause_s: float = 2.0
-    """The longest pause after a refused refill; it doubles up to 16 times that."""
+    """
+    The longest pause after the first failed refill. It doubles with each failure, up to 16 times this value.
+    """
     first_refill_s: float = 0.03
     """
-    Times the square of the members: how long they take to fetch their first addresses of a new pool.
+    Multiplied by the square of the member count, the time over which first refills of a new pool are spread.
 
-    Each member asks once, and each grant is news for all. So this limits the work of the whole cluster.
+    Each member makes one request, and each grant is gossiped to all members. So this limits the load on the
+    cluster as a whole.
     """
     round_pause_s: float = 0.1
-    """How long a search pauses before its next round, if addresses moved during the last one."""
+    """How long a search pauses before its next round, if ownership changed during the previous round."""
     repeat_s: float = 0.3
-    """How long until an unacknowledged grant is repeated; it doubles up to 32 times that."""
+    """
+    How long until an unacknowledged grant is retransmitted. The pause doubles, up to 32 times this value.
+    """
     inquiry_s: float = 0.5
-    """How often a daemon without a cluster asks its peers for one."""
+    """The interval at which a daemon without a cluster asks its peers for one."""
     listen_s: float = 6.0
     """
     How long a daemon with an empty disk listens for its earlier cluster before it may form one alone.
@@ -52,73 +57,85 @@ class AllocationSettings:
     """
     name_conflict_s: float = 120.0
     """
-    How long a daemon whose name is in use waits for the name before it gives up.
+    How long a daemon waits for its name to become available before it gives up.
 
-    Longer than the others need to find out that the earlier daemon is dead. Then the name is in use by a
-    running one.
+    This is longer than other members need to detect that the name's previous daemon is dead. So if the name
+    is still in use afterwards, that daemon must be running.
     """
     leave_pause_s: float = 2.0
-    """How long a daemon that owns nothing more waits before it leaves, and again before it ends."""
+    """How long a leaving daemon waits after its last transfer before it leaves, and again before it exits."""
     coalesce_s: float = 1.0
-    """How long after gaining ranges a daemon joins neighbouring ones."""
+    """How long after gaining a range a daemon merges it with its adjacent ranges."""
     defragment_pause_s: float = 5.0
-    """How long a daemon must have no requests before it gives small isolated ranges to neighbours."""
+    """
+    How long a daemon must be idle before it grants small, isolated ranges to the owners of adjacent ones.
+    """
     recently_heard_s: float = 5.0
     """
-    How long after a packet of a member the receiver refuses to help with its removal.
+    How long after receiving a packet from a member a daemon refuses to help remove that member.
 
-    Longer than a running member may be silent. So an operator must insist to remove it.
+    This is longer than the gap between the packets of a running member, so an operator can remove a running
+    member only by forcing it.
     """
     member_check_s: float = 10.0
-    """How often an elector looks for missing electors, and asks leaving members whether they still leave."""
+    """
+    The interval at which an elector checks for missing electors, and a daemon checks on leaving members.
+    """
     unrenewed_loan_s: float = 150.0
     """
-    How long addresses stay reserved for a key at another daemon, if that daemon could not renew this yet.
+    How long a loan lasts while the daemon that uses the addresses has had no chance to renew it.
 
-    That is so after a start, after a grant, and while that daemon is down.
+    This applies after the owner starts, after the owner receives the addresses in a grant, and while the
+    other daemon is down.
     """
     watermark_min: int = 4
-    """In addresses. With fewer free ones in a pool, a daemon requests more before it needs them."""
+    """
+    The lower bound for `watermark`, in addresses. With fewer free addresses in a pool, a daemon refills.
+    """
     watermark_max: int = 256
-    """In addresses. With this many free ones in a pool, a daemon never requests more before it needs them."""
+    """
+    The upper bound for `watermark`, in addresses. With this many free in a pool, a daemon never refills.
+    """
     node_labels: tuple[tuple[str, str], ...] = ()
-    """The labels of this node, by which pools select it; sorted."""
+    """The sorted labels by which pools select this node."""
     object_labels: tuple[tuple[str, str], ...] = ()
-    """The labels of this node in Kubernetes, as they were last known. They override `node_labels`."""
+    """The last known labels of this host's Kubernetes Node object. They override `node_labels`."""
     pod_cidrs: tuple[tuple[Family, Range], ...] = ()
-    """The `podCIDRs` of this node in Kubernetes, as they were last known."""
+    """The last known `podCIDRs` of this host's Kubernetes Node object."""
     clock_offset_s: float | None = None
-    """Seconds since 1970 when the monotonic clock was 0. It only dates idle names. None: not known."""
+    """
+    The Unix time at which the monotonic clock was 0, or None if unknown. Used only to timestamp idle names.
+    """
     pending_max: int = 1024
-    """How many requests may wait. Further ones are refused as overloaded."""
+    """The most requests that may be waiting. Further ones are rejected as overloaded."""
     names_max: int = 100_000
-    """The most sticky names and cluster-wide keys of a cluster. Further ones are refused."""
+    """The most sticky names and cluster-wide keys in a cluster. Further ones are rejected."""
     names_per_page: int = 128
-    """Records of names that travel, and are stored, at a time."""
+    """How many name records are sent, and stored, at a time."""
 
     def watermark(self, owned: int, size: int) -> int:
         """
-        The number of free addresses below which a daemon requests more.
+        Returns the number of free addresses below which a daemon requests more in advance.
 
         Args:
-            owned: The addresses of the pool that it owns.
-            size: All addresses of the pool.
+            owned: The number of the pool's addresses that the daemon owns.
+            size: The total number of addresses in the pool.
         """
         return min(max(self.watermark_min, owned // 4), self.watermark_max, size)
 
     def turns_s(self, members: int) -> float:
-        """The time over which so many members spread a change that each of them announces to all others."""
+        """Returns the seconds over which to stagger a change that every member announces to all others."""
         return min(self.first_refill_s * members**2, TURNS_MAX_S)
 
     @property
     def loan_s(self) -> float:
-        """How long an owner reserves an address that another daemon uses: one cooldown, if there is any."""
+        """How long an owner reserves an address that another daemon uses. Normally this is one cooldown."""
         return max(self.cooldown_s, 10 * self.repeat_s)
 
     @classmethod
     def preset(cls, name: str) -> Self:
         """
-        The settings named `lan`, `wan` or `test` (as `lan`, but fast, for daemons on one machine).
+        Returns the preset `lan`, `wan` or `test`. The last has short timings, for daemons on one machine.
 
         Raises:
             KeyError: there is no such preset.

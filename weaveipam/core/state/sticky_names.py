@@ -1,17 +1,18 @@
 """
-Sticky names keep their addresses on whichever node they are requested.
+Sticky names, which keep their addresses regardless of the node on which they are requested.
 
-A name is also an address: its hash, in `NAMES`. So a ring maps each name to an owner, and names move between
-daemons as addresses do. The electors store which names are in use, and with which addresses (`name_store`).
-Each network that uses names has a pool of such addresses (`protocol.name_pools`).
+Each name is hashed to a *name address* in `NAMES`. The ring therefore maps each name to an owner, and names
+move between daemons just as addresses do. Each network that uses names has a pool of name addresses
+(`protocol.name_pools`). The electors store which names are in use, and with which addresses (`name_store`).
 
-An allocation for a name includes the name's own address. After its release it stays allocated to a key of the
-name (`kept_key`), until the name is requested again.
-If that happens on another node, the daemon there requests the name's address. The owner grants it with all
-other addresses of the name, or answers that the name is in use.
+The allocation for a name includes the name address. After a release the name is *idle*: its addresses stay
+allocated to an internal key (`kept_key`) until the name is requested again. If that happens on another node,
+that node's daemon requests the name address. The owner either grants it together with the name's other
+addresses, or responds that the name is in use.
 
 Until that grant arrives, all these addresses are *awaited* (see `LocalState.awaited`). Otherwise a daemon
-that learned the new owner by gossip would take the name for a new one, or give its addresses to another key.
+that learned of its ownership through gossip would mistake the name for a new one, or allocate its addresses
+to another key.
 """
 
 from __future__ import annotations
@@ -34,18 +35,18 @@ from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.replicas import inherited_from, record_place, replica_of
 
 RESERVED_S = 60
-"""How long a new name keeps addresses that no client has got."""
+"""Seconds for which a new name keeps addresses that no client has received."""
 
 
 def sticky_name_of(request: Allocate) -> str:
-    """The sticky name of a request; empty if it has none."""
+    """Returns the name that a sticky or cluster-wide request uses, or "" for any other request."""
     if request.cluster_wide:
         return cluster_name(request.key)
     return (request.sticky_name or request.name or request.key) if request.sticky else ""
 
 
 def lacks_name_pool(request: Allocate, pools: Pools) -> bool:
-    """Whether a request needs a name, and the automatic pool of its network has to be created first."""
+    """Returns whether a request needs a name, but its network has no pool of name addresses yet."""
     if not (request.sticky or request.cluster_wide) or request.dry_run:
         return False
     has_some = meeting(pools.whole(RingId(request.network, Family.V6)), NAMES)
@@ -54,10 +55,10 @@ def lacks_name_pool(request: Allocate, pools: Pools) -> bool:
 
 def name_address(name: str) -> Range:
     """
-    The address of a name.
+    Hashes a name to its name address.
 
-    Among a million names, two have the same address with a chance of one in 37 million. The first address of
-    `NAMES` is excluded from pools, so no name has it.
+    Among a million names, the chance of any collision is one in 37 million. No name maps to the first address
+    of `NAMES`, because pools exclude that address.
     """
     digest = int.from_bytes(blake2b(name.encode(), digest_size=8).digest())
     start = NAMES.start + max(1, digest)
@@ -65,13 +66,18 @@ def name_address(name: str) -> Range:
 
 
 def name_place(request: Allocate) -> Place | None:
-    """The ring and address of the name of a request; None if it has no name."""
+    """Returns the ring and name address for a request, or None if the request uses no name."""
     name = sticky_name_of(request)
     return (RingId(request.network, Family.V6), name_address(name)) if name else None
 
 
 def name_record(local: LocalState, place: Place, allocation: Allocation | None = None) -> NameRecord:
-    """The record for an address whose owner is known: of an allocation, or of the one that is here."""
+    """
+    Builds the electors' record for a place, whose address must have a known owner.
+
+    The record describes `allocation`, which defaults to the local allocation at that address, if there is
+    one.
+    """
     ring, address = place
     run, allocation = (
         local.rings[ring].at(address.start),
@@ -86,23 +92,23 @@ def name_record(local: LocalState, place: Place, allocation: Allocation | None =
 
 def as_reserved(allocation: Allocation, *, is_new: bool) -> Allocation:
     """
-    The allocation that holds new addresses of a sticky name until the electors have stored them.
+    Returns the allocation that holds a sticky name's new addresses until the electors have stored them.
 
-    If no client gets them, a new name ends after `RESERVED_S`.
+    A new name expires after `RESERVED_S` if no client has received its addresses by then.
     """
     return allocation.as_kept()._replace(durable=False, ttl_s=RESERVED_S if is_new else None)
 
 
 def is_reserved(allocation: Allocation) -> bool:
-    """Whether an allocation is a result of `as_reserved`: no client was told its addresses yet."""
+    """Returns whether an allocation comes from `as_reserved`, so no client has seen its addresses yet."""
     return allocation.waits and not allocation.durable
 
 
 def own_names(local: LocalState) -> Iterator[NameRecord]:
     """
-    The records of the names that this daemon owns and uses, or has sent in a grant under way.
+    Yields the records of the names that this daemon owns and uses, or has sent in an unacknowledged grant.
 
-    The state may change between two records. Each is true when it is returned.
+    The state may change during the iteration. Each record is accurate at the moment it is yielded.
     """
     marks = local.allocations.marks
     for ring in local.pools.rings():
@@ -118,13 +124,13 @@ def own_names(local: LocalState) -> Iterator[NameRecord]:
         for allocation in grant.allocations:
             ring, address = place = allocation.name_place
             run = sent.get(ring, EMPTY).at(address.start) if allocation.name else None
-            # If the ring has a later token, the receiver has got the name, and may have ended it.
+            # A later token in the ring means that the receiver has the name, and may have released it.
             if run is not None and run.token == (record := name_record(local, place, allocation)).token:
                 yield record
 
 
 def can_keep(local: LocalState, kept: Allocation) -> bool:
-    """Whether all addresses of a name are here, and free, cooling or only lent."""
+    """Returns whether this daemon owns all addresses of a name, and each is free, cooling or merely lent."""
     return all(
         local.pools.is_unused(ring, addresses)
         or (
@@ -137,25 +143,29 @@ def can_keep(local: LocalState, kept: Allocation) -> bool:
 
 
 def has_name(local: LocalState, kept: Allocation) -> bool:
-    """Whether a key here has exactly the addresses that were kept, including that of the name."""
+    """Returns whether a local allocation has exactly the addresses of `kept`, including the name address."""
     ring, address = kept.name_place
     here = local.allocations.at(ring, address.start)
     return here is not None and here.ranges == kept.ranges
 
 
 def lose_name(local: LocalState, kept: Allocation) -> Report:
-    """End the record of an allocation whose addresses another key uses, or no pool has any more."""
+    """
+    Reports that `kept` has lost its addresses, and schedules the end of its record.
+
+    This happens if another key uses the addresses, or if they are no longer in any pool.
+    """
     local.allocations.mark_changed(record_place(kept))
     return local.lost_names.lose(kept)
 
 
 def is_name_address(within: Sequence[Range]) -> bool:
-    """Whether a request is for the address of a name."""
+    """Returns whether the ranges of a request specify a name address."""
     return len(within) == 1 and NAMES.covers(within[0])
 
 
 def requested_allocation(local: LocalState, request: SpaceRequest) -> Allocation | None:
-    """The allocation of the name that a member asks for. None: it has none here, or no name is asked for."""
+    """Returns the local allocation of the name that a member requests, or None if there is no such name."""
     return (
         local.allocations.at(request.ring, request.within[0].start)
         if is_name_address(request.within)
@@ -165,9 +175,10 @@ def requested_allocation(local: LocalState, request: SpaceRequest) -> Allocation
 
 def grantable_allocation(local: LocalState, request: SpaceRequest) -> Allocation | None:
     """
-    The allocation of a requested name, if no container uses it and this daemon can transfer it.
+    Returns the allocation of a requested name if the name is idle and can be transferred, or else None.
 
-    Addresses that a decision may remove from their pool stay here. The requesting daemon would refuse them.
+    Addresses that a decision may remove from their pool are not transferred, because the requesting daemon
+    would not accept them.
     """
     allocation = requested_allocation(local, request)
     if allocation is None or not allocation.waits or not can_move(local, allocation):
@@ -180,7 +191,7 @@ def grantable_allocation(local: LocalState, request: SpaceRequest) -> Allocation
 
 
 def can_move(local: LocalState, allocation: Allocation) -> bool:
-    """Whether this daemon owns all addresses of a name and can transfer them, in use or not."""
+    """Returns whether this daemon owns all addresses of an allocation and withholds none, in use or not."""
     return all(
         local.has_received(ring, addresses) and not meeting(local.cooldowns.withheld(ring), addresses)
         for ring, addresses in allocation.ranges
@@ -189,9 +200,9 @@ def can_move(local: LocalState, allocation: Allocation) -> bool:
 
 def shared_allocation(local: LocalState, request: SpaceRequest) -> Allocation | None:
     """
-    The allocation of a requested name, if the asking daemon can use it while it stays here.
+    Returns the allocation of a requested name if the requester can use it without a transfer, or else None.
 
-    These are the allocations that containers share, under their common key.
+    This applies to allocations that containers share. The result has their common key.
     """
     allocation = requested_allocation(local, request)
     if allocation is None or not allocation.name:

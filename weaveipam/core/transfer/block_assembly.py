@@ -1,12 +1,13 @@
 """
-Collects a block that no single owner has free as a whole.
+Assembles an aligned block from the pieces of several owners, when no single owner has a whole one free.
 
-The daemon asks the owners of some candidate blocks which of their pieces are free. Then it requests the
-pieces of the best candidate one by one. Nothing is reserved meanwhile. If an owner has used its piece, the
-daemon keeps the others as free addresses, and defragmenting joins them later.
+The daemon first surveys the owners of some candidate blocks, to learn which of their pieces are free. It then
+requests the pieces of the best candidate one by one. Nothing is reserved in between. If an owner has used its
+piece in the meantime, the daemon keeps the other pieces as free addresses, and defragmentation merges them
+later.
 
-If two daemons collect the same block, the one whose name comes first gets it, because it gives no piece of it
-to the other (`PoolSpace.collecting`).
+If two daemons compete for the same block, the one whose name sorts first wins, because it grants none of its
+pieces to the other; see `PoolSpace.collecting`.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, Pee
 from weaveipam.core.transfer.space_query import Search
 
 WAVE_PIECES = 128
-"""Pieces to ask about at a time. All pieces of a candidate are asked about together."""
+"""How many pieces one wave of surveys covers. The pieces of a candidate are never split across waves."""
 
 
 class AssemblyOutcome(Enum):
@@ -39,11 +40,11 @@ class AssemblyOutcome(Enum):
     FOUND = auto()
     NOTHING = auto()
     MOVED = auto()
-    """The ring changed, or an owner gave no piece. Another attempt may succeed."""
+    """The ring has changed, or an owner did not grant its piece. Another attempt may succeed."""
 
 
 class Assembly:
-    """The assembly of one block. It runs until `outcome` is set."""
+    """One attempt to assemble a block. It runs until `outcome` is set."""
 
     def __init__(
         self,
@@ -54,13 +55,13 @@ class Assembly:
         there: Container[Peer],
     ) -> None:
         """
-        Find the candidates. `advance` begins.
+        Finds the candidate blocks. Call `advance` to send the first requests.
 
         Args:
-            requester: Gets the owners' answers, and passes them to `answered`.
-            search: The search that found no owner with a free block.
-            requests: Sends the requests.
-            local: The state of this daemon.
+            requester: Receives the owners' responses, and must pass them to `answered`.
+            search: The search that found no owner with a whole free block.
+            requests: Sends the requests to the owners.
+            local: This daemon's state.
             there: The reachable members.
         """
         self._requester = requester
@@ -70,27 +71,29 @@ class Assembly:
         pool_slice = search.query.pool_slice
         self._pool_space = local.pools.spaces[pool_slice]
         self._moves = self._rings.merge_counts.get(pool_slice.ring, 0)
+        """The ring's merge count at the start, to detect whether the ring changes during the assembly."""
         area, space = self._pool_space.assignable, self._pool_space.space
         self._queue = candidates(search.query, self._rings[pool_slice.ring], area, space, local.me, there)
         self._wave: list[Candidate] = []
-        """The candidates that owners are asked about now."""
+        """The candidates whose owners are currently being surveyed."""
         self._free: set[BlockPiece] = set()
-        """Pieces that are free, as their owners said."""
+        """The pieces that their owners have reported as free."""
         self._target: Candidate | None = None
+        """The candidate whose pieces are being requested, or None while the survey is still in progress."""
         self.outcome: AssemblyOutcome | None = None
 
     @property
     def is_whole(self) -> bool:
-        """Whether this daemon owns the whole block. A client may have been given it already."""
+        """Whether this daemon owns the whole target block. The block may already be allocated to a client."""
         ring, target = self._search.query.pool_slice.ring, self._target
         return target is not None and self._rings.owns(ring, target.block)
 
     def end(self) -> None:
-        """Let this daemon give addresses of the block to others again."""
+        """Allows this daemon to grant pieces of the block to other daemons again."""
         self._pool_space.collecting = None
 
     def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
-        """Handle an owner's answer about its pieces, or to the request for one."""
+        """Handles an owner's response to a survey or to the request for a piece."""
         owner = request.peer
         if isinstance(response, PieceFindings):
             self._free.update(BlockPiece(addresses, owner) for addresses in response.free)
@@ -103,7 +106,7 @@ class Assembly:
         return self.advance(now)
 
     def advance(self, now: float) -> list[Step]:
-        """Send the next requests. Returns nothing while an answer is awaited, or once `outcome` is set."""
+        """Sends the next requests or sets `outcome`. Does nothing while a response is outstanding."""
         while not self._requests.awaits(self._requester, self._search.query):
             if self._target is None:
                 self._judge()
@@ -118,7 +121,7 @@ class Assembly:
         return []
 
     def _judge(self) -> None:
-        """Choose the best candidate that is free as a whole, and note the one that came nearest."""
+        """Makes the wave's best completely free candidate the target, and records the nearest miss."""
         for candidate in self._wave:
             free = [piece.addresses.size for piece in candidate.pieces if piece in self._free]
             count = sum(free) + sum(own.size for own in candidate.own)
@@ -129,7 +132,7 @@ class Assembly:
         self._wave = []
 
     def _survey(self, now: float) -> list[Step]:
-        """Ask the owners which pieces of the next candidates are free."""
+        """Asks the owners which pieces of the next wave of candidates are free."""
         query = self._search.query
         pieces: dict[Peer, list[Range]] = {}
         count = 0
@@ -148,7 +151,7 @@ class Assembly:
         return steps
 
     def _collect(self, target: Candidate, now: float) -> list[Step]:
-        """Ask for the next piece, or finish if this daemon owns the whole block."""
+        """Requests the next piece, or finishes if this daemon owns the whole block."""
         self._pool_space.collecting = target.block
         requests = self._requests.collect(self._requester, self._search.query, target.block, now)
         if requests is None:

@@ -1,4 +1,4 @@
-"""Aligned blocks without a single owner that could be collected from several."""
+"""Finds and ranks the aligned blocks that `block_assembly` could collect from several owners."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from weaveipam.core.transfer.space_query import SpaceQuery
 
 
 class BlockPiece(NamedTuple):
-    """Adjacent addresses of one owner within a block."""
+    """A contiguous part of a block that has a single owner."""
 
     addresses: Range
     owner: Peer
@@ -23,13 +23,13 @@ class Candidate(NamedTuple):
 
     block: Range
     own: tuple[Range, ...]
-    """The ranges of it that this daemon owns."""
+    """The parts of the block that this daemon owns."""
     pieces: tuple[BlockPiece, ...]
-    """The ranges of others, by address."""
+    """The parts that other daemons own, sorted by address."""
 
 
 def pieces_of(ring: Ring, block: Range) -> list[BlockPiece]:
-    """The owners of a block, by address. Ranges without a known owner are left out."""
+    """Splits a block into pieces by owner, in address order. Addresses without a known owner are omitted."""
     pieces: list[BlockPiece] = []
     for run in ring.within(block):
         start = run.start
@@ -43,24 +43,25 @@ def candidates(
     query: SpaceQuery, ring: Ring, assignable: Sequence[Range], space: Space, me: Peer, there: Container[Peer]
 ) -> list[Candidate]:
     """
-    The blocks that match a query and may be free as a whole, the best first.
+    Returns the blocks that match a query and may be completely free, best first.
 
-    These are the blocks of which this daemon owns most, then those with fewer owners, fewer pieces, and lower
-    addresses.
+    Blocks rank higher the more of them this daemon owns. Ties are broken by fewer owners, then fewer pieces,
+    then the lower address.
 
     Args:
-        query: The addresses that are searched for.
-        ring: The owners.
-        assignable: The ranges of the pool slice that can be allocated; sorted, disjoint.
-        space: The free addresses of this daemon there.
-        me: This daemon.
+        query: The addresses that are needed.
+        ring: The ring that contains the pool slice.
+        assignable: The assignable addresses of the pool slice, as sorted, disjoint ranges.
+        space: This daemon's free addresses in the pool slice.
+        me: This daemon's identity.
         there: The other reachable members.
 
-    Cost: linear in the runs, not in the addresses.
+    Cost: linear in the number of runs, not in the number of addresses.
     """
     found: list[Candidate] = []
     for area in assignable:
-        # A block with a single owner is not free, or the owner would have granted it.
+        # Consider only blocks in which a run starts. A block with a single owner cannot be free, or that
+        # owner would have granted it.
         for start in dict.fromkeys(run.start // query.size * query.size for run in ring.within(area)):
             block = Range(start, start + query.size)
             if area.covers(block) and (

@@ -1,4 +1,9 @@
-"""Reports addresses that are in use at one daemon and owned by another, or in use twice."""
+"""
+Lists address conflicts for operators: duplicate IPs, and addresses in use on a daemon that does not own them.
+
+An address of the second kind is *foreign* to the daemon that uses it, and *lent* by its owner. This module
+only reports conflicts, and `reclaim` resolves those that can be resolved automatically.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +30,7 @@ from weaveipam.core.transfer.reclaim import Reclaimer, describe_conflict
 
 
 def all_conflicts(local: LocalState, reclaimer: Reclaimer) -> Conflicts:
-    """All conflicts that this daemon knows of."""
+    """Returns all conflicts that this daemon knows of."""
     foreign: list[Foreign] = []
     lent: list[LentOut] = []
     twice: list[UsedTwice] = []
@@ -50,7 +55,7 @@ def all_conflicts(local: LocalState, reclaimer: Reclaimer) -> Conflicts:
 
 
 def conflict_problems(found: Conflicts) -> list[Problem]:
-    """A sentence for each conflict that an operator should look at."""
+    """Describes the conflicts that need an operator's attention. Foreign addresses are grouped by owner."""
     problems = [Problem("in-use-twice", describe_conflict(twice)) for twice in found.twice]
     reported = {(twice.ring, twice.range) for twice in found.twice}
     foreign = [
@@ -72,7 +77,11 @@ def conflict_problems(found: Conflicts) -> list[Problem]:
 
 
 def resolution(local: LocalState, request: ResolveConflict) -> Resolution | Refusal:
-    """Answer a request to choose the owner of a range. Each range has one owner already."""
+    """
+    Responds to a request to choose the owner of a range.
+
+    Nothing changes, because every address already has exactly one owner.
+    """
     ring = RingId(request.network, request.family)
     text = format_range(ring.family, request.range)
     owners = sorted({run.owner.name for run in local.rings[ring].within(request.range)})
@@ -83,5 +92,5 @@ def resolution(local: LocalState, request: ResolveConflict) -> Resolution | Refu
 
 
 def _is_moving(foreign: Foreign) -> bool:
-    """Whether a virtual machine migrates between the two hosts. Then an operator need not do anything."""
+    """Returns whether an address is foreign only because of a VM migration, which needs no action."""
     return foreign.adopted and foreign.key.startswith(SHARED)

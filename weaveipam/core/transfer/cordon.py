@@ -1,15 +1,18 @@
 """
-A daemon whose host is cordoned gives away what it does not use, so that the host can go at any moment.
+Hands over the unused addresses of a daemon whose host is cordoned, because the host may disappear soon.
 
-1. It asks the owners of neighbouring ranges and a few other members whether they stay (`CordonNotice`).
-2. A moment later it grants its spare ranges and idle sticky names to those that do. `cordon_plan` has them.
-3. It repeats this whenever a pod has released an address.
+1. The daemon sends a `CordonNotice` to the owners of adjacent ranges and to a few other members, which reply
+   whether they accept addresses.
+2. Shortly afterwards, it grants its spare ranges and idle sticky names to those that do. `cordon_plan`
+   selects the ranges and names.
+3. It repeats these steps whenever a pod has released an address.
 
-So nothing goes to a member that is off or cordoned too. If all are cordoned, each keeps what it has. Until
-the end of its host is announced, a daemon keeps a reserve, because the receivers may fail and the cordon end.
+So nothing is granted to a member that is down or also cordoned. If all members are cordoned, each keeps what
+it has. Until the termination of its host is announced, a daemon also keeps a reserve, because the receivers
+may fail and the cordon may be lifted.
 
-This is no leave. The daemon still serves clients, and asks for addresses if one needs them. Nothing is stored
-or promised: the addresses move in plain grants.
+A cordon is not a leave. The daemon still serves clients, and requests addresses if a client needs them. The
+cordon is neither persisted nor binding, and the addresses move in ordinary grants.
 """
 
 from __future__ import annotations
@@ -31,19 +34,19 @@ from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.leave import Leaver
 
 ASKED = 4
-"""Members that are asked besides the owners of neighbouring ranges. It doubles while none of them stays."""
+"""How many members to notify besides the owners of adjacent ranges. It doubles while none of them accepts."""
 ASKED_MAX = 32
-"""Members of each of these two kinds that are asked at a time."""
+"""The most owners of adjacent ranges, and the most other members, to notify at a time."""
 PAUSE_MAX = 32
-"""Times `donor_timeout_s`: the longest pause before the next notice, while no member stays."""
+"""The longest pause between notices while no member accepts, as a multiple of `donor_timeout_s`."""
 NAMES_MAX = 64
-"""Sticky names that are given at a time."""
+"""The most sticky names to transfer at a time."""
 POSTPONED_MAX = 20
-"""After so many pauses, addresses are given even if clients never stop waiting."""
+"""How many times in a row waiting clients can postpone the handover, before it proceeds anyway."""
 
 
 class Cordon:
-    """Gives this daemon's spare addresses away while it is cordoned, and answers members that are."""
+    """Hands over this daemon's spare addresses while it is cordoned, and responds to cordon notices."""
 
     def __init__(
         self, membership: MembershipView, rng: Random, local: LocalState, donor: Donor, leaver: Leaver
@@ -54,18 +57,18 @@ class Cordon:
         self._donor = donor
         self._leaver = leaver
         self.wake_at = math.inf
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         self._staying: set[Peer] = set()
-        """The members that have said since the last pause that they take addresses."""
+        """The members that have reported since the last `wake` that they accept addresses."""
         self._told: set[Peer] = set()
-        """The members that were told of the cordon."""
+        """The members that have been notified of the cordon."""
         self._notices = Retry(local.settings.donor_timeout_s, PAUSE_MAX * local.settings.donor_timeout_s)
         self._postponed = 0
         self._starts = -1
-        """`DefragmentTimer.starts` when there was last nothing to give."""
+        """The value of `DefragmentTimer.starts` when this daemon last found nothing to hand over."""
 
     def change(self, now: float, *, cordoned: bool, may_stay: bool = False) -> list[Step]:
-        """Begin or end the cordon, as in `SetCordoned`. Addresses that were given away do not come back."""
+        """Starts or ends the cordon; see `SetCordoned`. Addresses that were handed over do not return."""
         if may_stay != self._local.cordons.may_stay:
             self._local.cordons.may_stay = may_stay
             self._notices.soon(now)
@@ -85,7 +88,7 @@ class Cordon:
         return [Report.info("uncordoned"), *notices]
 
     def hear(self, header: Header, message: CordonNotice | CordonNoticeAck, now: float) -> list[Step]:
-        """Handle the notice of a member, or its answer to that of this daemon."""
+        """Handles another member's cordon notice, or its acknowledgement of this daemon's notice."""
         if isinstance(message, CordonNoticeAck):
             if message.takes and self._local.cordons.here:
                 self._staying.add(header.sender)
@@ -96,11 +99,11 @@ class Cordon:
 
     def wake(self, now: float, *, busy: bool) -> list[Step]:
         """
-        Grant spare addresses to the members that have answered, and ask for further receivers.
+        Grants spare addresses to the members that have accepted, and looks for further receivers.
 
         Args:
             now: Seconds on the monotonic clock.
-            busy: Whether clients here wait. They may need the addresses that have just arrived.
+            busy: Whether local clients are waiting. They may need the addresses that have just arrived.
         """
         if now < self.wake_at:
             return []
@@ -128,11 +131,12 @@ class Cordon:
         if steps:
             self._notices.soon(now)
             self._postponed = 0
-        # The receivers publish the new owners. So they have the grants, with the cooldowns, before the news.
+        # Leave it to the receivers to gossip the new owners, so that the grants, which carry the cooldowns,
+        # reach them before the gossip does.
         return [step for step in steps if not isinstance(step, Publish)]
 
     def _ask(self, now: float) -> list[Step]:
-        """Send notices if there is something to give. Otherwise remind the ring's neighbours now and then."""
+        """Sends notices if there is anything to hand over, or else periodically reminds adjacent owners."""
         starts = self._donor.defragment_timer.starts
         is_due = now >= self._notices.at
         if not is_due and (self._notices.doublings or starts == self._starts):
@@ -148,7 +152,7 @@ class Cordon:
         return self._tell(0)
 
     def _tell(self, others: int) -> list[Step]:
-        """Send the notice to the owners of neighbouring ranges, and to so many other members."""
+        """Sends the notice to the owners of adjacent ranges, and to `others` random other members."""
         beside, alive = ring_neighbours(self._local), self._membership.alive()
         near = self._some([member for member in alive if member.peer in beside], ASKED_MAX)
         far = self._some([member for member in alive if member.peer not in beside], others)

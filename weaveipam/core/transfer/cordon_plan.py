@@ -1,8 +1,11 @@
 """
-Chooses the ranges and names that a cordoned daemon gives away, and their receivers.
+Selects the ranges and sticky names that a cordoned daemon hands over, and the receivers of the ranges.
 
-It keeps what this host needs if it stays after all: allocations, durable ones too, whose clients ask only
-here; its blocks in pools with `per_node`, as the host's bridge has an address there; and a reserve.
+The daemon keeps what its host needs if the host stays after all:
+
+- its allocations, including durable ones, because their clients ask only this daemon;
+- its blocks in `per_node` pools, because the host's bridge has an address in them;
+- a reserve of free addresses, until the host's termination is announced.
 """
 
 from __future__ import annotations
@@ -22,16 +25,17 @@ from weaveipam.core.transfer.leave_plan import RangeBundle, transferable
 
 FRAGMENTS_MAX = 16
 """
-A daemon that owns so many ranges in a ring divides none of them for a small grant.
+The number of ranges in a ring at which a daemon stops splitting them for small grants.
 
-Otherwise the gaps between the pods of a node that is not drained yet would each become a range of the ring.
+Without this limit, every gap between the pods of a node that is not drained yet would become a separate range
+in the ring.
 """
 LARGE = 64
-"""Addresses of a range that is worth another border in the ring."""
+"""The number of addresses from which a range is handed over even if that fragments the ring further."""
 
 
 def idle_names(local: LocalState) -> list[Allocation]:
-    """The allocations of sticky names that no pod uses, and that can be transferred now."""
+    """Returns the allocations of sticky names that no pod uses, and that can be transferred now."""
     return [
         allocation
         for allocation in local.allocations
@@ -41,7 +45,7 @@ def idle_names(local: LocalState) -> list[Allocation]:
 
 
 def spare_ranges(local: LocalState) -> dict[RingId, list[Range]]:
-    """The ranges to give away, in which nothing is in use; sorted. Rings without any are left out."""
+    """Returns the sorted, unused ranges to hand over, by ring. Rings without any are omitted."""
     taken = local.allocations.taken()
     spare: dict[RingId, list[Range]] = {}
     for ring, ranges in by_ring(transferable(local)).items():
@@ -55,7 +59,7 @@ def spare_ranges(local: LocalState) -> dict[RingId, list[Range]]:
 
 
 def bundles(local: LocalState, receivers: Sequence[Peer]) -> list[RangeBundle]:
-    """The spare ranges, divided as those of a daemon that leaves: one grant for each receiver and ring."""
+    """Divides the spare ranges among the receivers as for a leave, with one bundle per receiver and ring."""
     found: list[RangeBundle] = []
     for ring, ranges in spare_ranges(local).items():
         owners = local.rings[ring]
@@ -69,7 +73,7 @@ def bundles(local: LocalState, receivers: Sequence[Peer]) -> list[RangeBundle]:
 
 
 def ring_neighbours(local: LocalState) -> set[Peer]:
-    """The members that own a range beside one of this daemon."""
+    """Returns the members that own a range adjacent to one of this daemon's ranges."""
     beside = (
         local.rings[ring].at(at) for ring, run in local.rings.owned() for at in (run.start - 1, run.stop)
     )
@@ -77,16 +81,16 @@ def ring_neighbours(local: LocalState) -> set[Peer]:
 
 
 def _blocks(local: LocalState, ring: RingId) -> list[Range]:
-    """The blocks that this node has or collects."""
+    """Returns the blocks that this node has or is collecting."""
     spaces = (space for pool_slice, space in local.pools.spaces.items() if pool_slice.ring == ring)
     return [*own_blocks(local, ring), *(space.collecting for space in spaces if space.collecting)]
 
 
 def _reserve(local: LocalState, ring: RingId, unused: Sequence[Range]) -> list[Range]:
     """
-    The unused addresses to keep, from the largest blocks.
+    Returns the unused addresses to keep in reserve, taken from the largest aligned blocks.
 
-    In each pool it is enough for the pods of one node, but at most half of an equal share for each owner.
+    In each pool the reserve is enough for one node's pods, but at most half of an equal share per owner.
     """
     reserve: list[Range] = []
     for pool_slice, pool_space in local.pools.spaces.items():
@@ -109,7 +113,7 @@ def _reserve(local: LocalState, ring: RingId, unused: Sequence[Range]) -> list[R
 
 
 def _with_few_fragments(ring: Ring, me: Peer, unused: Sequence[Range]) -> list[Range]:
-    """The unused ranges, but only a few of the small ones between addresses that stay here."""
+    """Returns `unused` without the small gaps whose transfer would fragment the ring too much."""
 
     def divides(addresses: Range) -> bool:
         beside = (ring.at(addresses.start - 1), ring.at(addresses.stop))

@@ -1,17 +1,18 @@
 """
-Defragmenting: in quiet times, a daemon gives small free islands to the owners of neighbouring ranges.
+Defragments the ring: an idle daemon grants small free islands to the owners of adjacent ranges.
 
-Addresses are transferred in small pieces, so the ring becomes fragmented. An *island* is a range of one owner
-between ranges of others, in which nothing is in use. Each owner keeps its `ISLANDS_KEPT` largest islands of a
-pool, so that it never gives away its last free address. It grants the others, as a whole, to the
-reachable owner of a neighbouring range.
+Addresses are transferred in small pieces, so the ring becomes fragmented over time. An *island* is a
+completely unused range of one owner that borders on ranges of other owners. Each owner keeps its
+`ISLANDS_KEPT` largest islands in a pool, so that it never gives up its last free address. It grants each
+other island as a whole to a reachable owner of an adjacent range.
 
-*It ends.* Each grant removes at least one border between owners, unless the receiver gives its neighbouring
-range away at the same moment. That is rare, because the moments are random. In quiet times only refills make
-new borders, and a daemon that gave islands away asks for none before it has used some of what it kept.
+The process terminates, because each grant removes at least one boundary between owners, unless the receiver
+transfers its adjacent range at the same moment. That is rare, because the timing is random. In an idle
+cluster only refills create new boundaries, and a daemon that has granted islands requests no refill until it
+has used some of the addresses that it kept.
 
-*What stays fragmented* are the islands that are kept, ranges with addresses in use, home ranges, blocks of
-nodes, and islands whose neighbours are unreachable or cordoned.
+Some fragmentation remains: the islands that are kept, ranges with addresses in use, home ranges, node blocks,
+and islands whose adjacent owners are unreachable or cordoned.
 """
 
 from __future__ import annotations
@@ -32,19 +33,19 @@ from weaveipam.core.state.node_blocks import block_of, block_size, ranges_of
 from weaveipam.core.state.settings import AllocationSettings
 
 ISLANDS_KEPT = 2
-"""Islands of each pool that an owner keeps. With more, the ring would have too many ranges."""
+"""How many islands an owner keeps in each pool. With more, the ring would have too many ranges."""
 GIFTS_MAX = 16
-"""Islands that are given at a time. If this daemon is wrong about who is reachable, few are affected."""
+"""The most islands to grant at a time, which limits the damage if a receiver turns out to be unreachable."""
 FOUND_MAX = 256
-"""Spare islands of one pool at which the search of a ring stops. A decision can leave one for each name."""
+"""The number of spare islands in one pool at which a ring's scan stops. A decision can leave one per name."""
 PATIENCE = 10
-"""After so many pauses, islands are given even if clients never stop asking."""
+"""How many pauses allocations can postpone a scan for, before it runs anyway."""
 SLICES_PER_PAUSE = 500
-"""A search looks at all pool slices. With more than these, the pause grows with their number."""
+"""The number of pool slices above which the pause grows proportionally, because a scan visits every slice."""
 
 
 class DefragmentTimer:
-    """Schedules the search for islands: after a pause without allocations, or after `PATIENCE` pauses."""
+    """Schedules the scan for islands: after a pause without allocations, or after `PATIENCE` pauses."""
 
     def __init__(self, settings: AllocationSettings, rng: Random, slices: Callable[[], int] = int) -> None:
         """`slices` returns the number of pool slices."""
@@ -52,33 +53,35 @@ class DefragmentTimer:
         self._slices = slices
         self._rng = rng
         self.wake_at = math.inf
-        """Seconds on the monotonic clock. Infinity: there is nothing to give."""
+        """
+        When the scan is due, in seconds on the monotonic clock, or `math.inf` if there is nothing to grant.
+        """
         self._since = -math.inf
         self.starts = 0
-        """The number of calls of `start`. It changes whenever there may be new free addresses."""
+        """How often `start` has been called. It changes whenever there may be new free addresses."""
 
     def start(self, now: float) -> None:
-        """Schedule a search unless one is scheduled. Call it whenever there may be new islands."""
+        """Schedules a scan unless one is already scheduled. Call it whenever there may be new islands."""
         self.starts += 1
         if self.wake_at == math.inf:
             self.restart(now)
 
     def postpone(self, now: float) -> None:
-        """Delay a scheduled search. Call it after an allocation, as free addresses may be needed here."""
+        """Delays a scheduled scan. Call it after an allocation, because more addresses may be needed soon."""
         if self.wake_at < math.inf:
             self.wake_at = min(self._drawn(now), self._since + PATIENCE * self._pause_s())
 
     def restart(self, now: float) -> None:
-        """Schedule the next search after a pause."""
+        """Schedules the next scan after a pause."""
         self._since = now
         self.wake_at = self._drawn(now)
 
     def stop(self) -> None:
-        """Cancel the scheduled search, as there is nothing to give until the next `start`."""
+        """Cancels the scheduled scan, because there is nothing to grant until the next `start`."""
         self.wake_at = math.inf
 
     def _drawn(self, now: float) -> float:
-        """A random time after one to two pauses, so that neighbours do not look at the same moment."""
+        """Returns a random time one to two pauses from now, so that owners do not scan simultaneously."""
         return now + self._pause_s() * (1 + self._rng.random())
 
     def _pause_s(self) -> float:
@@ -86,24 +89,26 @@ class DefragmentTimer:
 
 
 class Island(NamedTuple):
-    """A free range that its owner can give away."""
+    """A free range that its owner can grant to the owner of an adjacent range."""
 
     ring: RingId
     addresses: Range
     receiver: Peer | None
-    """The member that should get it. None: no neighbour is reachable."""
+    """The member that should receive the island, or None if no adjacent owner is reachable."""
 
 
 def islands(local: LocalState, there: Container[Peer], home_ranges: HomeRanges) -> list[Island]:
     """
-    The free ranges that this daemon can give away, with their receivers; see `FOUND_MAX`.
+    Returns the islands that this daemon can grant, with their receivers.
+
+    The result may be incomplete, because the scan of a ring stops early; see `FOUND_MAX`.
 
     Args:
-        local: The state of this daemon.
-        there: The other reachable members.
-        home_ranges: Ranges to keep.
+        local: This daemon's state.
+        there: The other reachable members that may receive addresses.
+        home_ranges: This node's home ranges, which it keeps.
 
-    Cost: n log n in the runs of the rings and the ranges of the pool slices.
+    Cost: O(n log n) in the runs of the rings and the ranges of the pool slices.
     """
     found: list[Island] = []
     for ring in local.pools.rings():
@@ -111,7 +116,7 @@ def islands(local: LocalState, there: Container[Peer], home_ranges: HomeRanges) 
         mine = runs.ranges_of(local.me)
         if not any(_beside(addresses, runs) for addresses in mine):
             continue
-        if len(mine) > FOUND_MAX:  # the search may stop early, so begin with those that have a receiver
+        if len(mine) > FOUND_MAX:  # the scan may stop early, so start with the ranges that have a receiver
             mine = _reachable_first(mine, runs, there)
         unused, by_pool = _unused(local, ring, mine, home_ranges)
         kept = {
@@ -135,7 +140,13 @@ def _reachable_first(mine: Sequence[Range], ring: Ring, there: Container[Peer]) 
 def _unused(
     local: LocalState, ring: RingId, mine: Sequence[Range], home_ranges: HomeRanges
 ) -> tuple[list[Range], dict[str, list[tuple[int, int, Range]]]]:
-    """The ranges of `mine` that are neither used nor pinned; and the same by pool, each after its sizes."""
+    """
+    Finds the ranges in `mine` that are unused, and overlap neither a home range nor this node's blocks.
+
+    Returns:
+        The ranges, and the same ranges by pool. Each entry of the latter is a tuple that sorts by size: the
+            range's free addresses in that pool, its total size, and the range itself.
+    """
     pinned = union((*home_ranges.inside(ring, mine), *own_blocks(local, ring)))
     unused: list[Range] = []
     by_pool: defaultdict[str, list[tuple[int, int, Range]]] = defaultdict(list)
@@ -154,10 +165,11 @@ def _unused(
 
 def _count_kept(local: LocalState, pool: Pool) -> int:
     """
-    How many islands of a pool to keep.
+    Returns how many islands of a pool to keep.
 
-    With `per_node`, the block of this node is one of them. Nodes without a block allocate nothing there.
-    A manual pool stays divided in each range, so that no range depends on one member.
+    With `per_node`, this node's block counts as one of them, and a node that the pool does not select keeps
+    none, because it never allocates there. A manual pool keeps islands for each of its ranges, so that no
+    range depends on a single member.
     """
     if not pool.per_node:
         return ISLANDS_KEPT * (len(pool.ranges) if pool.manual else 1)
@@ -165,7 +177,7 @@ def _count_kept(local: LocalState, pool: Pool) -> int:
 
 
 def own_blocks(local: LocalState, ring: RingId) -> list[Range]:
-    """This node's blocks in pools with `per_node` that select it."""
+    """Returns this node's blocks in those `per_node` pools of a ring that select it."""
     found = [
         block_of(local.me, local.rings[ring], ranges_of(pool, ring.family), size)
         for pool in map(local.pools.__getitem__, sorted(local.pools.divided))
@@ -176,7 +188,7 @@ def own_blocks(local: LocalState, ring: RingId) -> list[Range]:
 
 
 def _free_sizes(local: LocalState, ring: RingId, addresses: Range) -> Counter[str] | None:
-    """How many addresses any request can get, by pool. None if some of the range are in use or cooling."""
+    """Counts a range's free, unreserved addresses by pool. Returns None if any address is not free."""
     free: Counter[str] = Counter()
     for pool_slice, piece in local.pools.areas_in(ring, addresses):
         if local.pools.spaces[pool_slice].space.free_within(piece) != piece.size:
@@ -186,12 +198,12 @@ def _free_sizes(local: LocalState, ring: RingId, addresses: Range) -> Counter[st
 
 
 def _beside(island: Range, ring: Ring) -> list[Run]:
-    """The neighbouring ranges of an island."""
+    """Returns the runs directly before and after an island."""
     beside = (ring.at(island.start - 1), ring.at(island.stop))
     return [run for run in beside if run is not None]
 
 
 def _receiver_of(island: Range, ring: Ring, there: Container[Peer]) -> Peer | None:
-    """The owner of the larger range beside an island, who can join both. None if none is reachable."""
+    """Returns the reachable owner of the larger adjacent run, who can merge both ranges, or None."""
     runs = [(run.size, run.owner) for run in _beside(island, ring) if run.owner in there]
     return max(runs)[1] if runs else None

@@ -1,10 +1,10 @@
 """
-The donor's side of a transfer: on request, when this daemon leaves or is cordoned, and to defragment.
+The donor's side of a transfer, whether on request, for a leave or a cordon, or for defragmentation.
 
 Every transfer goes through `Donor._send`, which persists the new owner before it sends the grant. So a crash
 can delay a transfer, but cannot leave an address with two owners.
 
-`range_to_give` chooses the addresses, and `defragment` the free islands.
+`grant_selection` chooses the addresses for a request, and `defragment` finds the free islands.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ from weaveipam.core.transfer.shared_ranges import SharedRanges
 
 
 class Donor:
-    """Answers the address requests of other daemons, and sends grants."""
+    """Responds to other daemons' requests for addresses, and sends grants."""
 
     def __init__(
         self,
@@ -67,13 +67,13 @@ class Donor:
         self, bundle: RangeBundle, now: float, request: int = UNSOLICITED, event: str = "space-bequeathed"
     ) -> list[Step]:
         """
-        Give away ranges with the allocations and cooldowns in them.
+        Transfers ranges together with the allocations and cooldowns in them.
 
         Args:
             bundle: The ranges and their receiver.
             now: Seconds on the monotonic clock.
-            request: The number of the receiver's request. `UNSOLICITED`: there was none.
-            event: The log event.
+            request: The number of the receiver's request, or `UNSOLICITED` if there was none.
+            event: The name of the event to log.
         """
         contents = take_contents(self._local, by_ring(bundle.parts), bundle.receiver)
         return self._send(contents, bundle.receiver, request, event, now)
@@ -81,7 +81,7 @@ class Donor:
     def _send(
         self, contents: TransferredContents, receiver: Peer, request: int, event: str, now: float
     ) -> list[Step]:
-        """Write a grant to disk, and send it until the receiver acknowledges it."""
+        """Persists a grant, sends it, and has it retransmitted until the receiver acknowledges it."""
         member = as_identity(receiver, self._membership)
         assert member is not None, "only members receive addresses"
         assert self._local.trust.may_receive(receiver), "a removal would overlook this transfer"
@@ -110,16 +110,16 @@ class Donor:
         ]
 
     def give(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
-        """Answer a request for addresses with a grant or a refusal."""
+        """Responds to a request for addresses with a grant or a refusal, or for `Need.LOOK` with an offer."""
         if self.grants.answered(header.sender, request.request):
             return []
         pool_slice = self._local.pools.slice_for(request.pool, request.ring, request.within)
-        known = pool_slice in self._local.pools.spaces  # else one of both has missed a decision
+        known = pool_slice in self._local.pools.spaces  # if not, one side has missed a decision
         if not self._local.readiness.serving or not known or not self.can_receive(header.sender):
-            # A late packet may be from an old identity or a dead daemon, which would never use the grant.
-            # A daemon that only seems dead asks again after it has refuted that.
+            # A late packet may come from an old identity or a dead daemon, which would never use the grant. A
+            # daemon that is wrongly considered dead asks again after it has refuted that.
             return refuse(header, request, RefusalReason.NOT_READY)
-        if self._local.pools[request.pool].per_node:  # given as whole blocks only
+        if self._local.pools[request.pool].per_node:  # such pools transfer only whole blocks
             return refuse(header, request, RefusalReason.NONE_FREE)
         pool_space = self._local.pools.spaces[pool_slice]
         if request.need is Need.LOOK:
@@ -147,20 +147,21 @@ class Donor:
 
     def move_name(self, kept: Allocation, receiver: Peer, now: float, request: int) -> list[Step]:
         """
-        Transfer all addresses of a sticky name to another daemon.
+        Transfers all addresses of a sticky name to another daemon.
 
-        The receiver publishes the new ownership, so no other member hears of it before the grant has arrived.
+        Only the receiver gossips the new ownership, so no other member hears of it before the grant has
+        arrived.
         """
         bundle = RangeBundle(receiver, tuple(sorted(kept.ranges)))
         steps = self.transfer(bundle, now, request, "name-moved")
         return [step for step in steps if not isinstance(step, Publish)]
 
     def _is_barred(self, peer: Peer) -> bool:
-        """Whether a peer leaves, is removed or is marked as absent, so that it must not get addresses."""
+        """Returns whether a peer is leaving, removed or marked as absent, and so must get no addresses."""
         return not self._local.trust.may_receive(peer) or peer in self._local.departing
 
     def follow_decisions(self) -> list[Step]:
-        """Remove the addresses from open grants that a decision gave to others or took from the pools."""
+        """Removes addresses that a decision has reassigned or taken out of the pools from pending grants."""
         less, void = self.grants.apply_decision(self._remaining_part)
         back, reports = self._take_back(void)
         put: tuple[Record, ...] = (*less, *back)
@@ -171,14 +172,15 @@ class Donor:
 
     def end_grants(self) -> tuple[list[Leased], list[Report]]:
         """
-        End all open grants, because this daemon takes a new identity. Their allocations return here.
+        Abandons all unacknowledged grants and takes back their allocations, for a change of identity.
 
-        Some grants may have arrived. Then the receivers refuse when this daemon asks for their addresses.
+        Some of the grants may have arrived. In that case their receivers refuse when this daemon reclaims the
+        addresses.
         """
         return self._take_back(self.grants.records())
 
     def _take_back(self, grants: Iterable[PendingGrant]) -> tuple[list[Leased], list[Report]]:
-        """Take back the allocations of grants that have not arrived, but not their unused addresses."""
+        """Restores the allocations of unacknowledged grants, but not the ownership of their addresses."""
         back: list[Leased] = []
         reports: list[Report] = []
         for grant in grants:
@@ -186,7 +188,7 @@ class Donor:
                 continue
             for allocation in grant.allocations:
                 if allocation.waits:
-                    continue  # the decision that removes the receiver, or this identity, keeps the name
+                    continue  # the decision that removes the receiver or this identity preserves the name
                 kept, new_reports = keep_allocation(self._local, allocation, grant.receiver.name)
                 if kept is not None:
                     back.append(Leased(kept))
@@ -194,7 +196,7 @@ class Donor:
         return back, reports
 
     def _remaining_part(self, grant: PendingGrant) -> PendingGrant | None:
-        """The part of a grant that is still valid after a decision, or None."""
+        """Returns the part of a grant that is still valid after a decision, or None if no part is."""
         if self._local.trust.is_removed(grant.receiver):
             return None
         inside = self._local.pools.clip
@@ -206,9 +208,9 @@ class Donor:
         return replace(grant, ring=left[0].ring, runs=left[0].runs, also=tuple(left[1:])) if left else None
 
     def _donate(self, pool_slice: PoolSlice, request: SpaceRequest, asker: Peer) -> Range | None:
-        """Take free addresses for a peer out of this daemon's space. None if there are none to give."""
+        """Selects free addresses for a peer's request, or returns None if this daemon has none to spare."""
         pool_space, home = self._local.pools.spaces[pool_slice], self.home_ranges.of(pool_slice)
-        if request.need is Need.REFILL and request.within:  # it collects its home ranges
+        if request.need is Need.REFILL and request.within:  # the peer is collecting its home ranges
             return take_home_range(
                 pool_space, request.within, home, self._local.rings[request.ring], self._local.me, asker
             )
@@ -217,7 +219,7 @@ class Donor:
         )
 
     def survey(self, header: Header, survey: PieceSurvey) -> list[Step]:
-        """Tell a peer that assembles a block which of the pieces are free here as a whole."""
+        """Tells a peer that is assembling a block which of the listed pieces are completely free here."""
         if not self._local.readiness.serving:
             return refuse(header, survey, RefusalReason.NOT_READY)
         pool_slice = PoolSlice(survey.pool, survey.ring)
@@ -225,7 +227,7 @@ class Donor:
         return [SendMessage(header.endpoint, PieceFindings(survey.request, free))]
 
     def give_piece(self, header: Header, request: PieceRequest, now: float) -> list[Step]:
-        """Grant exactly the requested piece, or refuse."""
+        """Grants exactly the requested piece of a block, or refuses."""
         if self.grants.answered(header.sender, request.request):
             return []
         if not self._local.readiness.serving or not self.can_receive(header.sender):
@@ -234,24 +236,25 @@ class Donor:
         pool_space = self._local.pools.spaces.get(pool_slice)
         collecting = None if pool_space is None else pool_space.collecting
         mine = collecting is not None and collecting.meet(request.piece) and self._local.me < header.sender
-        # The order of names breaks the tie, or two daemons could swap pieces forever.
+        # If both daemons are collecting the block, the order of their names breaks the tie. Otherwise they
+        # could swap pieces forever.
         if mine or not self._is_free(pool_slice, request.piece, header.sender):
             return refuse(header, request, RefusalReason.NONE_FREE)
-        # All loans in it are the sender's, or `_is_free` would have refused.
+        # Any loan in the piece is to the sender, because `_is_free` would otherwise have returned False.
         lent = meeting(self._local.loans.ranges(pool_slice.ring), request.piece)
         cooling = [CoolingRange(pool_slice.ring, addresses) for addresses in lent]
         return self.grant(request.ring, request.piece, header.sender, request.request, now, cooling)
 
     def can_receive(self, peer: Peer) -> bool:
-        """Whether a peer may get addresses: it is reachable, and not leaving, removed or marked."""
+        """Returns whether a peer is reachable, and is not leaving, removed or marked as absent."""
         return is_present(peer, self._membership) and not self._is_barred(peer)
 
     def _is_free(self, pool_slice: PoolSlice, addresses: Range, asker: Peer | None = None) -> bool:
         """
-        Whether a whole range is free here and can be allocated.
+        Returns whether a whole range is free on this daemon, so that it can be granted as a piece.
 
-        In a pool with `per_node`, allocations of `asker` may be in it, but nothing else, and no part of this
-        daemon's own block.
+        In a `per_node` pool, the range may also contain addresses that are lent to `asker`, but no other
+        addresses in use, and no part of this daemon's own block.
         """
         pool_space = self._local.pools.spaces.get(pool_slice)
         if pool_space is None:
@@ -270,7 +273,7 @@ class Donor:
         return not self._local.allocations.within(pool_slice.ring, addresses) and all(
             self._local.exclusive(pool_slice.ring, part) == (part,)
             and all(
-                space.space.free_within(piece) == piece.size  # also of reserved addresses
+                space.space.free_within(piece) == piece.size  # includes the reserved slice
                 for space, piece in self._local.pools.spaces_in(pool_slice.ring, part)
             )
             for part in left
@@ -278,11 +281,12 @@ class Donor:
 
     def defragment(self, now: float, *, busy: bool) -> list[Step]:
         """
-        If it is time, give free islands to owners of neighbouring ranges, and spread shared ranges.
+        Grants free islands to adjacent owners, and spreads shared ranges, if the timer is due.
 
         Args:
             now: Seconds on the monotonic clock.
-            busy: Whether clients here wait, or this daemon leaves or is cordoned. Then nothing is given.
+            busy: Whether to skip this round, for example because local clients are waiting, or because this
+                daemon is leaving or cordoned.
         """
         if now < self.defragment_timer.wake_at:
             return []
@@ -312,15 +316,15 @@ class Donor:
         cooling: Sequence[CoolingRange] = (),
     ) -> list[Step]:
         """
-        Transfer a range to a member.
+        Transfers a range without allocations to a member.
 
         Args:
-            ring: The ring of the range.
-            addresses: The range. What is free of it here is taken out.
-            receiver: The member.
-            request: The number of its request. `UNSOLICITED`: there was none.
+            ring: The ring that contains the range.
+            addresses: The range to transfer. Any part that is still free is removed from the free space.
+            receiver: The new owner.
+            request: The number of the receiver's request, or `UNSOLICITED` if there was none.
             now: Seconds on the monotonic clock.
-            cooling: The parts that must cool down at the receiver.
+            cooling: The parts of the range for which the receiver must start a cooldown.
         """
         event = "space-drifted" if request == UNSOLICITED else "space-granted"
         change = self._local.give_away(ring, addresses, receiver)
@@ -329,7 +333,7 @@ class Donor:
         return self._send(contents, receiver, request, event, now)
 
     def _all_in_use(self, request: SpaceRequest) -> bool:
-        """Whether the request names single addresses of this daemon, and all are in use."""
+        """Returns whether a request specifies only single addresses that are owned here and in use."""
         lent = self._local.loans.ranges(request.ring)
         return bool(request.within) and all(
             addresses.size == 1
@@ -342,5 +346,5 @@ class Donor:
 def refuse(
     header: Header, request: PeerMessage, reason: RefusalReason, held: Allocation | None = None
 ) -> list[Step]:
-    """Answer the request of a member with a refusal. `held` is as in `SpaceRefusal`."""
+    """Responds to a member's request with a refusal. See `SpaceRefusal` for the meaning of `held`."""
     return [SendMessage(header.endpoint, SpaceRefusal(request.request, reason, held))]

@@ -1,8 +1,9 @@
 """
-Chooses the members that a daemon asks for addresses, and their order.
+Chooses which members a daemon asks for addresses, and in which order.
 
-The ring says who owns addresses that match, and membership who can be reached. Of these, members that report
-many free addresses mostly come first. The order is random, so that daemons do not all ask the same member.
+The ring shows who owns matching addresses, and the membership view shows who is reachable. The order is
+random, so that daemons do not all ask the same member, but it is weighted towards members that report many
+free addresses.
 """
 
 from __future__ import annotations
@@ -27,14 +28,14 @@ class DonorChoice:
         self._rng = rng
         self._local = local
         self._owners_in: dict[RingId, tuple[Ring, frozenset[Peer]]] = {}
-        """The owners in each ring, with the version of the ring that they were read from."""
+        """A cache of each ring's owners, together with the `Ring` object from which they were read."""
 
     def donors(self, search: Search) -> list[Peer]:
         """
-        The reachable members that own matching addresses, in the order in which to ask them.
+        Returns the reachable members that own matching addresses, in the order in which to ask them.
 
-        A refill only asks members that report more free addresses than they need themselves, and a search for
-        a whole block those that could have one.
+        A refill includes only members that report more free addresses than they need themselves. A search for
+        a whole block includes only members that report enough free addresses for one.
         """
         query = search.query
         owners = self._owners(query)
@@ -48,7 +49,8 @@ class DonorChoice:
         least = self.size(search)
         if least > query.size:
             free = {peer: count for peer, count in free.items() if count >= least}
-        # The other owners of the ring come last. They may have got addresses of the pool a moment ago.
+        # Members that own addresses only in the ring's other pools come last. They are still asked, because
+        # they may have received addresses of this pool a moment ago.
         in_pool = () if all(free.values()) else self._owners_in_pool(query)
         drawn = [
             (count > 0 or peer in in_pool, (1 + count) * self._rng.random(), peer)
@@ -57,12 +59,12 @@ class DonorChoice:
         return [peer for _, _, peer in sorted(drawn, reverse=True)]
 
     def size(self, search: Search) -> int:
-        """How many addresses to ask for: in a pool with `block_size`, first a whole block."""
+        """Returns how many addresses to request. With `block_size`, a whole block is tried first."""
         size, block = search.query.size, self._local.pools.spaces[search.query.pool_slice].block
         return size if search.in_parts or search.query.within else max(size, block)
 
     def donors_below(self, query: SpaceQuery, bound: float) -> list[Peer]:
-        """The reachable members that own matching addresses below `bound`, by their lowest address."""
+        """Returns the reachable owners of matching addresses below `bound`, ordered by lowest address."""
         pool_space = self._local.pools.spaces[query.pool_slice]
         ring = self._local.rings[query.pool_slice.ring]
         owners: dict[Peer, None] = {}
@@ -78,11 +80,11 @@ class DonorChoice:
         return [owner for owner in owners if owner in alive]
 
     def reachable(self) -> frozenset[Peer]:
-        """The members that seem to be reachable, and this daemon."""
+        """Returns this daemon and the members that appear to be reachable."""
         return reachable(self._local.me, self._membership)
 
     def _free_at(self, peer: Peer, query: SpaceQuery) -> int:
-        """Roughly how many addresses of the pool a member has free, as it last reported."""
+        """Estimates a member's free addresses in the query's pool from the member's latest hints."""
         pool_slice = query.pool_slice
         return sum(
             (1 << hint.bucket) >> 1
@@ -91,13 +93,13 @@ class DonorChoice:
         )
 
     def _owners_in_pool(self, query: SpaceQuery) -> Collection[Peer]:
-        """The owners between the first and the last address of the pool of a query."""
+        """Returns the owners between the first and the last address of the query's pool slice."""
         ranges = self._local.pools.spaces[query.pool_slice].assignable
         ring = self._local.rings[query.pool_slice.ring]
         return {run.owner for run in ring.within(Range(ranges[0].start, ranges[-1].stop))} if ranges else ()
 
     def _owners(self, query: SpaceQuery) -> Collection[Peer]:
-        """The owners of the addresses that a query may match."""
+        """Returns the owners of the query's ranges, or of the whole ring if the query specifies no ranges."""
         name = query.pool_slice.ring
         ring = self._local.rings[name]
         if query.within:

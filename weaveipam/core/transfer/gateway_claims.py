@@ -1,8 +1,9 @@
 """
-Asks other daemons for the gateways that clients of this daemon use, and reserves them here.
+Obtains the gateway addresses of local clients' networks from their owners, and reserves them.
 
-The owner may have no client of that network, and would give the address out. It gets an ordinary request
-for one address, which all releases answer.
+The owner of such an address may have no client in that network, and so would allocate the gateway like any
+other address. `state/gateways.py` records a claim for the address, and this module sends the owner an
+ordinary request for that single address, which every release understands.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from weaveipam.core.transfer.space_query import SpaceQuery
 
 
 class GatewayClaims:
-    """Repeats each request until the gateway is reserved here, or in use at its owner."""
+    """Repeats the request for each claimed gateway until it is reserved here, or is in use at its owner."""
 
     def __init__(self, local: LocalState, requests: PeerRequests, reservations: GatewayReservations) -> None:
         self._local = local
@@ -30,20 +31,20 @@ class GatewayClaims:
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         if not self._claims or not self._local.readiness.admitted:
             return math.inf
         return min([claim.retry.at for claim in self._claims.values() if claim.is_due], default=math.inf)
 
     def wake(self, now: float) -> list[Step]:
-        """Send the requests that are due."""
+        """Sends the requests that are due."""
         if self.wake_at > now:
             return []
         due = [(at, claim) for at, claim in self._claims.items() if claim.is_due and claim.retry.at <= now]
         return [step for (ring, address), claim in due for step in self._advance(ring, address, claim, now)]
 
     def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
-        """Handle an owner's answer; see `Requester`."""
+        """Handles an owner's response; see `Requester`."""
         ring, (addresses,) = request.query.pool_slice.ring, request.query.within
         claim = self._claims.get((ring, addresses.start))
         if claim is None:
@@ -58,7 +59,7 @@ class GatewayClaims:
         return []
 
     def _advance(self, ring: RingId, address: int, claim: GatewayClaim, now: float) -> list[Step]:
-        """Reserve a gateway if it is here now, and otherwise ask its owner."""
+        """Reserves a gateway if this daemon now owns it, and otherwise requests it from its owner."""
         pool_slice = self._reservations.slice_of(ring, address)
         run = None if pool_slice is None else self._local.rings[ring].at(address)
         if pool_slice is None or (run is not None and run.owner == self._local.me):
@@ -69,7 +70,7 @@ class GatewayClaims:
         message = SpaceRequest(0, pool_slice.pool, ring, query.within, 1, Need.COOLING)
         steps = [] if run is None else self._requests.ask(self, query, run.owner, message, now)
         if steps:
-            claim.retry.stop()  # until `answered`
+            claim.retry.stop()  # `answered` restarts the timer
         else:
             claim.retry.again(now)
         return steps

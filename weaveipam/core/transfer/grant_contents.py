@@ -1,14 +1,16 @@
 """
-Transfers allocations and cooldowns together with the addresses of a grant.
+Moves allocations and cooldowns together with the addresses of a grant, on both sides of a transfer.
 
-The donor's commit deletes them and writes the grant that contains them. So an allocation is never without its
-address.
+The donor deletes the allocations in the same commit that persists the grant which contains them. So an
+allocation is never separated from its address.
 
-The receiver can hear of its new range from other members before the grant arrives. So it does not use a range
-that a leaving member gave it, or that comes with a name, until it has the grant: the range is *awaited*. The
-grant of a name shows in the ring by a marked epoch. Then the receiver restates the range as its own author.
-By that it knows, also after a crash, that it has accepted the grant, and a repeated grant does not restore
-allocations that were released since.
+The receiver may learn of its new range through gossip before the grant arrives. If the range comes from a
+leaving member, or belongs to a sticky name, it is therefore *awaited*: the receiver does not use it until it
+has the grant. The receiver recognizes the range of a name by its marked epoch (`ring.changes.is_marked`).
+
+When the grant arrives, the receiver *restates* the range, which makes it the author of the statement. That
+records, even across a crash, that it has accepted the grant. So a retransmitted grant cannot restore
+allocations that have been released in the meantime.
 """
 
 from __future__ import annotations
@@ -36,17 +38,17 @@ class TransferredContents:
     """The ranges, allocations and cooldowns that leave this daemon with one grant."""
 
     changes: tuple[RingChange, ...]
-    """One for each ring."""
+    """The ownership changes, one for each ring."""
     allocations: tuple[Allocation, ...]
     cooling: tuple[CoolingRange, ...]
     persist: Persist
-    """Write this in one commit with the grant."""
+    """The write that must be in the same commit as the grant's record."""
 
 
 def take_contents(
     local: LocalState, parts: Mapping[RingId, Sequence[Range]], receiver: Peer
 ) -> TransferredContents:
-    """Take ranges with their allocations and cooldowns out of this daemon's state."""
+    """Reassigns ranges to `receiver`, and removes their allocations and cooldowns from the local state."""
     allocations: dict[tuple[str, str], Allocation] = {}
     cooling: list[CoolingRange] = []
     for ring, ranges in parts.items():
@@ -58,7 +60,7 @@ def take_contents(
             cooling += [CoolingRange(ring, loan) for loan in meeting(local.loans.ranges(ring), addresses)]
             for lent in local.loans.meeting(ring, addresses):
                 if lent.holder == receiver and addresses.covers(lent.loan.range):
-                    local.loans.release(receiver, lent.request)  # the receiver will not say when it ends
+                    local.loans.release(receiver, lent.request)  # the new owner will never report its end
             local.pools.lose(ring, addresses)
     is_of_name = any(lease.name for lease in allocations.values())
     changes = [_restate(local, ring, ranges, receiver, marked=is_of_name) for ring, ranges in parts.items()]
@@ -69,9 +71,9 @@ def take_contents(
 
 def note_departing(local: LocalState, peer: Peer, attempt: int) -> list[Step]:
     """
-    Store that a member leaves.
+    Persists that a member is leaving.
 
-    Ranges that it gave to this daemon before are restated, so that they do not count as awaited.
+    Ranges that the member granted to this daemon earlier are restated, so that they do not become awaited.
     """
     changes = []
     if peer not in local.departing:
@@ -85,10 +87,11 @@ def note_departing(local: LocalState, peer: Peer, attempt: int) -> list[Step]:
 
 def forget_departed(local: LocalState, peer: Peer, now: float) -> list[Step]:
     """
-    Delete the record of a member that has left or was removed. Nothing of it is awaited any more.
+    Deletes the `Departing` record of a member that is gone or stays, and stops awaiting its grants.
 
-    After a complete leave nothing was. If the member was removed, this daemon now owns what was awaited. It
-    starts a cooldown there, because it does not know which of these addresses were released a moment ago.
+    After a completed leave, nothing is awaited anyway. If the member was removed, the awaited addresses
+    become usable. They start a cooldown, because this daemon cannot know which of them were released a moment
+    ago.
     """
     changes = []
     for ring in local.pools.rings():
@@ -104,9 +107,12 @@ def forget_departed(local: LocalState, peer: Peer, now: float) -> list[Step]:
 
 def end_stale_waits(local: LocalState, now: float) -> list[Step]:
     """
-    After a start: use the marked ranges whose name is here, or from whose donor no name is awaited.
+    Stops awaiting, at startup, the marked ranges for which no grant is outstanding.
 
-    COMPAT(0.2.0, stored): it accepted their grants without restating them.
+    This applies to a range whose name is already here, or whose donor is not leaving and has no name in
+    transit to this daemon.
+
+    COMPAT(0.2.0, stored): that release accepted the grants of such ranges without restating them.
     """
 
     def has_its_name(allocation: Allocation) -> bool:
@@ -127,29 +133,29 @@ def end_stale_waits(local: LocalState, now: float) -> list[Step]:
 
 
 def _commit(changes: Sequence[RingChange], *others: Persist | None) -> list[Step]:
-    """One commit of ring changes and other records. The changes are published after it."""
+    """Returns a single durable write for ring changes and other records, followed by the changes' gossip."""
     writes = [write for write in (*(change.persist for change in changes), *others) if write is not None]
     news = (step for change in changes for step in change.news)
     return [replace(combine(*writes), durability=Durability.HOST), *news] if writes else []
 
 
 def parts_of(message: Grant) -> list[Ownership]:
-    """The ownership statements of a grant, one for each ring."""
+    """Returns the ownership statements of a grant, one for each ring."""
     others = (Ownership(part.ring, part.runs) for part in message.also)
     return [Ownership(message.ring, message.runs), *others]
 
 
 def is_accepted_whole(parts: Sequence[Ownership], trusted: Sequence[Ring | None]) -> bool:
-    """Whether this daemon accepts all statements of a grant."""
+    """Returns whether the `trusted` runs cover all addresses in the `parts` of a grant."""
     granted = sum(run.size for part in parts for run in part.runs)
     return sum(run.size for ring in trusted if ring for run in ring) == granted
 
 
 def is_withheld(local: LocalState, message: Grant) -> bool:
     """
-    Whether a grant brings allocations whose addresses a decision may remove from their pool.
+    Returns whether a grant contains allocations whose addresses a decision may remove from their pool.
 
-    This daemon has already reported what is in use of them here, so it must not accept more.
+    This daemon has already reported which of those addresses it has in use, so it must not accept any more.
     """
     return any(
         meeting(local.cooldowns.withheld(ring), addresses)
@@ -162,13 +168,13 @@ def accept_contents(
     local: LocalState, message: Grant, donor: str, changes: Sequence[RingChange], now: float
 ) -> list[Step]:
     """
-    Accept the allocations and cooldowns of a grant. A repeated grant changes nothing.
+    Accepts the allocations and cooldowns of a grant. A retransmitted grant changes nothing.
 
     Args:
-        local: The state of this daemon.
+        local: This daemon's state.
         message: The grant.
-        donor: The name of its sender.
-        changes: The results of merging its runs, one for each ring.
+        donor: The name of the grant's sender.
+        changes: The results of merging the grant's runs, one for each ring.
         now: Seconds on the monotonic clock.
     """
     fresh = {change.ring: list(change.gained) for change in changes}
@@ -195,7 +201,7 @@ def accept_contents(
 
 
 def _cooling(message: Grant, me: Peer) -> list[CoolingRange]:
-    """The ranges that must cool down here, including those that keys here used before."""
+    """Returns the ranges of a grant that need a cooldown, including those that were lent to this node."""
     mine = (
         CoolingRange(lent.loan.ring, lent.loan.range) for lent in message.lent if lent.holder.name == me.name
     )
@@ -205,13 +211,13 @@ def _cooling(message: Grant, me: Peer) -> list[CoolingRange]:
 def _restate(
     local: LocalState, ring: RingId, ranges: Iterable[Range], owner: Peer, *, marked: bool = False
 ) -> RingChange:
-    """State anew who owns ranges of this daemon."""
+    """Makes a new statement that assigns this daemon's ranges to `owner`, which may be itself."""
     grants = (grant(local.rings[ring], addresses, local.me, owner, marked=marked) for addresses in ranges)
     return local.rings.merge(ring, Ring.of([run for change in grants for run in change]))
 
 
 def _awaited(local: LocalState, ring: RingId, runs: Iterable[Run]) -> list[Range]:
-    """The awaited ranges of a grant, found piece by piece, as this ring may have joined the runs."""
+    """Returns the awaited ranges of a grant, piece by piece, because the ring may have merged its runs."""
     pieces = [piece for run in runs for piece in local.rings[ring].within(run.range) if piece[2:] == run[2:]]
     return local.awaited(pieces)
 
@@ -219,11 +225,11 @@ def _awaited(local: LocalState, ring: RingId, runs: Iterable[Run]) -> list[Range
 def _receive_allocation(
     local: LocalState, allocation: Allocation, donor: str, fresh: Mapping[RingId, Sequence[Range]], now: float
 ) -> tuple[Allocation | None, list[Report]]:
-    """Accept a transferred allocation, if its addresses are new here."""
+    """Accepts a transferred allocation if its addresses are in `fresh`, the newly usable ranges."""
     ranges = allocation.ranges
     awaited = ranges[-1:] if allocation.waits else ranges
     if any(subtract([addresses], union(fresh.get(ring, ()))) for ring, addresses in awaited):
-        return None, []  # a repeated grant; the allocation may have been released since
+        return None, []  # a retransmitted grant: the allocation may have been released since
     if allocation.waits and not can_keep(local, allocation):
         return None, [] if has_name(local, allocation) else [lose_name(local, allocation)]
     if allocation.lacks_idle_date:  # COMPAT(0.3.0, running): its donors send no date
@@ -234,7 +240,12 @@ def _receive_allocation(
 def keep_allocation(
     local: LocalState, allocation: Allocation, donor: str
 ) -> tuple[Allocation | None, list[Report]]:
-    """Keep an allocation that another daemon had. If its key is in use here, it gets another one."""
+    """
+    Adopts an allocation from another daemon, and renames its key if the key is already in use here.
+
+    Returns:
+        The adopted allocation, or None if one of its addresses is already allocated here, and any reports.
+    """
     ranges = allocation.ranges
     if any(local.allocations.within(ring, addresses) for ring, addresses in ranges):
         text = ranges_in_words(ranges)

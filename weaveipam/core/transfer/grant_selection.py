@@ -1,10 +1,11 @@
 """
-Chooses the free addresses that an owner gives to a daemon that asks.
+Selects the free addresses that a donor grants in response to a request.
 
-An owner keeps the free addresses in its own home ranges. It gives from them only if a client waits, or if the
-other daemon has the same home range and owns much less of it.
+A donor prefers to keep the free addresses in its home ranges (`state/home_ranges.py`). It grants them only if
+a client is waiting, or if the requester has the same home range and owns much less of it.
 
-One grant is a small part of the pool, because all of it is unreachable if the receiver vanishes.
+An ordinary grant is limited to a small share of the pool, because all of its addresses become unreachable if
+the receiver fails.
 """
 
 from __future__ import annotations
@@ -18,22 +19,24 @@ from weaveipam.core.protocol.messages.transfer import Need, SpaceRequest
 from weaveipam.core.state.pools import PoolSpace
 
 SHARES = 32
-"""A grant has at most one of so many shares of a pool."""
+"""The number of shares into which a pool is divided. A grant contains at most one share."""
 SHARE_MIN = 128
-"""The least size of a share: enough for the 110 pods of a node that a network partition isolates."""
+"""The minimum size of a share: enough for the 110 pods of a node that a network partition has isolated."""
 
 
 def take_donation(
     pool_space: PoolSpace, request: SpaceRequest, home: Sequence[Range], watermark: int
 ) -> Range | None:
     """
-    Take out the addresses to give for a request, or None. For home ranges, use `take_home_range`.
+    Removes the addresses to grant from the free space and returns them, or None if there are none to spare.
+
+    If the requester is collecting its home ranges, use `take_home_range` instead.
 
     Args:
-        pool_space: The free addresses here of the requested pool slice.
-        request: The request.
-        home: This daemon's home ranges in the pool slice; sorted, disjoint.
-        watermark: With fewer free addresses, this daemon itself asks for more.
+        pool_space: This daemon's share of the requested pool slice.
+        request: The peer's request.
+        home: This daemon's home ranges in the pool slice, sorted and disjoint.
+        watermark: The number of free addresses below which this daemon itself requests a refill.
     """
     space = pool_space.space
     # Rounded up, so that a few excluded addresses do not halve the share.
@@ -46,7 +49,7 @@ def take_donation(
             free = sum(space.free_within(addresses) for addresses in others)
             return donate(request.size, others) if others and free >= plenty else None
         given = donate(request.size, others) if others else None
-        given = given or space.allocate_block(request.size, home)  # no more than is needed
+        given = given or space.allocate_block(request.size, home)  # from home ranges, only the minimum
         if given is not None:
             return given
     if request.need is Need.REFILL and space.free_count < plenty:
@@ -56,7 +59,7 @@ def take_donation(
         if whole is not None:
             return whole
     if len(request.within) > 1 and not pool_space.sequential:
-        for addresses in request.within:  # clients use them in this order
+        for addresses in request.within:  # clients use the ranges in this order
             if (given := donate(request.size, (addresses,))) is not None:
                 return given
     return donate(request.size, request.within, cooling=request.need is Need.COOLING)
@@ -66,18 +69,19 @@ def take_home_range(
     pool_space: PoolSpace, within: Sequence[Range], home: Sequence[Range], ring: Ring, me: Peer, asker: Peer
 ) -> Range | None:
     """
-    The range to give to a peer that collects its home ranges: the largest free one, as a whole.
+    Selects the range to grant to a peer that is collecting its home ranges, or returns None.
 
-    If it is a home range of this daemon too, the peer gets a part of it, and only if it owns less than half
-    as much there. So both have some, and nothing goes back.
+    The peer gets the whole of the largest free range that is not also a home range of this daemon. Where the
+    two have the same home range, the peer gets only a part, and only if it owns less than half as much there
+    as this daemon. So both end up with some addresses, and none move back.
 
     Args:
-        pool_space: The free addresses here of the requested pool slice.
-        within: The peer's home ranges; sorted, disjoint.
-        home: As for `take_donation`.
-        ring: The owners.
-        me: This daemon.
-        asker: The peer.
+        pool_space: This daemon's share of the requested pool slice.
+        within: The peer's home ranges, sorted and disjoint.
+        home: This daemon's home ranges in the pool slice, sorted and disjoint.
+        ring: The ring that contains the pool slice.
+        me: This daemon's identity.
+        asker: The peer's identity.
     """
     free = pool_space.space.free_ranges()
     found = [both for addresses in subtract(within, home) for both in meeting(free, addresses)]
@@ -90,6 +94,6 @@ def take_home_range(
 
 
 def _owned(ring: Ring, ranges: Sequence[Range], peer: Peer) -> int:
-    """How many addresses of some ranges a peer owns."""
+    """Returns how many addresses within the ranges a peer owns."""
     runs = (run for addresses in ranges for run in ring.within(addresses))
     return sum(run.size for run in runs if run.owner == peer)

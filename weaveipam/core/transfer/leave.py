@@ -1,17 +1,18 @@
 """
-Leaving the cluster: a daemon transfers everything that it owns to other members, and then ends.
+Graceful decommissioning: a daemon transfers everything that it owns to other members, and then exits.
 
-1. It stores that it leaves, and tells every member (`LeaveNotice`).
-2. Each member stores that too, gives it nothing from then on, and answers. So no grant can arrive later.
-3. It transfers its ranges to members that have answered. `leave_plan` chooses the receiver of each range.
-   Allocations and cooldowns travel in the grants, so receivers use a range only once its grant has arrived.
-4. It has left when it owns nothing, all grants are acknowledged, and all reachable members have answered.
-   This is on disk before any member hears of it.
+1. The daemon persists its intent to leave, and sends a `LeaveNotice` to every member.
+2. Each member persists the notice, stops granting addresses to the daemon, and acknowledges. So no grant from
+   that member can arrive later.
+3. The daemon transfers its ranges to members that have acknowledged, and `leave_plan` chooses the receivers.
+   Allocations and cooldowns travel in the grants, so a receiver uses a range only once its grant has arrived.
+4. The daemon has left when it owns nothing, all its grants are acknowledged, and all reachable members have
+   acknowledged the notice. It persists this before any member hears of it.
 
-A daemon that is killed while it leaves goes on leaving after a restart.
+A daemon that is killed in the middle of a leave resumes it after a restart.
 
-Only this daemon can release the addresses of its pods. So it refuses to leave while pods have addresses here.
-Durable allocations are transferred. Those of the node itself (`is_of_node`) are released.
+Only the local daemon can release the addresses of a node's pods, so it refuses to leave while any pod has an
+address. Durable allocations are transferred, and the node's own allocations (`is_of_node`) are released.
 """
 
 from __future__ import annotations
@@ -55,11 +56,11 @@ WHY_LEAVING = (
 )
 WHY_LEFT = "this daemon has left the cluster. Ask another daemon"
 NOTICES_MAX = 64
-"""Members that are told at a time, so that a large cluster does not answer all at once."""
+"""The most members to notify at a time, so that a large cluster does not respond all at the same moment."""
 
 
 class Leaver:
-    """Lets this daemon leave the cluster, and keeps track of other members that leave."""
+    """Performs this daemon's leave, and keeps track of other members that are leaving."""
 
     def __init__(
         self,
@@ -73,41 +74,44 @@ class Leaver:
         self._local = local
         self._donor = donor
         self._attempt = 0
-        """The number of the last attempt to leave. 0: there was none."""
+        """The number of the latest attempt to leave, or 0 if there has been none."""
         self.leaving = False
         """Whether this daemon is leaving, or has left."""
         self._is_bound = False
-        """Whether decisions still need this daemon, so that it must not end."""
+        """Whether a decision still needs this daemon, so that it must not leave yet."""
         self.left = False
-        """Whether everything is transferred. The daemon only tells the others that it has left."""
+        """
+        Whether everything has been transferred, so that it only remains to tell the other members and exit.
+        """
         self._left_identity: Peer | None = None
-        """The previous identity, if it has left and no client has asked for an address since."""
+        """The previous identity, if it has left and no client has requested an address since."""
         self._accepts: dict[Peer, bool] = {}
-        """The members that have answered the notice, and whether they accept ranges."""
+        """Maps each member that has acknowledged the notice to whether it accepts ranges."""
         self._wake_at = math.inf
         self._ask_at = 0.0
-        """When to ask leaving members whether they still leave."""
+        """When to check next whether leaving members are still leaving."""
         self._done_since = math.inf
-        """Since when nothing is left to do. The daemon waits `linger_s` before it ends."""
+        """The time since which nothing has been left to do. The leave finishes `leave_pause_s` later."""
         self._stop_at = math.inf
 
     @property
     def is_back(self) -> bool:
         """
-        Whether the previous identity has left, and no client has asked for an address since.
+        Whether the previous identity has left, and no client has requested an address since.
 
-        Such a daemon asks for no ranges: it may have been restarted on a host that will soon be deleted.
+        Such a daemon requests no ranges, because it may have been restarted on a host that is about to be
+        deleted.
         """
         return self._left_identity is not None
 
     @property
     def wants_ranges(self) -> bool:
-        """Whether this daemon takes addresses that no client here waits for."""
+        """Whether this daemon accepts addresses that no local client is waiting for."""
         goes = self.leaving or self.is_back or self._local.cordons.here
         return self._local.readiness.admitted and not goes
 
     def restore(self, records: Iterable[Record], now: float) -> None:
-        """Continue with the state on disk."""
+        """Restores the state of a leave from stored records."""
         for record in records:
             if isinstance(record, Leaving):
                 self._attempt, self.leaving = record.attempt, not record.stays
@@ -116,13 +120,13 @@ class Leaver:
                 self._left_identity = record.peer
 
     def identity_keys(self) -> tuple[RecordKey, ...]:
-        """The records to delete when this daemon takes a new identity."""
+        """Returns the keys of the records to delete when this daemon takes a new identity."""
         return (Leaving(0).record_key,) if self._attempt else ()
 
-    # Requests of operators and clients
+    # Requests from operators and clients
 
     def transferred(self, network: str, key: str) -> Refusal | None:
-        """Why a key's request is refused here: its allocation was transferred. None if it was not."""
+        """Returns the refusal for a key whose allocation was transferred to another daemon, or else None."""
         receiver = self._donor.grants.receiver_of(network, key)
         if receiver is None or self._local.allocations.get(network, key) is not None:
             return None
@@ -133,7 +137,7 @@ class Leaver:
         return Refusal(Reason.NOT_OWNER, detail)
 
     def refuses(self, request: Allocate) -> Refusal | None:
-        """Why an allocation is refused: this daemon leaves, or has transferred the key's allocation."""
+        """Returns a refusal if the key was transferred, or if the key is new and this daemon is leaving."""
         refusal = None if request.sticky else self.transferred(request.network, request.key)
         allocation = self._local.allocations.get(request.network, request.key)
         if refusal is not None or not self.leaving or allocation is not None:
@@ -141,7 +145,7 @@ class Leaver:
         return Refusal(Reason.NOT_READY, WHY_LEFT if self.left else WHY_LEAVING)
 
     def leave(self, request_id: int, now: float) -> list[Step]:
-        """Begin to leave, or answer why that is impossible. Repeating the request changes nothing."""
+        """Starts to leave, or responds with the reason why that is impossible. The request is idempotent."""
         if self.leaving:
             return [Reply(request_id, self.departure())]
         if not self._local.readiness.serving:
@@ -163,7 +167,7 @@ class Leaver:
         return [*steps, *self._repeat(now), Reply(request_id, self.departure())]
 
     def stay(self, request_id: int) -> list[Step]:
-        """Cancel the leave, unless the daemon has left already. Transferred ranges do not come back."""
+        """Cancels the leave, unless the daemon has already left. Transferred ranges do not return."""
         if self.left:
             detail = "this daemon has left already. Run weaveipam join to join again"
             return [Reply(request_id, Refusal(Reason.CONFLICT, detail))]
@@ -177,14 +181,14 @@ class Leaver:
         return [*steps, Reply(request_id, self.departure())]
 
     def client_asked(self) -> list[Step]:
-        """Note a client's request. After it, a daemon that is back from a leave asks for ranges again."""
+        """Records a client's request, after which a daemon that is back from a leave wants ranges again."""
         if self._left_identity is None or self.leaving:
             return []
         earlier, self._left_identity = self._left_identity, None
         return [Persist((Left(earlier, used=True),), (), Durability.PROCESS)]
 
     def departure(self) -> LeaveProgress:
-        """The progress of the leave. Before a leave: its obstacles, and the transfers that it would make."""
+        """Returns the progress of the leave or, before a leave, its obstacles and planned transfers."""
         ranges = [addresses for _, addresses in owned(self._local)]
         receivers = self._receivers() if self.leaving else self._members()
         bundles = [] if self.left else plan(self._local, receivers, GIFTS_MAX)
@@ -206,7 +210,7 @@ class Leaver:
     # Obstacles
 
     def _why_not_begin(self) -> str:
-        """Why this daemon cannot begin to leave. Empty if it can."""
+        """Returns why this daemon cannot start to leave, or an empty string if it can."""
         why = why_not_begin(self._local)
         if why or self._members():
             return why
@@ -216,7 +220,7 @@ class Leaver:
         )
 
     def _why(self) -> str:
-        """Why the daemon cannot leave, or what a leave waits for. Empty if nothing is in the way."""
+        """Returns why the daemon cannot leave, or what its leave is waiting for, or else ""."""
         if self.left:
             return ""
         if not self.leaving:
@@ -226,7 +230,7 @@ class Leaver:
         return self._why_not_done() or "has transferred everything, and ends in a moment"
 
     def _why_not_done(self) -> str:
-        """Why the leave is not complete. Empty: everything is transferred, and all members know of it."""
+        """Returns why the leave is incomplete, or "" if everything is transferred and all members know."""
         if owned(self._local) and not self._receivers():
             if self._unheard():
                 return "waits for members to confirm the leave"
@@ -250,22 +254,22 @@ class Leaver:
         return "" if self._members() else "waits until another member can be reached"
 
     def _unheard(self) -> list[str]:
-        """The names of the members that have not answered the notice."""
+        """Returns the names of the reachable members that have not acknowledged the notice."""
         return [member.name for member in self._members() if member not in self._accepts]
 
-    # Going on
+    # Progress of the leave
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         return min(self._wake_at, self._ask_at) if self._local.departing else self._wake_at
 
     def wake(self, now: float) -> list[Step]:
-        """Follow the leaves of other members, and go on with that of this daemon."""
+        """Checks on other members that are leaving, and continues this daemon's own leave."""
         return [*self._forget_left(now), *self._repeat(now)]
 
     def _repeat(self, now: float) -> list[Step]:
-        """Tell members that have not answered, transfer what is possible, and end if nothing is left."""
+        """Resends the notice to members that have not accepted, and advances the leave or finally exits."""
         if now < self._wake_at:
             return []
         if self.left:
@@ -282,11 +286,11 @@ class Leaver:
         return [*steps, *self.advance(now)]
 
     def follow_decisions(self, *, is_bound: bool) -> None:
-        """Note whether this node takes part in a decision that is not complete: it must not leave before."""
+        """Records whether a decision still needs this daemon, in which case the leave cannot finish yet."""
         self._is_bound = is_bound
 
     def advance(self, now: float) -> list[Step]:
-        """Send the grants that are possible now, and finish the leave if nothing is left."""
+        """Sends the grants that are possible now, and finishes the leave if nothing remains to be done."""
         if not self.leaving or self.left or not self._local.readiness.serving:
             return []
         steps: list[Step] = []
@@ -324,12 +328,12 @@ class Leaver:
             if self._accepts.get(member) and self._local.trust.may_receive(member)
         ]
 
-    # Messages of members
+    # Messages from other members
 
     def hear(
         self, header: Header, message: LeaveNotice | LeaveNoticeAck | LeaveCancelled, now: float
     ) -> list[Step]:
-        """Handle a message about a leave: of another member, or of this daemon."""
+        """Handles a message about another member's leave, or about this daemon's own."""
         match message:
             case LeaveNotice():
                 return self._note_leaving(header, message, now)
@@ -339,20 +343,24 @@ class Leaver:
                 return self._staying(header, message, now)
 
     def _note_leaving(self, header: Header, notice: LeaveNotice, now: float) -> list[Step]:
-        """Store that a member leaves. Answer once no grant to it is open."""
+        """Persists that a member is leaving, and acknowledges its notice once no grant to it is pending."""
         peer = header.sender
         if not self._local.readiness.serving:
-            return []  # this daemon may not change its ring yet; the member asks again
+            return []  # this daemon may not change its ring yet, and the member will retry
         self._ask_at = now + self._local.settings.member_check_s
         steps: list[Step] = []
-        if self._local.departing.get(peer, 0) < notice.attempt:  # else it is a repeat, or late
+        if self._local.departing.get(peer, 0) < notice.attempt:  # otherwise it is a duplicate, or late
             steps += note_departing(self._local, peer, notice.attempt)
         return [*steps, *self.confirm_leaving(peer, header.endpoint)]
 
     def confirm_leaving(self, peer: Peer, endpoint: Endpoint) -> list[Step]:
-        """Acknowledge a member's leave, unless a grant to it is open. If it has cancelled, it says so."""
+        """
+        Acknowledges a member's leave, unless a grant to that member is still pending.
+
+        A member that has cancelled its leave responds with `LeaveCancelled`.
+        """
         if self._donor.grants.has_grant_to(peer):
-            return []  # the member asks again
+            return []  # the member will retry
         attempt = self._local.departing[peer]
         return [SendMessage(endpoint, LeaveNoticeAck(attempt, self.wants_ranges))]
 
@@ -366,28 +374,29 @@ class Leaver:
 
     def _tell_staying(self, peer: Peer, endpoint: Endpoint, attempt: int) -> list[Step]:
         """
-        Tell a member that the leave is cancelled.
+        Tells a member that the leave is cancelled, unless a grant to that member is still pending.
 
-        This waits until it has all grants: it must not take them for those of a member that stays.
+        The member must have all grants first. Otherwise it would stop awaiting them, and use their addresses
+        as if they came from a daemon that stays.
         """
         return (
             [] if self._donor.grants.has_grant_to(peer) else [SendMessage(endpoint, LeaveCancelled(attempt))]
         )
 
     def acknowledged(self, header: Header, now: float) -> list[Step]:
-        """A member has received a grant, so the leave may continue."""
+        """Continues the leave, or its cancellation, after a member has acknowledged a grant."""
         if self._attempt and not self.leaving:
             return self._tell_staying(header.sender, header.endpoint, self._attempt)
         return self.advance(now)
 
     def _staying(self, header: Header, message: LeaveCancelled, now: float) -> list[Step]:
-        """A member has cancelled its leave."""
+        """Handles a member's cancellation of its leave."""
         if self._local.departing.get(header.sender) != message.attempt:
             return []
         return self._forget(header.sender, now)
 
     def _forget_left(self, now: float) -> list[Step]:
-        """Delete the records of members that have left, and ask the others whether they still leave."""
+        """Deletes the records of members that have left, and asks leaving members whether they still are."""
         departing = self._local.departing
         left = [peer for peer in departing if self._membership.state_of(peer) is MemberState.LEFT]
         steps = [step for peer in left for step in self._forget(peer, now)]
@@ -399,7 +408,7 @@ class Leaver:
         return steps
 
     def _forget(self, peer: Peer, now: float) -> list[Step]:
-        """Stop treating a member as leaving, unless one of its grants is still awaited."""
+        """Stops treating a member as leaving, unless one of its grants is still awaited."""
         if any(run.author == peer for _, run in self._local.rings.owned()):
             return []
         return forget_departed(self._local, peer, now)

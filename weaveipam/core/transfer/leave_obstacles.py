@@ -1,4 +1,4 @@
-"""Finds the allocations and ranges that keep a daemon from leaving, and describes them for operators."""
+"""Finds the allocations and ranges that prevent a daemon from leaving, and describes them for operators."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.transfer.leave_plan import transferable
 
 SHOWN_MAX = 10
-"""Allocations that a sentence names."""
+"""The most allocations or ranges that one message lists."""
 
 
 def owned(local: LocalState) -> list[tuple[RingId, Range]]:
-    """The ranges that this daemon still owns."""
+    """Returns the ranges that this daemon still owns, each with its ring."""
     return [(ring, part) for ring in local.pools.rings() for part in local.rings[ring].ranges_of(local.me)]
 
 
 def obstacles(local: LocalState) -> list[Allocation]:
     """
-    The allocations that cannot be transferred: those of pods, and those of addresses that others own.
+    Returns the allocations that cannot be transferred: those of pods, and those with foreign addresses.
 
-    Allocations of the node itself are released when it leaves, so they are not among them.
+    The node's own allocations are not obstacles, because they are released when the leave starts.
     """
     owns = local.rings.owns
     return [
@@ -37,7 +37,7 @@ def obstacles(local: LocalState) -> list[Allocation]:
 
 
 def why_not_begin(local: LocalState) -> str:
-    """Why this daemon cannot begin to leave, regardless of other members. Empty if it can."""
+    """Returns why the local allocations prevent a leave from starting, or an empty string if they do not."""
     pods = [obstacle for obstacle in obstacles(local) if not obstacle.durable]
     if pods:
         return (
@@ -48,7 +48,7 @@ def why_not_begin(local: LocalState) -> str:
 
 
 def why_not_end(local: LocalState) -> str:
-    """A sentence with the allocations to release before the daemon can end. Empty if there are none."""
+    """Returns which allocations must be released before the leave can finish, or "" if none must."""
     found = obstacles(local)
     if not found:
         return ""
@@ -56,7 +56,7 @@ def why_not_end(local: LocalState) -> str:
 
 
 def why_not_give(local: LocalState) -> str:
-    """Why the remaining ranges cannot be transferred to any member. Empty if they can."""
+    """Returns why the remaining ranges cannot be transferred to any member, or "" if they can."""
     waits = why_not_end(local)
     if waits or transferable(local):
         return waits
@@ -65,7 +65,7 @@ def why_not_give(local: LocalState) -> str:
 
 
 def _named(allocations: Sequence[Allocation]) -> str:
-    """Keys with their addresses, up to `SHOWN_MAX`."""
+    """Formats up to `SHOWN_MAX` keys with their addresses."""
     shown = []
     for allocation in allocations[:SHOWN_MAX]:
         ranges = [format_range(assigned.family, assigned.range) for assigned in allocation.given]

@@ -1,11 +1,11 @@
 """
-Chooses the members that get the ranges of a daemon that leaves.
+Chooses which members receive the ranges of a leaving daemon.
 
-`ring.changes.new_owners` chooses them as for a removed member: small ranges go to the owner of a neighbouring
-range, and large ones are divided.
+`ring.changes.new_owners` picks the receivers just as it does for a removed member: a small range goes to the
+owner of an adjacent range, and a large range is divided.
 
-A grant contains whole allocations. So if keys have several addresses, all ranges with these keys go to one
-member in one grant.
+A grant must contain whole allocations. So all ranges that contain allocations with several addresses go to a
+single member in a single grant.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ from weaveipam.core.state.local_state import LocalState
 
 
 class RangeBundle(NamedTuple):
-    """Ranges that one member gets in one grant."""
+    """The ranges that one member receives in one grant."""
 
     receiver: Peer
     parts: tuple[tuple[RingId, Range], ...]
-    """Sorted."""
+    """The ranges with their rings, sorted."""
 
 
 def transferable(local: LocalState) -> list[tuple[RingId, Range]]:
     """
-    The ranges that this daemon owns and can transfer now, sorted.
+    Returns the sorted ranges that this daemon owns and can transfer now.
 
-    Not among them are ranges whose grant has not arrived, ranges that a decision may take from their pool,
-    and those with addresses that are neither free, cooling, lent nor allocated here.
+    This excludes ranges whose grant has not arrived, ranges that a decision may remove from their pool, and
+    ranges with addresses that are neither free, cooling, lent nor allocated here.
     """
     found: list[tuple[RingId, Range]] = []
     for ring in local.pools.rings():
@@ -52,12 +52,12 @@ def transferable(local: LocalState) -> list[tuple[RingId, Range]]:
 
 def plan(local: LocalState, receivers: Sequence[Peer], most: int) -> list[RangeBundle]:
     """
-    The next grants of this daemon, which leaves.
+    Plans the next grants of this daemon's leave.
 
     Args:
-        local: The state of this daemon.
+        local: This daemon's state.
         receivers: The members that accept ranges.
-        most: The most grants.
+        most: The maximum number of grants to return.
     """
     if not receivers:
         return []
@@ -74,9 +74,8 @@ def plan(local: LocalState, receivers: Sequence[Peer], most: int) -> list[RangeB
         allocations = local.allocations.within(ring, addresses)
         if any(len(allocation.addresses) > 1 for allocation in allocations):
             tied.append(undivided)
-        elif any(
-            allocation.addresses[0].range.size > 1 for allocation in allocations
-        ):  # a border could divide a block
+        elif any(allocation.addresses[0].range.size > 1 for allocation in allocations):
+            # Dividing the range could split an allocated block.
             bundles.append(undivided)
         else:
             bundles += parts
@@ -88,7 +87,7 @@ def plan(local: LocalState, receivers: Sequence[Peer], most: int) -> list[RangeB
 
 
 def _contain_whole_allocations(local: LocalState, bundles: Sequence[RangeBundle]) -> bool:
-    """Whether all keys with several addresses have all of them in some bundles."""
+    """Returns whether the bundles contain every address of every allocation that has several addresses."""
     ranges = by_ring(part for bundle in bundles for part in bundle.parts)
     return all(
         meeting(ranges.get(ring, ()), addresses) == (addresses,)
@@ -99,7 +98,7 @@ def _contain_whole_allocations(local: LocalState, bundles: Sequence[RangeBundle]
 
 
 def _is_accounted_for(local: LocalState, ring: RingId, addresses: Range, allocated: Sequence[Range]) -> bool:
-    """Whether each assignable address of a range is free, cooling, lent, or allocated here."""
+    """Returns whether every assignable address of a range is free, cooling, lent, or allocated here."""
     first = bisect_right(allocated, addresses.start, key=lambda addresses: addresses.stop)
     last = bisect_left(allocated, addresses.stop, key=lambda addresses: addresses.start)
     used = sum(addresses.size for addresses in allocated[first:last])

@@ -1,10 +1,12 @@
 """
-Takes a block for this node in each pool with `per_node`, and keeps it. `node_blocks` defines what a block is.
+Acquires and keeps this node's block in each `per_node` pool.
 
-A daemon takes the lowest spare block that has a usable address, and asks its owners for their parts of it.
-If several daemons need a block at the same time, they choose different ones in the order of their names.
+A daemon chooses the lowest spare block that has a usable address, requests its pieces from their owners, and
+then claims the block in the ring, as `state/node_blocks.py` describes. If several daemons need a block at the
+same time, they choose different ones in the order of their names.
 
-With `pod_cidr`, it takes the block that Kubernetes has assigned to its node, and waits until it knows it.
+In a pool with `pod_cidr`, the daemon instead acquires the block that Kubernetes has assigned to its node, and
+waits until that block is known.
 """
 
 from __future__ import annotations
@@ -39,15 +41,15 @@ from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, Pee
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 LOOK_S = 5.0
-"""Seconds between two attempts to find a block."""
+"""Seconds between two attempts to find a block, before random jitter."""
 REFUSED_S = 10.0
-"""Seconds for which a block is skipped after an owner refused its part."""
+"""Seconds for which a block is skipped after an owner has refused its piece."""
 RETURN_S = 3.0
-"""Seconds for which a returned node waits for its former block, while the heir returns the keys in it."""
+"""Seconds for which a rejoined node waits for its former block, while the heir returns the keys in it."""
 
 
 class NodeBlockClaims:
-    """Takes and keeps the blocks of this node."""
+    """Acquires this node's blocks, and renews its claims when the ring changes."""
 
     def __init__(
         self,
@@ -66,35 +68,39 @@ class NodeBlockClaims:
         self._pod_cidrs: Mapping[Family, Range] = {}
         self._labels: Mapping[str, str] = {}
         self._parts: dict[PoolSlice, int] = {}
-        """The pool slices with `per_node` that select this node, with the size of their blocks."""
+        """
+        Maps each slice of a `per_node` pool that selects this node to the number of addresses in a block.
+        """
         self.blocks: dict[PoolSlice, Range] = {}
-        """This node's blocks."""
+        """This node's block in each slice for which it has one."""
         self._seen: dict[PoolSlice, Ring] = {}
-        """The ring in which each block was checked last."""
+        """The version of the ring against which each slice was last checked."""
         self._skipped: dict[tuple[PoolSlice, Range], float] = {}
-        """Until when blocks are skipped."""
+        """Maps each slice and block that could not be acquired to the time until which it is skipped."""
         self._awaited_until: dict[PoolSlice, float] = {}
-        """Until when a refused block is requested again, because it contains durable keys of this node."""
+        """The time until which to keep requesting a refused block that contains this node's durable keys."""
         self._look_at = math.inf
         self._is_new = True
-        """Whether this daemon or its pools are new, so that it may not know all owners yet."""
+        """
+        Whether the daemon has just started or the pools have just changed, so that owners may be unknown.
+        """
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         return self._look_at
 
     @property
     def state(self) -> tuple[object, ...]:
-        """A value to compare: when it changes, try the requests again that wait for a block."""
+        """An opaque value. When it changes, the requests that wait for a block should be retried."""
         return (self._is_new, tuple(self.blocks.values()), tuple(map(self._target, self._parts)))
 
     def serves(self, pool_slice: PoolSlice) -> bool:
-        """Whether this node may have a block of a pool slice."""
+        """Returns whether this node is eligible for a block in a pool slice."""
         return pool_slice in self._parts
 
     def is_taking(self, pool_slice: PoolSlice) -> bool:
-        """Whether this node has no block of a pool slice yet, but may get one."""
+        """Returns whether this node has no block in a pool slice yet, but may still get one."""
         if pool_slice in self.blocks or pool_slice not in self._parts:
             return False
         if self._local.pools[pool_slice.pool].pod_cidr and not self._local.pod_cidrs:
@@ -102,7 +108,7 @@ class NodeBlockClaims:
         return self._is_new or self._target(pool_slice) is not None or not self._may_take()
 
     def wake(self, now: float) -> list[Step]:
-        """Look for missing blocks if it is time."""
+        """Looks for missing blocks if the timer is due."""
         due = self._look_at <= now
         if due:
             self._look_at, self._is_new = math.inf, False
@@ -110,7 +116,7 @@ class NodeBlockClaims:
 
     def follow(self, now: float, *, look: bool = True) -> list[Step]:
         """
-        Check the blocks after rings or pools have changed, and continue to take missing ones.
+        Checks the blocks after the rings or pools have changed, and continues to acquire missing ones.
 
         Args:
             now: Seconds on the monotonic clock.
@@ -141,7 +147,7 @@ class NodeBlockClaims:
         return steps
 
     def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
-        """Handle an owner's answer; see `Requester`."""
+        """Handles an owner's response; see `Requester`."""
         if isinstance(response, Grant):
             return self.follow(now)
         if isinstance(response, SpaceRefusal) and (
@@ -153,7 +159,7 @@ class NodeBlockClaims:
         return self.follow(now)
 
     def _awaits_keys(self, pool_slice: PoolSlice, now: float) -> bool:
-        """Whether the owner may have refused a block only because it has yet to return this node's keys."""
+        """Returns whether the owner may have refused only because it has yet to return this node's keys."""
         target = self._target(pool_slice)
         if target is None or not any(
             map(self._is_own_record, self._local.allocations.within(pool_slice.ring, target))
@@ -162,7 +168,7 @@ class NodeBlockClaims:
         return now < self._awaited_until.setdefault(pool_slice, now + RETURN_S)
 
     def _is_own_record(self, allocation: Allocation) -> bool:
-        """Whether an allocation is a durable key that this node does not just keep for another node."""
+        """Returns whether an allocation is a durable key that was not inherited from another node."""
         return is_durable_record(allocation) and not self._is_kept_for_other(allocation)
 
     def _is_kept_for_other(self, allocation: Allocation) -> bool:
@@ -173,6 +179,7 @@ class NodeBlockClaims:
         return self._local.readiness.serving and self._local.readiness.admitted and not leaves
 
     def _follow_pools(self) -> None:
+        """Recomputes the eligible slices, and drops blocks that are no longer valid."""
         self._revision, self._is_new = self._local.pools.revision, True
         self._pod_cidrs = self._local.pod_cidrs
         self._labels = labels = self._local.node_labels
@@ -199,7 +206,11 @@ class NodeBlockClaims:
                 pools.spaces[pool_slice].collecting = None
 
     def _may_have(self, pool_slice: PoolSlice, block: Range) -> bool:
-        """Whether this node may use a block: its podCIDR, or else one that is not entirely excluded."""
+        """
+        Returns whether this node may use a block.
+
+        With `pod_cidr`, the block must be the node's podCIDR. Otherwise it must not be entirely excluded.
+        """
         pools = self._local.pools
         if pools[pool_slice.pool].pod_cidr:
             return block == self._local.pod_cidrs.get(pool_slice.ring.family)
@@ -207,14 +218,14 @@ class NodeBlockClaims:
         return bool(self._usable(pool_slice, (part for _, part in pools.areas_in(pool_slice.ring, block))))
 
     def _usable(self, pool_slice: PoolSlice, addresses: Iterable[Range]) -> list[Range]:
-        """As `usable_blocks`, within the ranges of the pool."""
+        """Returns the `usable_blocks` for some addresses, restricted to the pool's ranges."""
         per_node = self._local.pools[pool_slice.pool].per_node
         node_block = next(each for each in per_node if each.family is pool_slice.ring.family)
         blocks = usable_blocks(addresses, node_block)
         return [both for area in self._areas(pool_slice) for both in meeting(blocks, area)]
 
     def _target(self, pool_slice: PoolSlice) -> Range | None:
-        """The block of a pool slice that this node is collecting."""
+        """Returns the block that this node is collecting in a pool slice, or None."""
         pool_space = self._local.pools.spaces.get(pool_slice)
         return None if pool_space is None else pool_space.collecting
 
@@ -222,7 +233,7 @@ class NodeBlockClaims:
         return ranges_of(self._local.pools[pool_slice.pool], pool_slice.ring.family)
 
     def _restore(self, pool_slice: PoolSlice, now: float) -> list[Step]:
-        """Use the block that this node had before a restart, or take a new one."""
+        """Adopts the block that the ring shows for this node, as after a restart, or acquires a new one."""
         ring, areas = self._local.rings[pool_slice.ring], self._areas(pool_slice)
         block = block_of(self._local.me, ring, areas, self._parts[pool_slice])
         if block is None or not self._may_have(pool_slice, block):
@@ -232,7 +243,11 @@ class NodeBlockClaims:
         return []
 
     def _keep(self, pool_slice: PoolSlice, now: float) -> list[Step]:
-        """Restate the block if the ring no longer shows it, because ranges were joined or taken over."""
+        """
+        Keeps this node's block after a ring change, or acquires another if the block was lost.
+
+        Coalescing or a decision can erase the claim from the ring, in which case the block is claimed again.
+        """
         ring, block = self._local.rings[pool_slice.ring], self.blocks[pool_slice]
         if not self._local.rings.owns(pool_slice.ring, block):
             del self.blocks[pool_slice]
@@ -244,6 +259,7 @@ class NodeBlockClaims:
         return self._state(pool_slice, block, now)
 
     def _take(self, pool_slice: PoolSlice, now: float) -> list[Step]:
+        """Requests the next piece of the target block, or claims the block once this daemon has all of it."""
         query = SpaceQuery(pool_slice, (), self._parts[pool_slice])
         if self._requests.awaits(self, query):
             return []
@@ -267,11 +283,12 @@ class NodeBlockClaims:
 
     def _choose(self, pool_slice: PoolSlice, now: float) -> Range | None:
         """
-        Choose a spare block. With `pod_cidr`, it is the one that Kubernetes has assigned.
+        Chooses a spare block, or returns None. With `pod_cidr`, only the node's podCIDR is considered.
 
-        A block in which keys here have addresses comes first: a removed node that is back needs it for its
-        pods and its bridge. Next is the block that a restore holds for this node. Otherwise it is the lowest,
-        after one for each member that needs a block and comes first by name.
+        A block that contains addresses of local keys is preferred, because a removed node that has rejoined
+        needs it for its pods and its bridge. Next comes the block that a restore holds for this node.
+        Otherwise the lowest spare block is chosen, after skipping one for each member that also needs a block
+        and whose name sorts earlier.
         """
         ring, size = self._local.rings[pool_slice.ring], self._parts[pool_slice]
         areas = self._areas(pool_slice)
@@ -300,8 +317,8 @@ class NodeBlockClaims:
                 return block
         lacking = [peer for peer in there.difference(have, self._local.departing) if peer.name not in held]
         before = 0 if pool.node_selector else sum(peer < me for peer in lacking)
-        # Blocks that are held for other nodes, or entirely reserved, are the last resort. The latter serve
-        # only requests for a static IP.
+        # Blocks that are held for other nodes, or are entirely reserved, are the last resort. A reserved
+        # block can serve only requests for a static IP.
         for reserved, avoided in ((False, held.values()), (False, ()), (True, ())):
             space = self._local.pools.spaces.get(pool_slice._replace(reserved=reserved))
             usable = self._usable(pool_slice, space.assignable if space else ())
@@ -310,7 +327,7 @@ class NodeBlockClaims:
         return None
 
     def _blocks_with(self, pool_slice: PoolSlice, allocations: Iterable[Allocation]) -> list[Range]:
-        """The usable blocks in which these allocations have addresses, in order."""
+        """Returns the usable blocks in which the allocations have addresses, in order."""
         size, areas = self._parts[pool_slice], self._areas(pool_slice)
         starts = {addresses.start // size * size for addresses in ranges_held(pool_slice.ring, allocations)}
         blocks = (Range(start, start + size) for start in sorted(starts))
@@ -318,6 +335,7 @@ class NodeBlockClaims:
         return [block for block in inside if self._may_have(pool_slice, block)]
 
     def _skip(self, pool_slice: PoolSlice, now: float) -> None:
+        """Abandons the block that is being collected, and skips it for `REFUSED_S`."""
         pool_space = self._local.pools.spaces[pool_slice]
         if pool_space.collecting is not None:
             self._skipped[pool_slice, pool_space.collecting] = now + REFUSED_S

@@ -1,4 +1,9 @@
-"""The refills that wait for their next attempt. There may be one for each of thousands of pools."""
+"""
+A priority queue of the refills that are waiting for their next attempt.
+
+A refill is a background search for addresses that no client needs yet. There can be a paused refill for each
+of thousands of pools, so they are kept apart from the running searches.
+"""
 
 from __future__ import annotations
 
@@ -10,21 +15,21 @@ from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
 APART_MAX = 32
-"""Pool slices whose refills may each wake the daemon. To wake it costs more than an attempt."""
+"""The most pool slices whose refills wake the daemon individually. A wake-up costs more than an attempt."""
 
 
 class PausedRefills:
-    """Searches by their query, their pool slice and their `resume_at`, which must not change meanwhile."""
+    """Paused searches, indexed by pool slice, query and `resume_at`, which must not change while paused."""
 
     def __init__(self) -> None:
         self._searches: dict[PoolSlice, dict[SpaceQuery, Search]] = {}
         self._heap: list[tuple[float, int, Search]] = []
-        """It also has searches that were removed, until they come first."""
+        """The searches by `resume_at`. A removed search stays in the heap until it reaches the top."""
         self._numbers = count()
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when the first one is due."""
+        """When the next search is due, in seconds on the monotonic clock."""
         while self._heap:
             at, _, search = self._heap[0]
             if self.get(search.query) is search and search.resume_at == at:
@@ -33,30 +38,30 @@ class PausedRefills:
         return math.inf
 
     def aligned(self, at: float, step_s: float) -> float:
-        """A time to resume at. If many refills wait it is rounded up, so that they share their wake-ups."""
+        """Rounds `at` up to a multiple of `step_s` if many refills are paused, so they share wake-ups."""
         return math.ceil(at / step_s) * step_s if len(self._searches) > APART_MAX else at
 
     def get(self, query: SpaceQuery) -> Search | None:
-        """The search for a query, or None."""
+        """Returns the paused search for a query, or None."""
         return self._searches.get(query.pool_slice, {}).get(query)
 
     def of(self, pool_slice: PoolSlice) -> list[SpaceQuery]:
-        """The queries for a pool slice."""
+        """Returns the queries of a pool slice's paused searches."""
         return [*self._searches.get(pool_slice, ())]
 
     def add(self, search: Search) -> None:
-        """Keep a search until it is removed."""
+        """Pauses a search until its `resume_at`."""
         self._searches.setdefault(search.query.pool_slice, {})[search.query] = search
         heappush(self._heap, (search.resume_at, next(self._numbers), search))
 
     def remove(self, query: SpaceQuery) -> None:
-        """Remove the search for a query, if there is one."""
+        """Removes the search for a query, if there is one."""
         searches = self._searches.get(query.pool_slice, {})
         if searches.pop(query, None) is not None and not searches:
             del self._searches[query.pool_slice]
 
     def take_due(self, now: float) -> list[Search]:
-        """Remove and return the searches that are due, the earliest first."""
+        """Removes and returns the searches that are due, earliest first."""
         due: list[Search] = []
         while self.wake_at <= now:
             due.append(heappop(self._heap)[2])

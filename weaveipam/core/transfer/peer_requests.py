@@ -1,8 +1,8 @@
 """
-Requests to the owners of addresses, each repeated until it is answered or given up.
+Sends requests to the owners of addresses, and retransmits each until it gets a response or times out.
 
-Searches, block assembly and node block claims all send their requests here. `Requester.answered` then gets
-the answer, or None if there is none.
+Searches, block assembly, node block claims and gateway claims all send their requests through `PeerRequests`.
+The outcome is passed to `Requester.answered`: the response, or None after a timeout.
 """
 
 from __future__ import annotations
@@ -34,22 +34,22 @@ PeerResponse: TypeAlias = Grant | PieceFindings | SpaceRefusal
 
 REFILL_PATIENCE = 8
 """
-A refill waits this many times as long for an answer, as no client waits for it.
+The factor by which a refill's timeout is longer than usual, because no client is waiting for it.
 
-A donor that is late still grants. If others were asked meanwhile, all of them would.
+A slow donor still sends its grant. If other donors were asked in the meantime, all of them would grant.
 """
 
 
 class Requester(Protocol):
-    """A part of this package that sends requests to owners."""
+    """A component that sends requests to owners through `PeerRequests`."""
 
     def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
-        """Handle an answer; None if the owner gave none. A grant is on disk and in the ring already."""
+        """Handles a response, or None if the owner gave none. A grant is already stored and merged."""
 
 
 @dataclass(slots=True)
 class PeerRequest:
-    """A request without an answer yet."""
+    """A request that has no response yet."""
 
     requester: Requester
     query: SpaceQuery
@@ -58,29 +58,32 @@ class PeerRequest:
     message: PeerMessage
     repeats_left: int
     wake_at: float
-    """Seconds on the monotonic clock: when to repeat the request, or to give up."""
+    """When to retransmit the request or give up, in seconds on the monotonic clock."""
 
 
 class PeerRequests:
-    """The unanswered requests of this daemon."""
+    """This daemon's outstanding requests to owners."""
 
     def __init__(self, membership: MembershipView, rng: Random, local: LocalState) -> None:
         self._membership = membership
         self._rng = rng
         self._local = local
         self._open: dict[int, PeerRequest] = {}
+        """The outstanding requests by request number."""
         self.round_trip_s = 0.0
-        """Further seconds to wait for each answer, because this daemon is late."""
+        """
+        Extra seconds to wait for each response, while this daemon is overloaded and handles packets late.
+        """
         self.last_number = 0
-        """The number of the request that `ask` has sent last."""
+        """The number of the request that `ask` sent most recently."""
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         return min([request.wake_at for request in self._open.values()]) if self._open else math.inf
 
     def awaits(self, requester: Requester, query: SpaceQuery) -> bool:
-        """Whether a requester still waits for an answer for a query."""
+        """Returns whether a requester has an outstanding request for a query."""
         return any(
             request.query == query and request.requester is requester for request in self._open.values()
         )
@@ -95,15 +98,15 @@ class PeerRequests:
         tries: int | None = None,
     ) -> list[Step]:
         """
-        Send a request to an owner. Returns nothing if the owner cannot be reached.
+        Sends a request to an owner. Returns no steps if the owner is unreachable.
 
         Args:
-            requester: Gets the answer.
+            requester: Receives the response.
             query: The query that the request serves.
             owner: The member to ask.
-            message: The request. This method sets its number.
+            message: The request. This method replaces its request number with a random one.
             now: Seconds on the monotonic clock.
-            tries: How often to send it at most. None: `donor_tries` of the settings.
+            tries: How many times to send the request at most. Defaults to the `donor_tries` setting.
         """
         member = as_identity(owner, self._membership)
         if member is None or not member.present:
@@ -117,10 +120,11 @@ class PeerRequests:
 
     def collect(self, requester: Requester, query: SpaceQuery, block: Range, now: float) -> list[Step] | None:
         """
-        Ask for the next piece of a block that this daemon does not own yet, the lowest first.
+        Requests the lowest piece of a block that this daemon does not own yet.
 
         Returns:
-            The request, nothing if the owner cannot be reached, or None if this daemon owns the whole block.
+            The step that sends the request, an empty list if the piece's owner is unreachable, or None if
+            this daemon owns the whole block.
         """
         pool_slice, me = query.pool_slice, self._local.me
         pieces = pieces_of(self._local.rings[pool_slice.ring], block)
@@ -131,7 +135,7 @@ class PeerRequests:
         return self.ask(requester, query, piece.owner, request, now)
 
     def receive(self, sender: Peer, response: PeerResponse, now: float) -> list[Step]:
-        """Handle an answer. Late and repeated answers, and those of other members, are ignored."""
+        """Passes a response to its requester, unless it is late, a duplicate, or from the wrong member."""
         request = self._open.get(response.request)
         if request is None or request.peer != sender:
             return []
@@ -139,7 +143,7 @@ class PeerRequests:
         return request.requester.answered(request, response, now)
 
     def wake(self, now: float) -> list[Step]:
-        """Repeat the requests that are due. Give up those without repeats left, or whose owner is gone."""
+        """Retransmits the requests that are due, or gives up if no tries are left or the owner is gone."""
         steps: list[Step] = []
         for number, request in list(self._open.items()):
             if request.wake_at > now or number not in self._open:
@@ -155,13 +159,13 @@ class PeerRequests:
         return steps
 
     def _timeout_s(self, message: PeerMessage) -> float:
-        """Seconds to wait for an answer."""
+        """Returns the seconds to wait for a response."""
         is_refill = isinstance(message, SpaceRequest) and message.need is Need.REFILL
         times = REFILL_PATIENCE if is_refill else 1
         return times * self._local.settings.donor_timeout_s + self.round_trip_s
 
     def cancel(self, requester: Requester, query: SpaceQuery) -> None:
-        """Drop the requests of a requester for a query. Their answers will be ignored."""
+        """Cancels a requester's requests for a query. Any responses to them will be ignored."""
         self._open = {
             number: request
             for number, request in self._open.items()

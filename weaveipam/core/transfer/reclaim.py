@@ -1,24 +1,26 @@
 """
-Reclaims addresses that pods here use, but another daemon owns.
+Reclaims addresses that are in use on this daemon, but owned by another one.
 
-This happens when a daemon comes back with its pods after it was removed, or after its disk was restored from
-an old snapshot. And while a virtual machine migrates, containers on two hosts use its addresses.
+This happens when a daemon returns with its pods after it was removed, or after its disk was restored from an
+old snapshot. It also happens while a virtual machine migrates, because containers on two hosts then use its
+addresses. The daemon that has the allocation is called the *user*.
 
-- The user's daemon asks the owner for exactly these addresses, with a `SpaceRequest` that names the key. It
-  repeats that until it owns them, or the key is released. It tells the owner about the release.
-- The owner grants them, unless a key there has them too.
-- Until then, the owner reserves them for the key: it gives them to no other key, even if its pool is full. So
-  running pods keep their addresses while their daemon waits to be admitted and may own nothing. Without
-  another request, the reservation ends after one cooldown, but never while the user's daemon is down.
+- The user requests exactly these addresses from their owner, in a `SpaceRequest` that specifies the key. It
+  repeats the request until it owns the addresses or the key is released, and it tells the owner of a release.
+- The owner grants the addresses, unless one of its own keys has them too.
+- Until then, the owner reserves them for the user's key as a *loan*, and allocates them to no other key even
+  if the pool is full. So running pods keep their addresses while their daemon waits to be admitted and may
+  not own any. A loan that is not renewed expires after one cooldown, but never while the user is down.
 
-If the key's sticky name was released meanwhile, the key keeps its addresses without the name.
+If the key's sticky name was released in the meantime, the key keeps its addresses without the name.
 
-If the owner has inherited the key's durable allocation and no client has claimed it there, the owner deletes
-its copy, because the clients still use the daemon that has returned.
+If the owner has inherited the key's durable allocation, and no client has claimed it there, the owner deletes
+its copy, because the clients are still using the daemon that has returned.
 
-If a key at the owner has them too, two pods use one address. Both daemons list this (`conflicts`) until one
-of the keys is released. Only containers of one virtual machine may share addresses. The sticky name that has
-them is transferred as a whole when no container at the owner uses it (`shared_leases`).
+If one of the owner's keys has the same addresses, two pods have a duplicate IP. Both daemons list it
+(`conflicts`) until one of the keys is released. Only the containers of one virtual machine may share
+addresses. Their sticky name is transferred as a whole once no container on the owner's node uses it
+(`requests/shared_allocations.py`).
 """
 
 from __future__ import annotations
@@ -48,17 +50,17 @@ from weaveipam.core.transfer.defragment import own_blocks
 from weaveipam.core.transfer.donor import Donor, refuse
 
 ENDS_NAMES_SINCE = 4
-"""The wire version from which a daemon understands that the name of its key was released."""
+"""The first wire version that understands the refusal which means that a key's sticky name was released."""
 
 FEW = 64
-"""With more foreign allocations, their changes are handled in batches."""
+"""The number of foreign allocations above which changes to them are handled in batches."""
 
 _Wanted: TypeAlias = tuple[Loan, Peer]
-"""The address of a key here, and its owner."""
+"""An address that a local key uses, together with its owner."""
 
 
 class Reclaimer:
-    """Asks owners for addresses that are in use here, and answers such requests of others."""
+    """Requests foreign addresses from their owners, and responds to such requests from other daemons."""
 
     def __init__(
         self,
@@ -72,21 +74,23 @@ class Reclaimer:
         self._local = local
         self._donor = donor
         self._asked: dict[int, _Wanted] = {}
-        """The addresses in the last requests, by request number. Repeated requests have the same number."""
+        """The addresses of the latest requests, by request number. A repeated request keeps its number."""
         self._answers: dict[_Wanted, str] = {}
-        """The key that has the address at its owner. Empty: none, the owner reserves it for the key here."""
+        """
+        The key that has each address at its owner, or "" if the owner has reserved it for the local key.
+        """
         self._retry = Retry(local.settings.repeat_s, local.settings.loan_s / 4)
         self._review_at = -math.inf
-        """The earliest time at which to go through all foreign allocations again."""
+        """The earliest time at which to scan all foreign allocations again."""
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         review_at = self._review_at if self._local.foreign.changed else math.inf
         return min(review_at, self._retry.at, self._local.loans.wake_at)
 
     def wake(self, now: float) -> list[Step]:
-        """Ask the owners of addresses that are in use here, and end reservations that were not renewed."""
+        """Requests foreign addresses from their owners, and ends the loans that were not renewed."""
         steps: list[Step] = []
         if self._local.foreign.changed and min(self._review_at, self._retry.at) <= now:
             self._local.foreign.changed = False
@@ -102,27 +106,28 @@ class Reclaimer:
     # The user's side
 
     def ask_soon(self, now: float) -> None:
-        """Ask at the next `wake`, because a client waits for the answer."""
+        """Makes the next `wake` send the requests, for example because a client is waiting."""
         self._retry.soon(now)
 
     def is_reserved(self, loan: Loan, owner: Peer) -> bool:
-        """Whether the owner has confirmed that it gives the address to no other key."""
+        """Returns whether the owner has confirmed that it will allocate the address to no conflicting key."""
         return (loan, owner) in self._answers and not self.conflicting_key(loan, owner)
 
     def may_use(self, loan: Loan, owner: Peer) -> bool:
-        """Whether the owner lets a key here use the address."""
+        """Returns whether the owner has reported the address under the same key, or one that may share it."""
         key = self._answers.get((loan, owner), "")
         return key == loan.key or is_shared(key, loan.key)
 
     def conflicting_key(self, loan: Loan, owner: Peer) -> str:
-        """The key at the owner that uses the same address. Empty if none is known."""
+        """Returns the key that uses the same address at the owner, or an empty string if none is known."""
         return "" if self.may_use(loan, owner) else self._answers.get((loan, owner), "")
 
     def foreign_in_use(self) -> tuple[Loan, ...]:
-        """The addresses that are in use here, and that other daemons own."""
+        """Returns the addresses that are in use on this daemon, but owned by other daemons."""
         return tuple(loan for loan, _ in self._local.foreign.loans(self._local.rings))
 
     def _ask(self, now: float) -> list[Step]:
+        """Requests every foreign address. A daemon that is not admitted yet asks only for a loan."""
         loans = self._local.foreign.loans(self._local.rings)
         numbers = {wanted: number for number, wanted in self._asked.items()}
         self._asked = {numbers.get(wanted) or self._rng.getrandbits(63): wanted for wanted in loans}
@@ -138,7 +143,7 @@ class Reclaimer:
         return [step for request in requests for step in request]
 
     def _tell_released(self) -> list[Step]:
-        """Tell the owners which addresses of the last requests are not in use here any more."""
+        """Tells the owners which of the requested addresses are no longer in use here."""
         steps: list[Step] = []
         for number, wanted in list(self._asked.items()):
             loan = wanted[0]
@@ -149,7 +154,11 @@ class Reclaimer:
         return steps
 
     def _tell(self, number: int, wanted: _Wanted, within: tuple[Range, ...], need: Need) -> list[Step]:
-        """Send a request for an address in use to its owner, if the owner is known."""
+        """
+        Sends a request about a foreign address to its owner, if the owner's endpoint is known.
+
+        An empty `within` tells the owner that the key has released the address.
+        """
         loan, owner = wanted
         member = as_identity(owner, self._membership)
         found = self._local.pools.range_at(loan.ring, loan.range.start)
@@ -161,7 +170,7 @@ class Reclaimer:
         return [SendMessage(member.endpoint, request)]
 
     def refused(self, header: Header, refusal: SpaceRefusal, now: float) -> list[Step] | None:
-        """Handle an owner's refusal. None: it answers a request that was not sent here."""
+        """Handles an owner's refusal, or returns None if the refusal is not for a request of this class."""
         wanted = self._asked.get(refusal.request)
         if wanted is None or wanted[1] != header.sender:
             return None
@@ -174,11 +183,13 @@ class Reclaimer:
         is_copy = key in {loan.key, renamed_key(loan.key, self._local.me.name)} and not is_shared(
             key, loan.key
         )
-        if allocation is not None and is_copy:  # it was transferred, and then an old disk was restored here
+        # The allocation was transferred to the owner, and then an old disk was restored here.
+        if allocation is not None and is_copy:
             return AllocationManager(self._local).release([allocation], now, Ending.TRANSFERRED)
         return self._note_answer(wanted, key)
 
     def _note_answer(self, wanted: _Wanted, key: str) -> list[Step]:
+        """Records which key has an address at its owner, and reports a newly discovered duplicate IP."""
         before, self._answers[wanted] = self.conflicting_key(*wanted), key
         other, (loan, owner) = self.conflicting_key(*wanted), wanted
         if not other or other == before:
@@ -188,7 +199,7 @@ class Reclaimer:
     # The owner's side
 
     def answer(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
-        """Grant addresses that a key at another daemon uses, or reserve them until it is released."""
+        """Grants addresses that a key uses on another daemon, or else reserves them for that key."""
         if not request.within:
             self._local.loans.release(header.sender, request.request)
             return self._local.end_loans(now)
@@ -209,14 +220,16 @@ class Reclaimer:
                 return self._hand_back(allocation, header.sender, request.request, now)
             return refuse(header, request, RefusalReason.NOT_READY)
         if allocation is not None and allocation.waits and allocation.name == request.name:
-            # The sender was removed, and its container still runs. The name goes back to it in one grant.
-            # Its own address does not show whether it still has the addresses that the container uses.
+            # The sender was removed, but its container is still running, so the whole name returns to it in
+            # one grant. A request for the name address cannot trigger that, because it does not show whether
+            # the name still has the addresses that the container uses.
             if ready and addresses.start not in NAMES and can_move(self._local, allocation):
                 return self._donor.move_name(allocation, header.sender, now, request.request)
             allocation = allocation if ready and addresses.start in NAMES else None
             ready = ready and allocation is not None
         if ready and allocation is None and self._can_grant(loan):
-            cooling = [CoolingRange(request.ring, addresses)]  # in case the key there was released meanwhile
+            # In case the sender's key has been released since.
+            cooling = [CoolingRange(request.ring, addresses)]
             return self._donor.grant(request.ring, addresses, header.sender, request.request, now, cooling)
         if ready and allocation is not None and self._can_move_name(allocation, loan):
             return self._donor.move_name(allocation, header.sender, now, request.request)
@@ -227,14 +240,14 @@ class Reclaimer:
         return [*steps, *refuse(header, request, reason, allocation)]
 
     def _hand_back(self, allocation: Allocation, user: Peer, request: int, now: float) -> list[Step]:
-        """Delete an inherited allocation, and grant its addresses to the daemon that still has it."""
+        """Deletes an inherited allocation, and grants its addresses to the daemon that has the original."""
         steps: list[Step] = [Persist((), self._local.drop_allocation(allocation), Durability.HOST)]
         for ring, addresses in allocation.ranges:
             steps += self._donor.grant(ring, addresses, user, request, now, [CoolingRange(ring, addresses)])
         return steps
 
     def _prolong_loans(self, now: float) -> None:
-        """Extend the loans of daemons that are down. They cannot renew them, and their pods still run."""
+        """Extends the loans of daemons that are down, whose pods may still be running."""
         for lent in self._local.loans.due(now):
             user = self._membership.get(lent.holder.name)
             runs = user is not None and user.present
@@ -243,7 +256,7 @@ class Reclaimer:
                 self._local.loans.keep(lent, now + self._local.settings.unrenewed_loan_s)
 
     def _has_ended(self, name: str, loan: Loan) -> bool:
-        """Whether an unused address is that of a sticky name, which was released while its user was away."""
+        """Returns whether an unused address belongs to a sticky name that was released in the meantime."""
         is_sticky = bool(name) and not name.startswith(CLUSTER) and loan.range.start in NAMES
         return is_sticky and self._local.readiness.serving and self._local.has_received(loan.ring, loan.range)
 
@@ -251,13 +264,17 @@ class Reclaimer:
         return next(iter(self._local.allocations.within(loan.ring, loan.range)), None)
 
     def _can_grant(self, loan: Loan) -> bool:
-        """Whether this daemon may grant an unused address. With `per_node`, it moves only with its block."""
+        """Returns whether this daemon may grant an unused address. `per_node` pools move only blocks."""
         found = self._local.pools.range_at(loan.ring, loan.range.start)
         is_divided = found is not None and found[0] in self._local.pools.divided
         return not is_divided and self._can_give(loan.ring, loan.range)
 
     def _can_give(self, ring: RingId, addresses: Range) -> bool:
-        """Whether this daemon may give addresses away. Its own block of a `per_node` pool stays whole."""
+        """
+        Returns whether this daemon may transfer addresses.
+
+        Its own block in a `per_node` pool must stay whole.
+        """
         return (
             self._local.pools.range_at(ring, addresses.start) is not None
             and self._local.has_received(ring, addresses)
@@ -266,10 +283,11 @@ class Reclaimer:
         )
 
     def _can_move_name(self, allocation: Allocation, loan: Loan) -> bool:
-        """Whether a sticky name can move to the containers that use it, because none here does."""
+        """Returns whether a shared name is idle here, and can move to the daemon whose containers use it."""
         return allocation.waits and is_shared(allocation.key, loan.key) and can_move(self._local, allocation)
 
     def _reserve(self, lent: Lent, allocation: Allocation | None, until: float) -> list[Step]:
+        """Records a loan, and reports a duplicate IP if the loan is new and conflicts with `allocation`."""
         loan = lent.loan
         steps = self._local.lend([lent], until)
         if allocation is None or (allocation.durable and allocation.key == loan.key):
@@ -284,13 +302,13 @@ class Reclaimer:
 
 
 def _is_inherited(allocation: Allocation, loan: Loan, user: Peer) -> bool:
-    """Whether an allocation without a name was kept for a removed daemon that now asks for it again."""
+    """Returns whether an allocation without a name was inherited from the daemon that now requests it."""
     has_key = allocation.key in {loan.key, renamed_key(loan.key, user.name)}
     return has_key and not allocation.name and inherited_from(allocation) == user.name
 
 
 def describe_conflict(found: UsedTwice) -> str:
-    """A sentence that says which two keys have one address, and what to do."""
+    """Returns a message that describes a duplicate IP, with both keys and the remedy."""
     one, other = found.one, found.other
     text = range_in_words(found.ring.family, found.range)
     return (

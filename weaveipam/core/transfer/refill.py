@@ -1,8 +1,9 @@
 """
-Chooses the addresses to ask for ahead of need: those of pools that run low, and home ranges.
+Decides which addresses to prefetch: more for pools that are running low, and this node's home ranges.
 
-A daemon that has just given ranges away asks for none in return before it has used some of what it kept.
-Daemons take turns to fetch their first addresses of a new pool.
+Such a background request is called a *refill*. A daemon that has just transferred ranges away requests no
+refill until it has used some of the addresses that it kept. Daemons take turns to fetch their first addresses
+of a new pool, because every grant is gossiped to all members.
 """
 
 from __future__ import annotations
@@ -17,23 +18,23 @@ from weaveipam.core.transfer.leave import Leaver
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 REFILL_DOUBLINGS_MAX = 4
-"""If no owner could give any, the pause before the next refill doubles, so many times at most."""
+"""How many times the pause between refills doubles while no owner has addresses to spare."""
 HOME_DOUBLINGS_MAX = 8
-"""The same for home ranges. Others may use addresses there for a long time."""
+"""The corresponding limit for home ranges, where other nodes may keep using addresses for a long time."""
 
 
 def refill_below(local: LocalState, pool_slice: PoolSlice) -> int:
-    """With fewer free addresses in a pool slice, this daemon asks others for more. 0: it never does."""
+    """Returns the number of free addresses below which a pool slice is refilled, or 0 if it never is."""
     pool_space = local.pools.spaces[pool_slice]
-    # Reserved addresses are asked for one by one. In a sequential pool, others should use their lower
-    # addresses first. With `per_node`, each node has only its block.
+    # Reserved addresses are requested individually. In a sequential pool, other daemons should use their
+    # lower addresses first. With `per_node`, each node has only its block.
     if pool_slice.reserved or pool_space.sequential or local.pools[pool_slice.pool].per_node:
         return 0
     return local.settings.watermark(pool_space.owned, pool_space.size)
 
 
 class Refiller:
-    """Makes the queries for refills. `Searches` runs them."""
+    """Builds the queries for refills, which `Searches` then runs."""
 
     def __init__(
         self,
@@ -49,16 +50,16 @@ class Refiller:
         self._home_ranges = home_ranges
         self._leaver = leaver
         self._wanted_ranges = False
-        """Whether this daemon wanted any at the last `take_slices`."""
+        """The value of `Leaver.wants_ranges` at the last call of `take_slices`."""
         self._turns_end: float | None = None
-        """When the turns for all pools so far are over. None: the pools are those of this daemon's start."""
+        """When the last scheduled turn ends, or None if the pools have not changed since startup."""
 
     def take_turns(self, now: float) -> None:
-        """Wait for a turn from now on. Call it when pools change, as all members learn of that at once."""
+        """Starts staggering first refills. Call it on a pool change, which all members see together."""
         self._turns_end = now if self._turns_end is None else self._turns_end
 
     def begins_at(self, query: SpaceQuery, now: float) -> float:
-        """When a new refill begins: now, or at a random time for the first addresses of a pool slice."""
+        """Returns when a new refill should start: now, or at a random time if it is the slice's first."""
         if self._turns_end is None or query.within or self._local.pools.spaces[query.pool_slice].owned:
             return now
         turns_s = self._local.settings.turns_s(1 + len(self._membership.alive()))
@@ -66,7 +67,7 @@ class Refiller:
         return self._turns_end - turns_s * self._rng.random()
 
     def take_slices(self) -> list[PoolSlice]:
-        """The pool slices whose `queries` may have changed since the last call, also deleted ones."""
+        """Returns the slices whose `queries` may have changed since the last call, even deleted ones."""
         pools = self._local.pools
         if self._wanted_ranges != self._leaver.wants_ranges:
             self._wanted_ranges = self._leaver.wants_ranges
@@ -75,8 +76,8 @@ class Refiller:
         return slices
 
     def queries(self, pool_slice: PoolSlice) -> list[SpaceQuery]:
-        """The queries for one pool slice; none if it has enough."""
-        # Reserved addresses are asked for one by one.
+        """Returns a slice's refill queries: one if it is running low, and one if it has home ranges."""
+        # Reserved addresses are requested individually.
         if pool_slice.reserved or not self._leaver.wants_ranges or pool_slice not in self._local.pools.spaces:
             return []
         queries = [SpaceQuery(pool_slice, (), 1)] if self._is_low(pool_slice) else []
@@ -84,10 +85,10 @@ class Refiller:
         return [*queries, SpaceQuery(pool_slice, home, 1)] if home else queries
 
     def _is_low(self, pool_slice: PoolSlice) -> bool:
-        """Whether this daemon should ask for any addresses of a pool slice."""
+        """Returns whether a pool slice is low enough on free addresses to need a refill."""
         pool_space = self._local.pools.spaces[pool_slice]
         if pool_space.in_surplus and pool_space.space.free_count:
             return False
         if pool_space.space.free_count >= refill_below(self._local, pool_slice):
             return False
-        return not self._home_ranges.is_elsewhere(pool_slice.pool)  # the node of that home range collects it
+        return not self._home_ranges.is_elsewhere(pool_slice.pool)  # another node is collecting that pool

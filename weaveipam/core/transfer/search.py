@@ -1,11 +1,13 @@
 """
-Searches for addresses of other daemons: for clients that wait, and for refills.
+Searches other daemons for addresses, either for waiting clients or as a background refill.
 
-There is one search per query. It asks the owners one after the other (`donor_choice`). If none has a free
-block, it collects one in pieces (`block_assembly`). In sequential pools it first asks for lower addresses
-than those free here (`sequential_search`).
+There is one search per query, which all clients with that query share. A search asks the owners one after
+another (`donor_choice`). If none of them has a whole free block, it assembles one from pieces
+(`block_assembly`). In a sequential pool, it first asks for addresses below the lowest one that is free
+locally (`sequential_search`).
 
-A search answers no client. `take_queries_to_retry` names the queries whose clients should be tried again.
+A search never responds to a client itself. Instead, `take_queries_to_retry` returns the queries whose waiting
+requests should be retried.
 """
 
 from __future__ import annotations
@@ -30,11 +32,11 @@ from weaveipam.core.transfer.space_query import Search, SpaceQuery
 from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClients
 
 ATTEMPTS_MAX = 6
-"""How often one search tries to assemble a block."""
+"""How many times a search tries to assemble a block."""
 
 
 class Searches:
-    """The searches of this daemon."""
+    """Runs all of this daemon's searches for addresses."""
 
     def __init__(
         self,
@@ -54,58 +56,58 @@ class Searches:
         self._sequential = SequentialSearches(self, requests, donors, local)
         self._assemblies: dict[SpaceQuery, Assembly] = {}
         self._searches: dict[SpaceQuery, Search] = {}
-        """All but those in `_paused`."""
+        """The running searches by query. Paused refills are in `_paused` instead."""
         self._paused = PausedRefills()
         self._to_retry: dict[SpaceQuery, None] = {}
 
     @property
     def running(self) -> list[SpaceQuery]:
-        """The queries whose searches run. Refills that wait for their next attempt do not count."""
+        """The queries whose searches are running, excluding paused refills."""
         return [*self._sequential, *self._searches]
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when a running search starts its next round."""
+        """When a running search next starts a round, in seconds on the monotonic clock."""
         return min([search.resume_at for search in self._searches.values()]) if self._searches else math.inf
 
     @property
     def refill_at(self) -> float:
-        """Seconds on the monotonic clock: when to call `refill_all` at the latest."""
+        """The latest time at which to call `refill_all`, in seconds on the monotonic clock."""
         return self._paused.wake_at
 
     def take_queries_to_retry(self) -> list[SpaceQuery]:
-        """The queries that got addresses, or failed, since the last call. Try their clients again."""
+        """Returns the queries that have succeeded or failed since the last call. Retry their clients."""
         ended, self._to_retry = [*self._to_retry], {}
         return ended
 
     def get(self, query: SpaceQuery) -> Search | None:
-        """The running search for a query, or None."""
+        """Returns the running or paused search for a query, or None."""
         return self._searches.get(query) or self._paused.get(query)
 
     def accepts_cooling(self, query: SpaceQuery) -> bool:
-        """Whether a query may get addresses in cooldown, because no member seems to have free ones."""
+        """Returns whether a query may use addresses in cooldown, because no member seems to have others."""
         search = self._searches.get(query)
         return search is not None and search.need is Need.COOLING
 
     def has_failed(self, query: SpaceQuery) -> bool:
-        """Whether a client's search for a query has just failed, so that other clients need not search."""
+        """Returns whether a search for a query has just failed, so that other clients need not repeat it."""
         search = self.get(query)
         return search is not None and search.need is Need.REFILL and search.found_none
 
     def is_lowest(self, query: SpaceQuery, waiting: WaitingClient) -> bool:
         """
-        Whether a client may get the first free address here.
+        Returns whether a client may be allocated the lowest address that is free locally.
 
-        In a sequential pool, it may not while an owner may have a lower one.
+        In a sequential pool, it may not as long as another owner might have a lower address.
         """
         return self._sequential.is_lowest(query, waiting.lowest.get(query, 0))
 
     def reachable(self) -> frozenset[Peer]:
-        """The members that seem to be reachable, and this daemon."""
+        """Returns this daemon and the members that appear to be reachable."""
         return self._donors.reachable()
 
     def follow_pools(self) -> None:
-        """The pools changed: end the searches in removed ones."""
+        """Cancels the searches in pool slices that no longer exist. Call it after a pool change."""
         for query in [*self._searches, *self._sequential]:
             if query.pool_slice not in self._local.pools.spaces:
                 self.cancel(query)
@@ -113,7 +115,7 @@ class Searches:
     # Starting a search
 
     def start(self, query: SpaceQuery, now: float) -> list[Step]:
-        """Search for a client, unless a search for the same query runs."""
+        """Starts a search for a client, unless one is already running for the same query."""
         if query in self._sequential:
             return []
         known = self.get(query)
@@ -125,18 +127,18 @@ class Searches:
         return self._continue(self._add(query, Need.FREE), now)
 
     def start_later(self, query: SpaceQuery, at: float) -> None:
-        """As `start`, but the first round begins at `at`, on the monotonic clock."""
+        """Schedules a search for a client, whose first round begins at `at` on the monotonic clock."""
         known = self._searches.get(query)
         if known is None or known.need is Need.REFILL:
             self._add(query, Need.FREE).resume_at = at
 
     def allocated(self, pool_slice: PoolSlice, now: float) -> list[Step]:
-        """Start a refill of a pool slice if it is low. Call it after each allocation."""
+        """Starts a refill if a pool slice is running low. Call it after each allocation."""
         self._local.pools.spaces[pool_slice].in_surplus = False
         return self._refill(self._refiller.queries(pool_slice), now)
 
     def refill_all(self, now: float) -> list[Step]:
-        """Start the refills that are due, and end those that are no longer needed."""
+        """Starts the refills that are due, and cancels those that are no longer needed."""
         self._searches.update((search.query, search) for search in self._paused.take_due(now))
         running = [query for query, search in self._searches.items() if search.need is Need.REFILL]
         slices = sorted({*self._refiller.take_slices(), *(query.pool_slice for query in running)})
@@ -164,11 +166,11 @@ class Searches:
         return steps
 
     def _review(self, query: SpaceQuery) -> None:
-        """Let the next `refill_all` look at the pool slice of a query that has no search."""
+        """Makes the next `refill_all` reconsider the pool slice of a query that has no search."""
         self._local.pools.to_review[query.pool_slice] = None
 
     def _add(self, query: SpaceQuery, need: Need) -> Search:
-        self._requests.cancel(self, query)  # a refill may have asked for the same
+        self._requests.cancel(self, query)  # a refill may have a request open for the same query
         self._sequential.end(query)  # the pool may have been sequential a moment ago
         self._paused.remove(query)
         search = self._searches[query] = Search(query, need)
@@ -177,7 +179,7 @@ class Searches:
     # Responses and further rounds
 
     def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
-        """Handle an owner's answer; see `Requester`."""
+        """Handles an owner's response; see `Requester`."""
         query = request.query
         if query in self._sequential:
             self._sequential.answered(request, response)
@@ -192,7 +194,8 @@ class Searches:
                 search.taken = (request.peer, request.message.request)
             return self._continue(search, now)
         if search.need is not Need.REFILL:
-            # Clients may take cooling addresses, if the search asked for these.
+            # Keep the search until its clients have been retried, so that they may use cooling addresses if
+            # the search asked for those.
             self._to_retry[query] = None
             search.came, search.resume_at = True, now
             return []
@@ -200,22 +203,23 @@ class Searches:
         return self._refill(self._refiller.queries(query.pool_slice), now)
 
     def wake(self, now: float) -> list[Step]:
-        """Begin the rounds that are due. `refill_all` does this for refills."""
+        """Starts the rounds that are due, except those of refills, which `refill_all` starts."""
         searches = [search for search in self._searches.values() if search.need is not Need.REFILL]
         due = [search for search in searches if search.resume_at <= now]
         return [step for search in due for step in self._continue(search, now)]
 
     def _continue(self, search: Search, now: float) -> list[Step]:
-        """Ask the next owner, or end the round if all were asked."""
+        """Asks the next owner, or ends the round if all owners have been asked."""
         query = search.query
         search.resume_at = math.inf
         if search.need is not Need.REFILL and not self._waiting.awaits(query):
             self.cancel(query)
             return self._refill(self._refiller.queries(query.pool_slice), now)
-        if search.came:  # clients that still wait got nothing of the grant
+        if search.came:  # the grant did not satisfy the clients that are still waiting
             self.cancel(query)
             return self.start(query, now)
-        # If the ring changes during a round, free addresses may have moved to an owner that has refused.
+        # If the ring changes during a round, free addresses may have moved to an owner that has already
+        # refused.
         moves = self._local.rings.merge_counts.get(query.pool_slice.ring, 0)
         if search.moves < 0:
             search.begin(self._donors.donors(search), moves)
@@ -227,12 +231,12 @@ class Searches:
             return self._continue(search, now)
         need = search.need
         search.end_round(moves, now, self._local.settings.round_pause_s)
-        if search.need is not need:  # clients may now take addresses in cooldown here
+        if search.need is not need:  # clients may now use local addresses in cooldown
             self._to_retry[query] = None
         if not search.failed:
             return []
         if query.size > 1 and search.need is not Need.REFILL:
-            # No single owner has a whole block, but its pieces may be free at several.
+            # No single owner has a whole block, but its pieces may be free at several owners.
             owners = frozenset(peer for peer in self.reachable() if not self._local.trust.is_excluded(peer))
             assembly = self._assemblies[query] = Assembly(self, search, self._requests, self._local, owners)
             return self._continue_assembly(search, assembly, assembly.advance(now), now)
@@ -240,7 +244,7 @@ class Searches:
         return []
 
     def _ask(self, search: Search, owner: Peer, now: float) -> list[Step]:
-        """Ask an owner for the clients that wait now. Returns nothing if it cannot be reached."""
+        """Asks an owner on behalf of the waiting clients. Returns no steps if the owner is unreachable."""
         query, size = search.query, self._donors.size(search)
         clients = self._waiting.of_query(query) if query.within else []
         durable = any(client.request.cluster_wide and client.request.durable for client in clients)
@@ -249,14 +253,14 @@ class Searches:
         sent = self._requests.ask(self, query, owner, request, now, tries=1)
         if not sent:
             return []
-        for client in clients:  # `_fail` rejects only the clients that this request has represented
+        for client in clients:  # `_fail` rejects only the clients that this request represents
             client.asked.add((owner, self._requests.last_number))
         return sent
 
     def _continue_assembly(
         self, search: Search, assembly: Assembly, steps: list[Step], now: float
     ) -> list[Step]:
-        """Return the steps of a block assembly, and handle its outcome if it has ended."""
+        """Passes on the steps of a block assembly, and handles its outcome if it has ended."""
         if assembly.outcome is None:
             return steps
         self._assemblies.pop(search.query).end()
@@ -265,7 +269,7 @@ class Searches:
             self._note_lowest(search.query)
             self._to_retry[search.query] = None
         elif assembly.outcome is AssemblyOutcome.MOVED and search.attempts + 1 < ATTEMPTS_MAX:
-            search.attempts += 1  # pauses get longer, and differ between daemons that compete
+            search.attempts += 1  # pauses grow, and differ between competing daemons
             pause_s = Retry(self._local.settings.round_pause_s, doublings=search.attempts).pause_s
             search.again(now + pause_s * (0.5 + self._rng.random()))
         else:
@@ -273,7 +277,7 @@ class Searches:
         return steps
 
     def _ask_lower(self, query: SpaceQuery, now: float) -> list[Step]:
-        """Ask for a lower address than those free here. If no owner is left to ask, use what is here."""
+        """Requests an address below the lowest local one, or uses that one if no owner is left to ask."""
         if self._waiting.awaits(query):
             requests = self._sequential.step(query, now)
             if requests is not None:
@@ -285,7 +289,7 @@ class Searches:
         return self._continue(self._add(query, Need.FREE), now)
 
     def _note_lowest(self, query: SpaceQuery) -> bool:
-        """Tell waiting clients that no owner has a lower address. False if none is free here."""
+        """Lets waiting clients use the lowest local address. Returns False if there is no such address."""
         lowest = self._sequential.lowest_here(query)
         for waiting in self._waiting:
             if waiting.query == query and lowest is not None:
@@ -293,12 +297,13 @@ class Searches:
         return lowest is not None
 
     def _fail(self, search: Search, now: float) -> None:
-        """No owner had matching addresses: tell the clients that wait, or plan the next refill."""
+        """Ends a search that found nothing, informs its waiting clients, and schedules the next refill."""
         query = search.query
         del self._searches[query]
         if search.need is not Need.REFILL:
             for waiting in self._waiting.of_query(query):
-                # A client that came later searches again, as the addresses may be free by now.
+                # A client that arrived after the request was sent searches again, because the addresses may
+                # have been released since.
                 if search.taken is None or search.taken in waiting.asked:
                     waiting.failed[query] = search
             self._to_retry[query] = None
@@ -312,7 +317,7 @@ class Searches:
             self._paused.add(search)
 
     def cancel(self, query: SpaceQuery) -> None:
-        """End the search for a query, with its block assembly and its unanswered requests."""
+        """Cancels the search for a query, including its block assembly and its outstanding requests."""
         self._searches.pop(query, None)
         self._paused.remove(query)
         self._review(query)

@@ -1,12 +1,13 @@
 """
-Searches in sequential pools: asks other owners for lower addresses than the lowest free one here.
+Searches a sequential pool for a lower address than the lowest one that is free on this daemon.
 
-Up to `DIRECT_MAX` owners are asked for an address one after the other. If there are more, all are first asked
-which address they would give (`Need.LOOK`), and then the one with the lowest is asked to grant it. So a
-search takes two round trips with any number of owners, and only one gives something away.
+If at most `DIRECT_MAX` members own lower addresses, they are asked for a grant one after another. If there
+are more, all of them are first asked which address they would grant (`Need.LOOK`), and then only the owner of
+the lowest one is asked to grant it. So a search takes two round trips with any number of owners, and only one
+owner transfers anything.
 
-Owners that do not answer or are not ready are skipped. An address that is being transferred between two other
-members can be missed.
+Owners that do not respond or are not ready are skipped. The search can also miss an address that is in
+transit between two other members.
 """
 
 from __future__ import annotations
@@ -24,22 +25,22 @@ from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, Pee
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
 DIRECT_MAX = 2
-"""With at most so many owners, asking first what they would give would not be faster."""
+"""The most owners to ask directly. With so few, asking first what they would grant would not be faster."""
 
 
 class SequentialSearches:
-    """The searches for lower addresses of this daemon, at most one per query."""
+    """This daemon's searches for lower addresses, at most one per query."""
 
     def __init__(
         self, requester: Requester, requests: PeerRequests, donors: DonorChoice, local: LocalState
     ) -> None:
-        """`requester` gets the owners' answers, and passes them to `answered`."""
+        """`requester` receives the owners' responses, and must pass them to `answered`."""
         self._requester = requester
         self._requests = requests
         self._donors = donors
         self._local = local
         self._free_from: dict[SpaceQuery, dict[Peer, float]] = {}
-        """By query and owner: below this address, the owner has nothing free."""
+        """For each query and owner, the address below which that owner is taken to have nothing free."""
 
     def __len__(self) -> int:
         return len(self._free_from)
@@ -48,7 +49,11 @@ class SequentialSearches:
         return iter(list(self._free_from))
 
     def lowest_here(self, query: SpaceQuery) -> Range | None:
-        """The lowest free block here that matches. None if there is none, or the pool is not sequential."""
+        """
+        Returns the lowest matching free block of this daemon.
+
+        The result is None if there is no such block, or if the pool is not sequential.
+        """
         pool_space = self._local.pools.spaces.get(query.pool_slice)
         if pool_space is None or not pool_space.sequential:
             return None
@@ -56,13 +61,13 @@ class SequentialSearches:
 
     def is_lowest(self, query: SpaceQuery, bound: int) -> bool:
         """
-        Whether no reachable owner may have a lower address than those free here.
+        Returns whether no reachable owner can have a lower address than the lowest local free one.
 
-        Always true in other pools.
+        The result is always True for a pool that is not sequential.
 
         Args:
-            query: The addresses that a client asks for.
-            bound: It is known already that no owner has one below this address.
+            query: The addresses that a client requests.
+            bound: An address below which the other owners are already known to have nothing free.
         """
         if not self._local.pools.spaces[query.pool_slice].sequential:
             return True
@@ -72,13 +77,17 @@ class SequentialSearches:
         )
 
     def should_ask(self, query: SpaceQuery, search: Search | None) -> bool:
-        """Whether to ask for lower addresses, in place of a search for any."""
+        """Returns whether to search for lower addresses instead of searching for any address."""
         if not self._local.pools.spaces[query.pool_slice].sequential:
             return False
         return search is None or (not search.failed and self.lowest_here(query) is not None)
 
     def step(self, query: SpaceQuery, now: float) -> list[Step] | None:
-        """The next requests. Empty while an answer is awaited, None if no owner is left to ask."""
+        """
+        Returns the next requests to send.
+
+        The list is empty while a response is outstanding. None means that no owner is left to ask.
+        """
         if self._requests.awaits(self._requester, query):
             return []
         lowest = self.lowest_here(query)
@@ -91,7 +100,7 @@ class SequentialSearches:
                 requests = [self._ask(query, owner, lowest, Need.LOOK, now) for owner in owners]
                 return [step for request in requests for step in request] or None
         free_from = self._free_from[query]
-        # The sort is stable: equal owners stay in the order of their lowest address.
+        # The sort is stable, so owners that tie stay ordered by their lowest address.
         for owner in sorted(owners, key=lambda owner: free_from.get(owner, -1.0)):
             if free_from.get(owner, -1.0) < bound:
                 free_from[owner] = bound
@@ -100,22 +109,22 @@ class SequentialSearches:
         return None
 
     def answered(self, request: PeerRequest, response: PeerResponse | None) -> None:
-        """Note from an owner's answer below which address it has nothing free."""
+        """Records the lowest free address that an owner has offered or granted."""
         free_from = self._free_from[request.query]
         if isinstance(response, PieceFindings) and response.free:
             free_from[request.peer] = response.free[0].start
-        elif isinstance(response, Grant):  # a client may have been given the address already
+        elif isinstance(response, Grant):  # the address may already be allocated to a client
             free_from[request.peer] = response.runs[0].start
 
     def end(self, query: SpaceQuery) -> None:
-        """End the search for a query, and ignore late answers."""
+        """Ends the search for a query. Late responses are ignored."""
         if self._free_from.pop(query, None) is not None:
             self._requests.cancel(self._requester, query)
 
     def _ask(
         self, query: SpaceQuery, owner: Peer, lowest: Range | None, need: Need, now: float
     ) -> list[Step]:
-        """Ask an owner for its lowest matching address below `lowest`."""
+        """Asks an owner for its lowest matching address below `lowest`."""
         pool_slice, within = query.pool_slice, query.within
         if lowest is not None:
             first = self._local.pools.spaces[pool_slice].assignable[0].start

@@ -1,9 +1,10 @@
 """
-Keeps a range that all nodes allocate from, such as that of a Multus network, from depending on one node.
+Prevents a range that all nodes allocate from, such as a Multus network's, from depending on one node.
 
-Refills balance whole pools, so a small range inside a pool can belong to a single daemon. The other daemons
-do not know the range until they have a pod in it. If the owner failed, its pods could then restart nowhere.
-So a daemon that allocates from such a range keeps at most half of the range free, and grants the rest.
+Refills balance whole pools, so a small range inside a pool can end up with a single daemon. Other daemons do
+not know about the range until they have a pod in it. If its owner failed, the owner's pods could then not
+restart on any other node. So a daemon that allocates from such a range keeps at most half of the range as
+free addresses, and grants the rest to other members.
 """
 
 from __future__ import annotations
@@ -19,21 +20,21 @@ from weaveipam.core.state.pools import PoolSlice
 
 
 class SharedRanges:
-    """The shared ranges that clients of this daemon have requested since the last `take_surplus`."""
+    """The shared ranges that local clients have requested since the last `take_surplus`."""
 
     def __init__(self, local: LocalState) -> None:
         self._local = local
         self._requested: dict[tuple[RingId, tuple[Range, ...]], None] = {}
 
     def note(self, request: Allocate) -> bool:
-        """Remembers the shared ranges of a request. Returns whether any range waits to be checked."""
+        """Remembers the shared ranges of a request. Returns whether any range is waiting to be checked."""
         for want in request.wants:
             if want.shared and want.family is not None and len(self._requested) < NAMED_MAX:
                 self._requested[RingId(request.network, want.family), want.within] = None
         return bool(self._requested)
 
     def take_surplus(self) -> Iterator[tuple[RingId, Range]]:
-        """Yields free addresses for other members. Grant each range before taking the next one."""
+        """Yields free ranges to grant to other members. Grant each range before taking the next one."""
         requested, self._requested = self._requested, {}
         for ring, within in requested:
             by_slice: dict[PoolSlice, list[Range]] = {}

@@ -1,4 +1,8 @@
-"""The addresses that a daemon searches for, and the state of one search."""
+"""
+The data types of a search for addresses: what is needed (`SpaceQuery`), and the progress so far (`Search`).
+
+`search.py` drives the searches and sends their requests.
+"""
 
 from __future__ import annotations
 
@@ -15,74 +19,75 @@ from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.pools import PoolSlice
 
 FREE_ROUNDS_MAX = 3
-"""After so many rounds in which ranges moved, a search accepts addresses in cooldown."""
+"""How many rounds a search repeats because the ring changed, before it also accepts addresses in cooldown."""
 
 
 class SpaceQuery(NamedTuple):
-    """The addresses that a search looks for."""
+    """A description of the addresses that a search is looking for."""
 
     pool_slice: PoolSlice
     within: tuple[Range, ...]
-    """Only in these ranges. Empty: anywhere in the pool slice."""
+    """The ranges in which the addresses must lie, or empty for anywhere in the pool slice."""
     size: int
-    """The length of one aligned block in addresses, a power of two."""
+    """The number of addresses in the aligned block that is needed, a power of two."""
 
     @property
     def is_refill(self) -> bool:
-        """Whether any address of the pool slice matches."""
+        """Whether any single address of the pool slice matches, as for an ordinary refill."""
         return self.size == 1 and not self.within
 
 
 def helps(ring: RingId, gained: Range, query: SpaceQuery) -> bool:
-    """Whether new addresses may match a query."""
+    """Returns whether newly gained addresses may satisfy a query."""
     return ring == query.pool_slice.ring and (not query.within or any(map(gained.meet, query.within)))
 
 
 @dataclass(slots=True)
 class Search:
     """
-    One search for addresses: the owners to ask next, and when to give up.
+    The state of one search for addresses: which owners to ask next, and when to give up.
 
-    A search asks all owners of matching addresses, one after the other. That is a round. If the ring changed
-    during a round without a grant, the search repeats it, because the addresses may have moved past it.
-    Otherwise, or after `FREE_ROUNDS_MAX` such repeats, it also asks for addresses in cooldown. It fails after
-    a round for these in which the ring did not change.
+    In each *round*, a search asks all owners of matching addresses, one after another. If a round yields no
+    grant but the ring changed during it, the search repeats the round, because free addresses may have moved
+    to an owner that it had already asked. If the ring did not change, or after `FREE_ROUNDS_MAX` repeats, the
+    search also asks for addresses in cooldown. It fails after a round for those in which the ring did not
+    change.
     """
 
     query: SpaceQuery
     need: Need
     queue: list[Peer] = field(default_factory=list)
-    """The owners to ask in this round, in order."""
+    """The owners that have yet to be asked in this round, in order."""
     tries: Counter[Peer] = field(default_factory=Counter)
-    """How often each owner did not answer in this round."""
+    """How many times each owner has failed to respond in this round."""
     moves: int = -1
-    """The ring's count of merges at the start of the round. -1: no round has begun."""
+    """The ring's merge count at the start of the round, or -1 if no round is in progress."""
     resume_at: float = math.inf
-    """Seconds on the monotonic clock: when to begin the next round."""
+    """When to start the next round, in seconds on the monotonic clock."""
     taken: tuple[Peer, int] | None = None
-    """The owner that said that all matching addresses are in use, and the number of the request to it."""
+    """The owner that reported all matching addresses as in use, and the number of the request to it."""
     repeats: int = 0
     """The number of rounds that were repeated because the ring changed."""
     attempts: int = 0
     """The number of failed attempts to assemble a block, or to refill."""
     silent: list[Peer] = field(default_factory=list)
-    """Owners that did not answer in this round, or were not ready."""
+    """The owners that did not respond in this round, or were not ready."""
     in_parts: bool = False
-    """Whether no owner seems to have a whole block of a pool with `block_size`."""
+    """Whether to accept less than a whole block of a pool with `block_size`, because no owner had one."""
     came: bool = False
-    """Whether an owner granted addresses. Waiting clients are tried first, before the search goes on."""
+    """Whether an owner has granted addresses. Waiting clients are retried before the search continues."""
     failed: bool = False
     found_none: bool = False
-    """For a refill: whether a search for a client has failed since the last attempt."""
+    """For a refill, whether a client's search for the same query has failed since the last attempt."""
     near: tuple[Range, int] | None = None
-    """The candidate block with the most free addresses, and their number."""
+    """The candidate block that came closest to being free, and its number of free addresses."""
 
     def begin(self, owners: Iterable[Peer], moves: int) -> None:
-        """Begin a round with these owners, in this order. `moves` is the ring's count of merges."""
+        """Starts a round that asks `owners` in order. `moves` is the ring's current merge count."""
         self.queue, self.moves, self.tries, self.silent = [*owners], moves, Counter(), []
 
     def end_round(self, moves: int, now: float, pause_s: float) -> None:
-        """End a round in which no owner granted anything: fail, or begin another round at `resume_at`."""
+        """Ends a round in which no owner granted anything. The search fails, or schedules another round."""
         if self.need is Need.REFILL or self.taken:
             self.failed = True
         elif self.moves != moves and (self.need is Need.COOLING or self.repeats < FREE_ROUNDS_MAX):
@@ -95,11 +100,15 @@ class Search:
             self.failed = True
 
     def again(self, at: float) -> None:
-        """Begin a new round at `at`."""
+        """Schedules a new round for the time `at`."""
         self.failed, self.moves, self.resume_at = False, -1, at
 
     def refused(self, owner: Peer, reason: RefusalReason | None, tries_max: int) -> None:
-        """Note that an owner refused. None: it did not answer. It is asked up to `tries_max` times."""
+        """
+        Records an owner's refusal, or a timeout if `reason` is None.
+
+        An owner that does not respond is queued again, until it has been asked `tries_max` times.
+        """
         if reason is None:
             self.tries[owner] += 1
             if self.tries[owner] < tries_max:

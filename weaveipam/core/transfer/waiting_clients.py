@@ -1,4 +1,4 @@
-"""Allocation requests of clients that wait for addresses, in the order in which they came."""
+"""The allocation requests that cannot be served yet, usually for lack of local addresses."""
 
 from __future__ import annotations
 
@@ -13,36 +13,43 @@ from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
 @dataclass(slots=True)
 class WaitingClient:
-    """A client's request that waits."""
+    """A client's allocation request that is waiting, and what it has learned so far."""
 
     request_id: int
     request: Allocate
     deadline: float
-    """Seconds on the monotonic clock: when the request is refused."""
+    """When the request times out and is rejected, in seconds on the monotonic clock."""
     query: SpaceQuery | None = None
-    """The addresses that it waits for. None: this daemon does not serve requests yet."""
+    """
+    The addresses that the request is waiting for, or None if it waits for something else, such as startup.
+    """
     failed: dict[SpaceQuery, Search] = field(default_factory=dict)
-    """Searches that failed while the request waited."""
+    """The searches that failed while the request was waiting, by query."""
     lowest: dict[SpaceQuery, int] = field(default_factory=dict)
-    """For sequential pools: by query, an address below which no reachable owner had a free one."""
+    """For each query in a sequential pool, an address below which no reachable owner had a free one."""
     asked: set[tuple[Peer, int]] = field(default_factory=set)
     """
-    The requests that were sent to owners while it waited, by owner and number.
+    The owner and number of each request that was sent to an owner while this client was waiting.
 
-    Only their answers apply to this client. The answer to an earlier request may be from before a release.
+    Only the responses to those requests apply to this client, because the response to an earlier request may
+    predate a release.
     """
     unconfirmed: bool = False
-    """Whether it waits for the owner of an address that the key has already."""
+    """
+    Whether the request is waiting for confirmation from the electors, or from the owner of its address.
+    """
     late: bool = False
-    """Whether to use any address that is here, because there is no time left to ask others."""
+    """Whether to use any local address, because there is no time left to ask other daemons."""
 
 
 class WaitingClients:
-    """The waiting requests by number. The first that came is tried first."""
+    """The waiting requests by request ID. They are retried in the order of their arrival."""
 
     def __init__(self) -> None:
         self.needs_name_pool = False
-        """Whether a request has begun to wait for a pool for names, and `NamePools` has not noticed yet."""
+        """
+        Whether a request has started to wait for a pool of name addresses, and `NamePools` has yet to notice.
+        """
         self._waiting: dict[int, WaitingClient] = {}
 
     def __len__(self) -> int:
@@ -56,31 +63,31 @@ class WaitingClients:
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: the earliest deadline."""
+        """The earliest deadline, in seconds on the monotonic clock."""
         return min([waiting.deadline for waiting in self._waiting.values()]) if self._waiting else math.inf
 
     def add(self, waiting: WaitingClient) -> None:
-        """Add a request. One that waits already keeps its place."""
+        """Adds a request. A request that is already waiting keeps its place in the queue."""
         self._waiting.setdefault(waiting.request_id, waiting)
 
     def drop(self, request_id: int) -> WaitingClient | None:
-        """Remove a request that is answered or cancelled, and return it."""
+        """Removes and returns a request that was served or cancelled. Returns None if it was not waiting."""
         return self._waiting.pop(request_id, None)
 
     def of_key(self, network: str, key: str) -> list[WaitingClient]:
-        """The waiting requests of a key."""
+        """Returns the waiting requests for a key."""
         return [
             waiting for waiting in self if waiting.request.network == network and waiting.request.key == key
         ]
 
     def of_query(self, query: SpaceQuery) -> list[WaitingClient]:
-        """The requests that wait for a query."""
+        """Returns the requests that are waiting for a query."""
         return [waiting for waiting in self._waiting.values() if waiting.query == query]
 
     def of_answer(self, owner: Peer, request: int) -> list[WaitingClient]:
-        """The requests to which an answer of an owner applies, by the number of the request to it."""
+        """Returns the waiting clients to which an owner's response applies, given its request number."""
         return [waiting for waiting in self._waiting.values() if (owner, request) in waiting.asked]
 
     def awaits(self, query: SpaceQuery) -> bool:
-        """Whether a request waits for a query."""
+        """Returns whether any request is waiting for a query."""
         return any(waiting.query == query for waiting in self._waiting.values())

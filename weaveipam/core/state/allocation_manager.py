@@ -54,9 +54,11 @@ class AllocationManager:
         """
         pool_space = self._local.pools.spaces[pool_slice]
         addresses, until = pool_space.space.allocate_block(size, within), -math.inf
-        early = pool_space.space.allocate_cooling(size, within) if addresses is None and cooling else None
-        if early is not None:
-            until, addresses = early
+        from_cooldown = (
+            pool_space.space.allocate_cooling(size, within) if addresses is None and cooling else None
+        )
+        if from_cooldown is not None:
+            until, addresses = from_cooldown
         if addresses is None:
             return None
         pool_space.used += addresses.size
@@ -152,9 +154,9 @@ class AllocationManager:
         ttl_s = old.ttl_s if ttl_s is None else ttl_s
         renewed = as_claimed(old)._replace(durable=durable or old.durable, ttl_s=ttl_s)
         renewed = renewed._replace(labels=labels_after_repeat(renewed, labels))
-        noted = allocations.boots.get((old.network, old.key), "")
-        boot = boot or noted
-        if renewed == old and boot == noted:
+        stored_boot = allocations.boots.get((old.network, old.key), "")
+        boot = boot or stored_boot
+        if renewed == old and boot == stored_boot:
             allocations.expirations.renew(old, now)
             return old, None
         mark = allocations.marks.of(old)
@@ -183,11 +185,11 @@ class AllocationManager:
             for allocation in allocations.starting_with(network, prefix)
             if not (allocation.durable or allocation.waits)
         ]
-        unnoted = [pod for pod in pods if pod.labels and (pod.network, pod.key) not in allocations.boots]
-        allocations.boots |= {(pod.network, pod.key): boot for pod in unnoted}
+        without_boot = [pod for pod in pods if pod.labels and (pod.network, pod.key) not in allocations.boots]
+        allocations.boots |= {(pod.network, pod.key): boot for pod in without_boot}
         earlier = tuple(pod for pod in pods if allocations.boots.get((pod.network, pod.key), boot) != boot)
-        noted = tuple(Leased(allocation, boot) for allocation in unnoted)
-        return earlier, [Persist(noted, (), _durability(*unnoted))] if noted else []
+        records = tuple(Leased(allocation, boot) for allocation in without_boot)
+        return earlier, [Persist(records, (), _durability(*without_boot))] if records else []
 
     def take_expired(self, now: float) -> tuple[Allocation, ...]:
         """Returns up to `EXPIRED_MAX` allocations whose `ttl` has expired. The caller must release them."""
@@ -210,17 +212,17 @@ class AllocationManager:
         """
         local = self._local
         steps: list[Step] = []
-        over: list[Allocation] = []
+        released: list[Allocation] = []
         for allocation in allocations:
             local.changes.freed = True
-            keeps = allocation.name and not (allocation.waits or allocation.cluster_wide)
-            if keeps and not local.foreign.includes(allocation):
+            is_sticky = allocation.name and not (allocation.waits or allocation.cluster_wide)
+            if is_sticky and not local.foreign.includes(allocation):
                 kept = local.dated(allocation.as_kept(), now)
                 steps.append(self.move_to_key(allocation, kept, ending=ending))
             else:
-                over.append(allocation)
+                released.append(allocation)
         ended: list[RecordKey] = []
-        for allocation in over:
+        for allocation in released:
             if local.foreign.includes(allocation) and local.allocations.marks.is_confirmed(allocation):
                 steps += self._end_earlier_record(allocation)
             local.foreign.remove(allocation)
@@ -232,7 +234,7 @@ class AllocationManager:
                 # Raise the token, so that the record of the next allocation of this address supersedes the
                 # old one.
                 steps += local.restate(*record_place(allocation), now)
-        return [*steps, Persist((), tuple(ended), _durability(*over))] if ended else steps
+        return [*steps, Persist((), tuple(ended), _durability(*released))] if ended else steps
 
     def _end_earlier_record(self, allocation: Allocation) -> list[Persist]:
         """

@@ -95,7 +95,7 @@ class AllocationTable:
 
     def keys(self) -> dict[str, list[str]]:
         """Returns the sorted keys of each network, with the networks sorted too. Takes O(n log n) time."""
-        return {network: sorted(held) for network, held in sorted(self._by_key.items())}
+        return {network: sorted(by_key) for network, by_key in sorted(self._by_key.items())}
 
     def with_labels(self, labels: Iterable[tuple[str, str]], network: str | None) -> list[Allocation]:
         """
@@ -103,8 +103,8 @@ class AllocationTable:
 
         If `network` is None, all networks are searched. Takes O(n) time.
         """
-        held = self._by_key.values() if network is None else (self._by_key.get(network, {}),)
-        found = [allocation for by_key in held for allocation in by_key.values()]
+        tables = self._by_key.values() if network is None else (self._by_key.get(network, {}),)
+        found = [allocation for by_key in tables for allocation in by_key.values()]
         for label in labels:
             found = [allocation for allocation in found if label in allocation.labels]
         return found
@@ -130,9 +130,11 @@ class AllocationTable:
         firsts = [start for start in inside if start - 1 not in by_start or start == addresses.start]
         stops = [start + 1 for start in inside if start + 1 not in by_start or start + 1 == addresses.stop]
         found, blocks = [*map(Range, firsts, stops)], self._block_starts.get(ring, [])
-        near = blocks[max(0, bisect_left(blocks, addresses.start) - 1) : bisect_left(blocks, addresses.stop)]
-        wide = ranges_held(ring, (by_start[start] for start in near))
-        return [*meeting(union((*found, *wide)), addresses)] if wide else found
+        nearby_blocks = blocks[
+            max(0, bisect_left(blocks, addresses.start) - 1) : bisect_left(blocks, addresses.stop)
+        ]
+        block_ranges = ranges_held(ring, (by_start[start] for start in nearby_blocks))
+        return [*meeting(union((*found, *block_ranges)), addresses)] if block_ranges else found
 
     def _starts(self, ring: RingId) -> list[int]:
         if ring not in self._sorted:
@@ -185,10 +187,10 @@ class AllocationTable:
     def held_within(self, ring: RingId, addresses: Range) -> list[Loan]:
         """Returns the allocated parts of a range with their keys, regardless of who owns the addresses."""
         return [
-            Loan(ring, both, allocation.key)
+            Loan(ring, overlap, allocation.key)
             for allocation in self.within(ring, addresses)
             for assigned in allocation.addresses
-            if assigned.family is ring.family and (both := assigned.range.meet(addresses))
+            if assigned.family is ring.family and (overlap := assigned.range.meet(addresses))
         ]
 
     def uses(self, spans: Iterable[RingRanges], away: Sequence[Allocation] = ()) -> Iterator[AddressUse]:
@@ -215,28 +217,30 @@ class AllocationTable:
         by_key = self._by_key.get(network, {})
         shared = {
             key
-            for (at, container), key in self._shared.items()
-            if at == network and container.startswith(prefix)
+            for (container_network, container), key in self._shared.items()
+            if container_network == network and container.startswith(prefix)
         }
         return [by_key[key] for key in sorted(by_key) if key.startswith(prefix) or key in shared]
 
     def mark_names(self) -> None:
         """Adds every name to `changed_names`. Takes O(n) time."""
-        held = (allocation for by_key in self._by_key.values() for allocation in by_key.values())
-        self.changed_names.update((allocation.name_place, None) for allocation in held if allocation.name)
+        allocations = (allocation for by_key in self._by_key.values() for allocation in by_key.values())
+        self.changed_names.update(
+            (allocation.name_place, None) for allocation in allocations if allocation.name
+        )
 
     def mark_durable(self) -> None:
         """Adds every durable allocation without a name to `changed_durable`. Takes O(n) time."""
         for by_key in self._by_key.values():
             for allocation in by_key.values():
                 if allocation.durable and not allocation.name:
-                    self._mark(allocation)
+                    self._mark_if_replicated(allocation)
 
     def mark_changed(self, place: tuple[RingId, Range]) -> None:
         """Adds a `record_place` to `changed_names` or `changed_durable`, so that its record gets updated."""
         (self.changed_names if is_name_place(place) else self.changed_durable)[place] = None
 
-    def _mark(self, allocation: Allocation) -> None:
+    def _mark_if_replicated(self, allocation: Allocation) -> None:
         if allocation.name or is_durable_record(allocation):
             self.mark_changed(record_place(allocation))
 
@@ -264,8 +268,8 @@ class AllocationTable:
             self.share(allocation, containers)
         self._by_key.setdefault(allocation.network, {})[allocation.key] = allocation
         self.expirations.add(allocation)
-        self._note(allocation, None)
-        self._mark(allocation)
+        self._record_transition(allocation, None)
+        self._mark_if_replicated(allocation)
         if _is_idle(allocation):
             for assigned in allocation.given:
                 self.waiting[assigned.pool] += assigned.range.size
@@ -285,13 +289,13 @@ class AllocationTable:
         If the same allocation is added again immediately, the history records neither the removal nor the
         addition.
         """
-        self._note(allocation, ending)
+        self._record_transition(allocation, ending)
         del self._by_key[allocation.network][allocation.key]
         self.boots.pop((allocation.network, allocation.key), None)
         self.marks.forget(allocation)
         self.share(allocation, ())
         self.expirations.remove(allocation)
-        self._mark(allocation)
+        self._mark_if_replicated(allocation)
         if _is_idle(allocation):
             for assigned in allocation.given:
                 self.waiting[assigned.pool] -= assigned.range.size
@@ -301,19 +305,23 @@ class AllocationTable:
             if addresses.size > 1:
                 self._block_starts[ring].remove(addresses.start)
 
-    def _note(self, allocation: Allocation, ending: Ending | None) -> None:
+    def _record_transition(self, allocation: Allocation, ending: Ending | None) -> None:
         """Records for the history that an allocation has ended, or has begun if `ending` is None."""
-        noted = self.transitions
-        if noted is None or allocation.waits:
+        transitions = self.transitions
+        if transitions is None or allocation.waits:
             return
-        last = noted[-1].allocation if noted and ending is None else None
-        if last is not None and last.key == allocation.key and _use(last) == _use(allocation):
-            noted.pop()
+        last = transitions[-1].allocation if transitions and ending is None else None
+        if (
+            last is not None
+            and last.key == allocation.key
+            and _history_identity(last) == _history_identity(allocation)
+        ):
+            transitions.pop()
         else:
-            noted.append(Transition(allocation, ending))
+            transitions.append(Transition(allocation, ending))
 
 
-def _use(allocation: Allocation) -> object:
+def _history_identity(allocation: Allocation) -> object:
     return allocation.network, allocation.key, allocation.given, allocation.since
 
 
@@ -333,4 +341,4 @@ def ranges_by_ring(allocations: Iterable[Allocation]) -> dict[RingId, list[Range
 def ranges_held(ring: RingId, allocations: Iterable[Allocation]) -> list[Range]:
     """Returns the sorted address ranges that the allocations have in one ring."""
     ranges = (each for allocation in allocations for each in allocation.ranges)
-    return sorted(addresses for of_ring, addresses in ranges if of_ring == ring)
+    return sorted(addresses for ring_id, addresses in ranges if ring_id == ring)

@@ -43,7 +43,7 @@ def audit(local: LocalState, page: PoolPage | None = None) -> list[Problem]:
             for violation in wrong
         ]
     for pool_slice in chain(*map(local.pools.slices_of, pools)):
-        problems += _accounts(local, pool_slice)
+        problems += _check_counters(local, pool_slice)
     for name in pools:
         problems += _hold_problems(local.pools[name])
     return problems if page.after else problems + pod_problems(local)
@@ -82,14 +82,14 @@ def pod_problems(local: LocalState) -> list[Problem]:
 
 def owned_away(local: LocalState, reachable: Collection[Peer]) -> dict[Peer, int]:
     """Returns how many addresses each owner that is not in `reachable` has, summed over all rings."""
-    away: dict[Peer, int] = {}
-    is_any_away = any(owner not in reachable for owner in local.rings.owners)
-    if is_any_away:
+    sizes: dict[Peer, int] = {}
+    is_any_unreachable = any(owner not in reachable for owner in local.rings.owners)
+    if is_any_unreachable:
         for ring in local.pools.rings():
             for run in local.rings[ring]:
                 if run.owner not in reachable and (size := size_without_names(run.range)):
-                    away[run.owner] = away.get(run.owner, 0) + size
-    return away
+                    sizes[run.owner] = sizes.get(run.owner, 0) + size
+    return sizes
 
 
 def _hold_problems(pool: Pool) -> list[Problem]:
@@ -105,37 +105,43 @@ def _hold_problems(pool: Pool) -> list[Problem]:
     return [Problem("restore-unfinished", detail)]
 
 
-def _accounts(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
+def _check_counters(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
     """Checks the counters of a pool slice against the ring and the allocations."""
     pool_space, ring = local.pools.spaces[pool_slice], local.rings[pool_slice.ring]
     runs = [
         run for addresses in pool_space.assignable for run in ring.within(addresses) if run.owner == local.me
     ]
     mine = subtract((run.range for run in runs), local.awaited(runs))
-    leased = [
+    allocated = [
         part for each in pool_space.assignable for part in local.allocations.taken_in(pool_slice.ring, each)
     ]
     withheld = (local.loans.ranges, local.cooldowns.withheld)
-    kept = (
-        *leased,
-        *(addresses for ranges in withheld for addresses in _within(pool_space, ranges(pool_slice.ring))),
+    unavailable = (
+        *allocated,
+        *(
+            addresses
+            for ranges in withheld
+            for addresses in _assignable_within(pool_space, ranges(pool_slice.ring))
+        ),
     )
-    owned, free = _size(mine), _size(subtract(mine, kept))
+    owned, free = _size(mine), _size(subtract(mine, unavailable))
     counted = pool_space.space.free_count + pool_space.space.cooling_count
-    if (owned, free) == (pool_space.owned, counted) and pool_space.used == _size(leased):
+    if (owned, free) == (pool_space.owned, counted) and pool_space.used == _size(allocated):
         return []
     detail = (
         f"pool {pool_slice.pool}, ring {pool_slice.ring}: by the accounts {pool_space.owned} owned, "
         f"{counted} free or cooling and {pool_space.used} in use; by ring and leases {owned}, {free}, "
-        f"{_size(leased)}. This is a bug: {REPORT_BUG}"
+        f"{_size(allocated)}. This is a bug: {REPORT_BUG}"
     )
     return [Problem("accounts-wrong", detail)]
 
 
-def _within(pool_space: PoolSpace, ranges: Sequence[Range]) -> list[Range]:
+def _assignable_within(pool_space: PoolSpace, ranges: Sequence[Range]) -> list[Range]:
     """Returns the assignable addresses of a slice that lie in `ranges`, which must be sorted and disjoint."""
     return (
-        [both for addresses in pool_space.assignable for both in meeting(ranges, addresses)] if ranges else []
+        [overlap for addresses in pool_space.assignable for overlap in meeting(ranges, addresses)]
+        if ranges
+        else []
     )
 
 

@@ -51,8 +51,8 @@ class Coalescer:
 
         Does nothing if there is no adjacent run to merge it with.
         """
-        beside = (owners.at(addresses.start - 1), owners.at(addresses.stop))
-        if any(run is not None and self._restatable(ring, run) for run in beside):
+        adjacent = (owners.at(addresses.start - 1), owners.at(addresses.stop))
+        if any(run is not None and self._restatable(ring, run) for run in adjacent):
             self.expect(ring, addresses, now)
 
     def take_due(self, now: float) -> Iterator[tuple[RingId, Range]]:

@@ -95,21 +95,21 @@ class CooldownRecords:
 
         Call it whenever addresses become free or start a cooldown.
         """
-        for both in meeting(self.withheld(ring), addresses):
-            for pool_space, piece in pools.spaces_in(ring, both):
+        for overlap in meeting(self.withheld(ring), addresses):
+            for pool_space, piece in pools.spaces_in(ring, overlap):
                 for cooling in pool_space.space.cooling_within(piece):
                     self._aside[ring, cooling.start] = cooling
                     self._changed[ring, cooling.start] = None
-            pools.remove_free(ring, both)
+            pools.remove_free(ring, overlap)
 
     def _collect(self, pools: Pools) -> None:
         """Moves the changes that the spaces have recorded into `_changed`."""
         changed: dict[tuple[RingId, int], Range | None] = {}
         for pool_slice in list(pools.cooling):
             space = pools.spaces[pool_slice].space
-            for at, addresses in space.take_cooling_changes():
+            for start, addresses in space.take_cooling_changes():
                 # After a pool change, the range may have left this slice and be cooling in another one.
-                changed[pool_slice.ring, at] = addresses or changed.get((pool_slice.ring, at))
+                changed[pool_slice.ring, start] = addresses or changed.get((pool_slice.ring, start))
             if not space.cooling_count:
                 del pools.cooling[pool_slice]
         self._changed.update(changed)

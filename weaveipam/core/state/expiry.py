@@ -36,63 +36,63 @@ class Expirations:
     """The expiry times of a daemon's allocations. Allocations without a `ttl` are ignored."""
 
     def __init__(self) -> None:
-        self._ends: dict[AllocationKey, float] = {}
+        self._expires_at: dict[AllocationKey, float] = {}
         """The expiry time of each running timer, in seconds on the monotonic clock."""
         self._heap: list[tuple[float, AllocationKey]] = []
         """An entry for each running timer, at or before its expiry time, and some stale entries."""
-        self._fresh: dict[AllocationKey, int] = {}
+        self._unstarted: dict[AllocationKey, int] = {}
         """The `ttl` of each allocation whose timer has not started yet, in order of arrival."""
 
     def __len__(self) -> int:
-        return len(self._ends) + len(self._fresh)
+        return len(self._expires_at) + len(self._unstarted)
 
     def add(self, allocation: Allocation) -> None:
         """Adds an allocation. Its timer starts at the next call of `begin`."""
         if allocation.ttl_s is not None:
-            self._fresh[allocation.network, allocation.key] = allocation.ttl_s
+            self._unstarted[allocation.network, allocation.key] = allocation.ttl_s
 
     def remove(self, allocation: Allocation) -> None:
         """Cancels the timer of an allocation, if it has one."""
-        holder = (allocation.network, allocation.key)
-        self._fresh.pop(holder, None)
-        self._ends.pop(holder, None)
-        self._sweep()
+        key = (allocation.network, allocation.key)
+        self._unstarted.pop(key, None)
+        self._expires_at.pop(key, None)
+        self._compact()
 
     def begin(self, now: float) -> None:
         """Starts the timers of all new allocations. `now` is in seconds on the monotonic clock."""
-        ends = {holder: now + ttl_s for holder, ttl_s in self._fresh.items()}
-        self._ends.update(ends)
-        entries = [(ends_at, holder) for holder, ends_at in ends.items()]
+        ends = {key: now + ttl_s for key, ttl_s in self._unstarted.items()}
+        self._expires_at.update(ends)
+        entries = [(ends_at, key) for key, ends_at in ends.items()]
         if len(entries) > len(self._heap):  # after startup, for example
             self._heap += entries
             heapq.heapify(self._heap)
         else:
             for entry in entries:
                 heapq.heappush(self._heap, entry)
-        self._fresh.clear()
+        self._unstarted.clear()
 
     def renew(self, allocation: Allocation, now: float) -> None:
         """Restarts the timer of an allocation."""
-        holder = (allocation.network, allocation.key)
-        if allocation.ttl_s is None or holder in self._fresh:
+        key = (allocation.network, allocation.key)
+        if allocation.ttl_s is None or key in self._unstarted:
             return
-        assert holder in self._ends, "what is renewed was added"
-        self._ends[holder] = now + allocation.ttl_s
+        assert key in self._expires_at, "what is renewed was added"
+        self._expires_at[key] = now + allocation.ttl_s
 
     def left_s(self, allocation: Allocation, now: float) -> float | None:
         """Returns the seconds until an allocation expires (at least 0), or None if it has no `ttl`."""
         if allocation.ttl_s is None:
             return None
-        ends_at = self._ends.get((allocation.network, allocation.key), math.inf)
+        ends_at = self._expires_at.get((allocation.network, allocation.key), math.inf)
         return max(0.0, min(ends_at - now, allocation.ttl_s))
 
     @property
     def wake_at(self) -> float:
         """When to call `begin` or `take_expired` next, in seconds on the monotonic clock."""
-        if self._fresh:
+        if self._unstarted:
             return -math.inf
         for _ in range(LOOKS_MAX):
-            if not self._heap or self._is_first_true():
+            if not self._heap or self._validate_top():
                 break
         return self._heap[0][0] if self._heap else math.inf
 
@@ -108,24 +108,24 @@ class Expirations:
         for _ in range(most):
             if not self._heap or self._heap[0][0] > now:
                 break
-            if self._is_first_true():
-                _, holder = heapq.heappop(self._heap)
-                del self._ends[holder]
-                found.append(holder)
+            if self._validate_top():
+                _, key = heapq.heappop(self._heap)
+                del self._expires_at[key]
+                found.append(key)
         return found
 
-    def _is_first_true(self) -> bool:
+    def _validate_top(self) -> bool:
         """Returns True if the top heap entry is current. Otherwise moves or removes it, and returns False."""
-        at, holder = self._heap[0]
-        ends_at = self._ends.get(holder)
+        at, key = self._heap[0]
+        ends_at = self._expires_at.get(key)
         if ends_at is None or ends_at < at:  # the timer is gone, or has an earlier entry
             heapq.heappop(self._heap)
         elif ends_at > at:
-            heapq.heapreplace(self._heap, (ends_at, holder))
+            heapq.heapreplace(self._heap, (ends_at, key))
         return ends_at == at
 
-    def _sweep(self) -> None:
+    def _compact(self) -> None:
         """Rebuilds the heap if it has many stale entries. Takes amortized constant time."""
-        if len(self._heap) > 2 * len(self._ends) + STALE_MAX:
-            self._heap = [(ends_at, holder) for holder, ends_at in self._ends.items()]
+        if len(self._heap) > 2 * len(self._expires_at) + STALE_MAX:
+            self._heap = [(ends_at, key) for key, ends_at in self._expires_at.items()]
             heapq.heapify(self._heap)

@@ -34,7 +34,7 @@ _SPACE_SETTINGS = attrgetter(
 
 def added_ranges(before: Collection[Pool], after: Collection[Pool]) -> tuple[RingRanges, ...]:
     """Returns the addresses that are in a pool after the change, but were in none before."""
-    return _spans(_beyond(after, before))
+    return _spans(_difference(after, before))
 
 
 def removed_ranges(before: Collection[Pool], after: Collection[Pool]) -> tuple[RingRanges, ...]:
@@ -44,14 +44,14 @@ def removed_ranges(before: Collection[Pool], after: Collection[Pool]) -> tuple[R
     Addresses that move between a pool with a `kind` and a pool nested in it count as removed too, because
     each allocation records the name of its pool.
     """
-    gone = {ring: [*ranges] for ring, ranges in _beyond(before, after).items()}
+    removed = {ring: [*ranges] for ring, ranges in _difference(before, after).items()}
     for pool, pool_range, addresses in moved(before, after):
-        gone.setdefault(RingId(pool.network, pool_range.family), []).append(addresses)
-    pools_before, earlier = {pool.name: pool for pool in before}, nest(before)
+        removed.setdefault(RingId(pool.network, pool_range.family), []).append(addresses)
+    pools_before, nest_before = {pool.name: pool for pool in before}, nest(before)
     for pool in after:
-        for ring, ranges in _set_aside(pools_before.get(pool.name), pool, earlier).items():
-            gone.setdefault(ring, []).extend(ranges)
-    return _spans({ring: union(ranges) for ring, ranges in gone.items()})
+        for ring, ranges in _newly_excluded(pools_before.get(pool.name), pool, nest_before).items():
+            removed.setdefault(ring, []).extend(ranges)
+    return _spans({ring: union(ranges) for ring, ranges in removed.items()})
 
 
 def changed_ranges(changes: Iterable[PoolDifference]) -> tuple[RingRanges, ...]:
@@ -103,9 +103,9 @@ def merge_spans(spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
 
 def subtract_spans(spans: Iterable[RingRanges], others: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
     """Returns the addresses of `spans` that are not in `others`."""
-    theirs = {span.ring: span.ranges for span in merge_spans(others)}
+    other_ranges = {span.ring: span.ranges for span in merge_spans(others)}
     return _spans(
-        {span.ring: subtract(span.ranges, theirs.get(span.ring, ())) for span in merge_spans(spans)}
+        {span.ring: subtract(span.ranges, other_ranges.get(span.ring, ())) for span in merge_spans(spans)}
     )
 
 
@@ -113,19 +113,21 @@ def _spans(ranges: dict[RingId, tuple[Range, ...]]) -> tuple[RingRanges, ...]:
     return tuple(RingRanges(ring, ranges[ring]) for ring in sorted(ranges) if ranges[ring])
 
 
-def _beyond(pools: Iterable[Pool], others: Collection[Pool]) -> dict[RingId, tuple[Range, ...]]:
+def _difference(pools: Iterable[Pool], others: Collection[Pool]) -> dict[RingId, tuple[Range, ...]]:
     """Returns the addresses of `pools` that are in none of `others`, by ring."""
     # A change leaves most pools' ranges as they are. Skip those pools, because they cannot contribute
     # anything.
-    same = {(pool.name, pool.network): pool.ranges for pool in others}
-    its = _ranges(pool for pool in pools if pool.ranges != same.get((pool.name, pool.network)))
-    if not its:
+    ranges_by_pool = {(pool.name, pool.network): pool.ranges for pool in others}
+    candidates = _ranges(
+        pool for pool in pools if pool.ranges != ranges_by_pool.get((pool.name, pool.network))
+    )
+    if not candidates:
         return {}
-    theirs = _ranges(others)
-    return {ring: subtract(ranges, theirs.get(ring, ())) for ring, ranges in its.items()}
+    other_ranges = _ranges(others)
+    return {ring: subtract(ranges, other_ranges.get(ring, ())) for ring, ranges in candidates.items()}
 
 
-def _set_aside(before: Pool | None, after: Pool, earlier: Nest) -> dict[RingId, list[Range]]:
+def _newly_excluded(before: Pool | None, after: Pool, nest_before: Nest) -> dict[RingId, list[Range]]:
     """Returns the addresses that stay in a pool, but are newly excluded."""
     if before is None or before.ranges == after.ranges:
         return {}
@@ -133,14 +135,14 @@ def _set_aside(before: Pool | None, after: Pool, earlier: Nest) -> dict[RingId, 
     parts = by_ring(
         (RingId(before.network, pool_range.family), addresses)
         for pool_range in before.ranges
-        for addresses in earlier.own_ranges(before, pool_range)
+        for addresses in nest_before.own_ranges(before, pool_range)
     )
     own = {ring: union(ranges) for ring, ranges in parts.items()}
     return {
         ring: [
-            both
+            overlap
             for addresses in subtract(ranges, excluded.get(ring, ()))
-            for both in meeting(own.get(ring, ()), addresses)
+            for overlap in meeting(own.get(ring, ()), addresses)
         ]
         for ring, ranges in _ranges([after], excluded=True).items()
     }

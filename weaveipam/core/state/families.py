@@ -33,8 +33,8 @@ def serving_all(pools: Collection[Pool], initial: Collection[Pool]) -> frozenset
         initial: The pools that the cluster was formed with.
     """
     old = [pool for pool in pools if _may_be_old(pool)]
-    began_so = all(map(_may_be_old, initial)) if initial else not all(map(_is_only_ipv6, old))
-    return frozenset(pool.name for pool in (*initial, *(old if began_so else ())))
+    is_old_cluster = all(map(_may_be_old, initial)) if initial else not all(map(_is_only_ipv6, old))
+    return frozenset(pool.name for pool in (*initial, *(old if is_old_cluster else ())))
 
 
 def _may_be_old(pool: Pool) -> bool:

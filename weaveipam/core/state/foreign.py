@@ -34,75 +34,75 @@ class ForeignAllocations:
     def __init__(self, me: Peer, allocations: AllocationTable) -> None:
         self._me = me
         self._allocations = allocations
-        self._held: dict[tuple[str, str], Allocation] = {}
+        self._entries: dict[tuple[str, str], Allocation] = {}
         """The foreign allocations by network and key."""
         self.changed = False
         """Whether the foreign allocations or their owners may have changed. The consumer resets it."""
 
     def __len__(self) -> int:
-        return len(self._held)
+        return len(self._entries)
 
     def includes(self, allocation: Allocation) -> bool:
         """Returns whether another daemon may own an address of the allocation."""
-        return (allocation.network, allocation.key) in self._held
+        return (allocation.network, allocation.key) in self._entries
 
     def add(self, allocation: Allocation) -> None:
         """Records that other daemons own some addresses of an allocation."""
-        self._held[allocation.network, allocation.key] = allocation
+        self._entries[allocation.network, allocation.key] = allocation
         self.changed = True
 
     def waiting(self) -> tuple[Allocation, ...]:
         """Returns the foreign allocations of idle sticky names, which may have other addresses by now."""
-        return tuple(allocation for allocation in self._held.values() if allocation.waits)
+        return tuple(allocation for allocation in self._entries.values() if allocation.waits)
 
     def remove(self, allocation: Allocation) -> None:
         """Stops tracking an allocation that is being released. Does nothing if it is not foreign."""
-        if self._held.pop((allocation.network, allocation.key), None) is not None:
+        if self._entries.pop((allocation.network, allocation.key), None) is not None:
             self.changed = True
 
-    def drop_owned(self, has: Has, ring: RingId, gained: Sequence[Range]) -> None:
+    def drop_owned(self, owns: Has, ring: RingId, gained: Sequence[Range]) -> None:
         """Stops tracking the allocations that this daemon fully owns again now that it has `gained`."""
-        for allocation in self._near(ring, gained):
-            if is_owned_here(allocation, has):
-                self._held.pop((allocation.network, allocation.key), None)
+        for allocation in self._candidates(ring, gained):
+            if is_owned_here(allocation, owns):
+                self._entries.pop((allocation.network, allocation.key), None)
 
-    def _near(self, ring: RingId, ranges: Sequence[Range]) -> list[Allocation]:
+    def _candidates(self, ring: RingId, ranges: Sequence[Range]) -> list[Allocation]:
         """
         Returns a superset of the foreign allocations that overlap the ranges.
 
         Single addresses are looked up directly, because an heir returns thousands of them one at a time.
         """
-        if not self._held or any(addresses.size > 1 for addresses in ranges):
-            return [*self._held.values()]
+        if not self._entries or any(addresses.size > 1 for addresses in ranges):
+            return [*self._entries.values()]
         found = (self._allocations.at(ring, addresses.start) for addresses in ranges)
         return [allocation for allocation in found if allocation is not None and self.includes(allocation)]
 
     def loans(self, rings: Rings) -> list[tuple[Loan, Peer]]:
         """Returns all foreign addresses, each with its owner."""
-        return [found for allocation in self._held.values() for found in self.loans_of(allocation, rings)]
+        return [found for allocation in self._entries.values() for found in self.loans_of(allocation, rings)]
 
     def all(self) -> tuple[Allocation, ...]:
         """Returns all foreign allocations."""
-        return tuple(self._held.values())
+        return tuple(self._entries.values())
 
     def within(self, ring: RingId, addresses: Range) -> list[Range]:
         """Returns the parts of a range that foreign allocations contain, regardless of their owner."""
         return [
-            both
-            for allocation in self._near(ring, (addresses,))
-            for of_ring, allocated in allocation.ranges
-            if of_ring == ring and (both := allocated.meet(addresses))
+            overlap
+            for allocation in self._candidates(ring, (addresses,))
+            for ring_id, allocated in allocation.ranges
+            if ring_id == ring and (overlap := allocated.meet(addresses))
         ]
 
     def loans_of(self, allocation: Allocation, rings: Rings) -> list[tuple[Loan, Peer]]:
         """Returns the addresses of an allocation that other daemons own, each with its owner."""
         found: list[tuple[Loan, Peer]] = []
         for ring, addresses in allocation.ranges:
-            by: dict[Peer, list[Range]] = {}
+            by_owner: dict[Peer, list[Range]] = {}
             for run in rings[ring].within(addresses):
                 if run.owner != self._me:
-                    by.setdefault(run.owner, []).append(run.range)
-            pieces = ((owner, piece) for owner, ranges in by.items() for piece in union(ranges))
+                    by_owner.setdefault(run.owner, []).append(run.range)
+            pieces = ((owner, piece) for owner, ranges in by_owner.items() for piece in union(ranges))
             found += [(Loan(ring, piece, allocation.key), owner) for owner, piece in pieces]
         return found
 
@@ -111,7 +111,7 @@ class LentAddresses:
     """The addresses that this daemon owns, but that are in use on other daemons; see `LocalState.lend`."""
 
     def __init__(self) -> None:
-        self._held: dict[RecordKey, tuple[Lent, float]] = {}
+        self._entries: dict[RecordKey, tuple[Lent, float]] = {}
         """
         Each loan with its expiry time, by record key. The time is `-math.inf` once the loan is released.
         """
@@ -119,24 +119,24 @@ class LentAddresses:
         """The cached results of `of` and `ranges`, by ring."""
 
     def __len__(self) -> int:
-        return len(self._held)
+        return len(self._entries)
 
     def keys(self) -> tuple[RecordKey, ...]:
         """Returns the sorted keys of the loans' records."""
-        return tuple(sorted(self._held))
+        return tuple(sorted(self._entries))
 
     @property
     def wake_at(self) -> float:
         """When the next loan expires, in seconds on the monotonic clock."""
-        return min(until for _, until in self._held.values()) if self._held else math.inf
+        return min(until for _, until in self._entries.values()) if self._entries else math.inf
 
     def of(self, ring: RingId) -> tuple[Lent, ...]:
         """Returns a ring's loans, sorted by address and holder. The tuple is reused until a loan changes."""
-        return self._in(ring)[0]
+        return self._cached(ring)[0]
 
     def ranges(self, ring: RingId) -> tuple[Range, ...]:
         """Returns the lent addresses of a ring, as sorted, disjoint ranges."""
-        return self._in(ring)[1]
+        return self._cached(ring)[1]
 
     def meeting(self, ring: RingId, addresses: Range) -> list[Lent]:
         """Returns the loans that overlap a range."""
@@ -149,43 +149,43 @@ class LentAddresses:
         Returns:
             Whether the record must be written, because the loan is new or its holder has made a new request.
         """
-        before, ends_at = self._held.get(lent.record_key, (None, until))
-        if before is None and len(self._held) >= LOANS_MAX:
+        before, ends_at = self._entries.get(lent.record_key, (None, until))
+        if before is None and len(self._entries) >= LOANS_MAX:
             return False
-        self._held[lent.record_key] = lent, max(until, ends_at)
+        self._entries[lent.record_key] = lent, max(until, ends_at)
         if before != lent:
             self._by_ring.pop(lent.loan.ring, None)
         return before != lent
 
     def release(self, user: Peer, request: int) -> None:
         """Marks the loan for a request of `user` as released, so that the next call of `end` removes it."""
-        for key, (lent, _) in self._held.items():
+        for key, (lent, _) in self._entries.items():
             if (lent.holder, lent.request) == (user, request):
-                self._held[key] = lent, -math.inf
+                self._entries[key] = lent, -math.inf
 
     def due(self, now: float) -> list[Lent]:
         """Returns the loans that have expired, excluding those that their holders have released."""
-        return [lent for lent, until in self._held.values() if -math.inf < until <= now]
+        return [lent for lent, until in self._entries.values() if -math.inf < until <= now]
 
     def end(self, now: float) -> list[Lent]:
         """Removes and returns the loans that were released or have expired."""
-        over = [lent for lent, until in self._held.values() if until <= now]
-        for lent in over:
-            del self._held[lent.record_key]
+        ended = [lent for lent, until in self._entries.values() if until <= now]
+        for lent in ended:
+            del self._entries[lent.record_key]
             self._by_ring.pop(lent.loan.ring, None)
-        return over
+        return ended
 
-    def _in(self, ring: RingId) -> tuple[tuple[Lent, ...], tuple[Range, ...]]:
+    def _cached(self, ring: RingId) -> tuple[tuple[Lent, ...], tuple[Range, ...]]:
         if ring not in self._by_ring:
-            found = [self._held[key][0] for key in self.keys()]
+            found = [self._entries[key][0] for key in self.keys()]
             loans = tuple(lent for lent in found if lent.loan.ring == ring)
             self._by_ring[ring] = loans, union(lent.loan.range for lent in loans)
         return self._by_ring[ring]
 
 
-def is_owned_here(allocation: Allocation, has: Has) -> bool:
+def is_owned_here(allocation: Allocation, owns: Has) -> bool:
     """Returns whether this daemon owns all addresses of an allocation."""
-    return all(has(ring, addresses) for ring, addresses in allocation.ranges)
+    return all(owns(ring, addresses) for ring, addresses in allocation.ranges)
 
 
 def report_lost(ring: RingId, addresses: Range, rings: Rings, allocations: AllocationTable) -> Report:

@@ -32,7 +32,7 @@ ANSWERED_MAX = 1024
 
 
 @dataclass(slots=True)
-class _Repeated:
+class _Unacknowledged:
     """An unacknowledged grant, with the number of the request that it serves and its retransmission timer."""
 
     record: PendingGrant
@@ -45,9 +45,9 @@ class Grants:
 
     def __init__(self, settings: AllocationSettings) -> None:
         self._settings = settings
-        self._repeated: dict[int, _Repeated] = {}
+        self._unacknowledged: dict[int, _Unacknowledged] = {}
         """The unacknowledged grants by grant number."""
-        self._answered: dict[tuple[Peer, int], int] = {}
+        self._granted_requests: dict[tuple[Peer, int], int] = {}
         """Maps the sender and number of each recently granted request to the grant number."""
         self._receivers: dict[tuple[str, str], Peer] = {}
         """Maps the network and key of each transferred allocation to its receiver."""
@@ -55,12 +55,16 @@ class Grants:
         """Acknowledged grants that stay on disk, so that `receiver_of` still works after a restart."""
 
     def __len__(self) -> int:
-        return len(self._repeated)
+        return len(self._unacknowledged)
 
     @property
     def wake_at(self) -> float:
         """When the next retransmission is due, in seconds on the monotonic clock."""
-        return min([sent.retry.at for sent in self._repeated.values()]) if self._repeated else math.inf
+        return (
+            min([sent.retry.at for sent in self._unacknowledged.values()])
+            if self._unacknowledged
+            else math.inf
+        )
 
     def restore(self, records: Iterable[PendingGrant], now: float) -> None:
         """Loads stored grants, and schedules the unacknowledged ones for immediate retransmission."""
@@ -73,7 +77,7 @@ class Grants:
 
     def _repeat(self, record: PendingGrant, request: int) -> Retry:
         retry = Retry(self._settings.repeat_s, PAUSE_MAX * self._settings.repeat_s)
-        self._repeated[record.grant] = _Repeated(record, request, retry)
+        self._unacknowledged[record.grant] = _Unacknowledged(record, request, retry)
         return retry
 
     def keys(self) -> tuple[RecordKey, ...]:
@@ -83,36 +87,38 @@ class Grants:
     def allocations(self) -> tuple[Allocation, ...]:
         """Returns the allocations in unacknowledged grants."""
         return tuple(
-            allocation for repeated in self._repeated.values() for allocation in repeated.record.allocations
+            allocation
+            for pending in self._unacknowledged.values()
+            for allocation in pending.record.allocations
         )
 
     def records(self) -> tuple[PendingGrant, ...]:
         """Returns the unacknowledged grants."""
-        return tuple(repeated.record for repeated in self._repeated.values())
+        return tuple(pending.record for pending in self._unacknowledged.values())
 
     def add(self, record: PendingGrant, request: int, now: float) -> None:
         """Starts tracking a grant that the caller is about to persist and send."""
         self._note_allocations(record)
         self._repeat(record, request).start(now)
         if request != UNSOLICITED:
-            self._answered[record.receiver, request] = record.grant
-        while len(self._answered) > ANSWERED_MAX:
-            del self._answered[next(iter(self._answered))]
+            self._granted_requests[record.receiver, request] = record.grant
+        while len(self._granted_requests) > ANSWERED_MAX:
+            del self._granted_requests[next(iter(self._granted_requests))]
 
-    def answered(self, asker: Peer, request: int) -> bool:
+    def answered(self, requester: Peer, request: int) -> bool:
         """Returns whether a request was already granted. If so, retransmission delivers the grant."""
-        return (asker, request) in self._answered
+        return (requester, request) in self._granted_requests
 
     def acknowledged(self, grant: int, receiver: Peer) -> list[Persist]:
         """Stops retransmitting a grant that `receiver` has stored, and returns the write to record it."""
-        repeated = self._repeated.get(grant)
-        if repeated is None or repeated.record.receiver != receiver:
+        pending = self._unacknowledged.get(grant)
+        if pending is None or pending.record.receiver != receiver:
             return []
-        del self._repeated[grant]
+        del self._unacknowledged[grant]
         # Clients do not request idle names by key, so there is no need to remember where those went.
-        if all(allocation.waits for allocation in repeated.record.allocations):
-            return [Persist((), (repeated.record.record_key,), Durability.PROCESS)]
-        self._delivered.append(replace(repeated.record, acknowledged=True))
+        if all(allocation.waits for allocation in pending.record.allocations):
+            return [Persist((), (pending.record.record_key,), Durability.PROCESS)]
+        self._delivered.append(replace(pending.record, acknowledged=True))
         return [Persist((self._delivered[-1],), (), Durability.PROCESS)]
 
     def acknowledge_restated(self, rings: Rings) -> list[Persist]:
@@ -136,12 +142,12 @@ class Grants:
 
     def has_grant_to(self, receiver: Peer) -> bool:
         """Returns whether a grant to this identity is unacknowledged."""
-        return any(repeated.record.receiver == receiver for repeated in self._repeated.values())
+        return any(pending.record.receiver == receiver for pending in self._unacknowledged.values())
 
     def count_by_receiver(self) -> tuple[tuple[str, int], ...]:
         """Returns each receiver's name with its number of unacknowledged grants, sorted by name."""
         return tuple(
-            sorted(Counter(repeated.record.receiver.name for repeated in self._repeated.values()).items())
+            sorted(Counter(pending.record.receiver.name for pending in self._unacknowledged.values()).items())
         )
 
     def _note_allocations(self, record: PendingGrant) -> None:
@@ -151,27 +157,27 @@ class Grants:
         self._receivers.update(dict.fromkeys(keys, record.receiver))
 
     def apply_decision(
-        self, left_of: Callable[[PendingGrant], PendingGrant | None]
+        self, remaining_part: Callable[[PendingGrant], PendingGrant | None]
     ) -> tuple[list[PendingGrant], list[PendingGrant]]:
         """
         Stops retransmitting the parts of grants that a decision has reassigned or removed from the pools.
 
         Args:
-            left_of: Returns the part of a grant that is still valid, or None if no part is.
+            remaining_part: Returns the part of a grant that is still valid, or None if no part is.
 
         Returns:
             The grants that have shrunk, and the grants that are void. The latter include acknowledged grants.
         """
-        less: list[PendingGrant] = []
-        void = [record for record in self._delivered if left_of(record) is None]
+        shrunk: list[PendingGrant] = []
+        void = [record for record in self._delivered if remaining_part(record) is None]
         self._delivered = [record for record in self._delivered if record not in void]
-        for number, repeated in list(self._repeated.items()):
-            left = left_of(repeated.record)
-            if left is None:
-                void.append(self._repeated.pop(number).record)
-            elif left != repeated.record:
-                repeated.record = left
-                less.append(left)
+        for number, pending in list(self._unacknowledged.items()):
+            remaining = remaining_part(pending.record)
+            if remaining is None:
+                void.append(self._unacknowledged.pop(number).record)
+            elif remaining != pending.record:
+                pending.record = remaining
+                shrunk.append(remaining)
         for key, receiver in [
             ((allocation.network, allocation.key), record.receiver)
             for record in void
@@ -179,20 +185,20 @@ class Grants:
         ]:
             if self._receivers.get(key) == receiver:  # otherwise it has been transferred again since
                 del self._receivers[key]
-        return less, void
+        return shrunk, void
 
     def wake(self, membership: MembershipView, now: float) -> list[SendMessage]:
         """Retransmits the grants that are due, skipping receivers whose endpoint is unknown."""
-        tells = []
-        for repeated in self._repeated.values():
-            if repeated.retry.at > now:
+        messages = []
+        for pending in self._unacknowledged.values():
+            if pending.retry.at > now:
                 continue
-            repeated.retry.again(now)
-            record = repeated.record
+            pending.retry.again(now)
+            record = pending.record
             receiver = as_identity(record.receiver, membership)
             if receiver is not None:
-                tells.append(SendMessage(receiver.endpoint, grant_message(record, repeated.request)))
-        return tells
+                messages.append(SendMessage(receiver.endpoint, grant_message(record, pending.request)))
+        return messages
 
 
 def _has_arrived(record: PendingGrant, rings: Rings) -> bool:

@@ -61,31 +61,31 @@ class HomeRanges:
 
     def __init__(self, local: LocalState) -> None:
         self._local = local
-        self._named: dict[tuple[RingId, tuple[Range, ...]], None] = {}
+        self._requested: dict[tuple[RingId, tuple[Range, ...]], None] = {}
         """The ranges that local requests have specified, oldest first."""
         self._labels: Mapping[str, str] = {}
         self._revision: object = None
-        """The pool revision for which, together with `_labels`, the cache `_own` is valid."""
-        self._own: dict[PoolSlice, tuple[Range, ...]] = {}
+        """The pool revision for which, together with `_labels`, `_cache` is valid."""
+        self._cache: dict[PoolSlice, tuple[Range, ...]] = {}
         """The cached results of `of`."""
 
     def name(self, request: Allocate) -> bool:
         """Remembers the ranges that a local request specifies. Returns whether any of them are new."""
-        fresh = [
+        new = [
             (RingId(request.network, family), want.within)
             for want in request.wants
             if not want.shared and sum(addresses.size for addresses in want.within) > 1
             for family in ((want.family,) if want.family is not None else tuple(Family))
-            if (RingId(request.network, family), want.within) not in self._named
+            if (RingId(request.network, family), want.within) not in self._requested
         ]
-        for key in fresh:
-            self._named[key] = None
-            if len(self._named) > NAMED_MAX:
-                del self._named[next(iter(self._named))]
-        if fresh:
-            self._own.clear()
+        for key in new:
+            self._requested[key] = None
+            if len(self._requested) > NAMED_MAX:
+                del self._requested[next(iter(self._requested))]
+        if new:
+            self._cache.clear()
             self._local.pools.review_all()
-        return bool(fresh)
+        return bool(new)
 
     def own(self) -> dict[PoolSlice, tuple[Range, ...]]:
         """Returns the home ranges of every pool slice that has any."""
@@ -96,10 +96,10 @@ class HomeRanges:
         """Returns the home ranges of a pool slice, as sorted, disjoint ranges of assignable addresses."""
         pools = self._local.pools
         if self._revision is not pools.revision or self._labels is not self._local.node_labels:
-            self._revision, self._labels, self._own = pools.revision, self._local.node_labels, {}
-        found = self._own.get(pool_slice)
+            self._revision, self._labels, self._cache = pools.revision, self._local.node_labels, {}
+        found = self._cache.get(pool_slice)
         if found is None:
-            found = self._own[pool_slice] = self._find(pool_slice)
+            found = self._cache[pool_slice] = self._find(pool_slice)
         return found
 
     def inside(self, ring: RingId, ranges: Iterable[Range] = (_EVERYTHING,)) -> list[Range]:
@@ -123,10 +123,12 @@ class HomeRanges:
         if host is not None and not self.is_elsewhere(pool_slice.pool):
             return pool_space.assignable
         found: list[Range] = []
-        for within in (within for ring, within in self._named if ring == pool_slice.ring):
-            named = [
-                both for addresses in union(within) for both in meeting(pool_space.assignable, addresses)
+        for within in (within for ring, within in self._requested if ring == pool_slice.ring):
+            requested = [
+                overlap
+                for addresses in union(within)
+                for overlap in meeting(pool_space.assignable, addresses)
             ]
-            if 1 < sum(addresses.size for addresses in named) < pool_space.size:
-                found += named
+            if 1 < sum(addresses.size for addresses in requested) < pool_space.size:
+                found += requested
         return union(found)

@@ -125,9 +125,9 @@ class LocalState:
         """Initializes the state with a cluster's initial pools, divided among its seeds."""
         self.pools = self._pools_of(genesis.pools, genesis)
         self.rings = Rings(self.me, digest_key(genesis))
-        split = self._split(genesis)
+        division = self._divide_unowned(genesis)
         self._fill_spaces()
-        return split
+        return division
 
     def restore(
         self, genesis: ClusterGenesis, pools: Iterable[Pool], records: Sequence[Record], now: float
@@ -138,7 +138,7 @@ class LocalState:
         Gaps in the rings are filled by repeating the initial division among the seeds, because the daemon may
         have crashed before it had persisted that division.
         """
-        leased = [record for record in records if isinstance(record, Leased)]
+        allocation_records = [record for record in records if isinstance(record, Leased)]
         records = [record for record in records if not isinstance(record, Leased)]
         self.pools = self._pools_of(pools, genesis)
         self.rings = Rings(self.me, digest_key(genesis))
@@ -147,10 +147,10 @@ class LocalState:
         self.departing = {record.peer: record.attempt for record in records if isinstance(record, Departing)}
         for ring, run in self.rings.owned():
             self._coalescer.restore(ring, self.rings[ring], run.range, now)
-        split = self._split(genesis)
-        for record in leased:
+        division = self._divide_unowned(genesis)
+        for record in allocation_records:
             self.allocations.add(record.allocation, record.boot, record.containers)
-        self.allocations.marks.restore(leased, self.me)
+        self.allocations.marks.restore(allocation_records, self.me)
         for lent in (record for record in records if isinstance(record, Lent)):
             self.loans.keep(lent, now + self.settings.unrenewed_loan_s)
         self._fill_spaces()
@@ -160,7 +160,7 @@ class LocalState:
             self.start_cooldown(cooling.ring, cooling.range, now)
         self._reuse_order.restore(self.pools, (record for record in records if isinstance(record, Cooled)))
         ended = Persist((), tuple(record.record_key for record in frozen), Durability.PROCESS)
-        return [*split, ended] if frozen else split
+        return [*division, ended] if frozen else division
 
     def _pools_of(self, pools: Iterable[Pool], genesis: ClusterGenesis) -> Pools:
         return Pools(pools, self.settings.cooldown_s, genesis.pools)
@@ -173,7 +173,7 @@ class LocalState:
         """
         return (*self.cooldowns.keys(), *self.loans.keys(), *self.names.keys())
 
-    def _split(self, genesis: ClusterGenesis) -> list[Step]:
+    def _divide_unowned(self, genesis: ClusterGenesis) -> list[Step]:
         """Assigns pool addresses that have no owner to the seeds, as in the cluster's initial division."""
         steps: list[Step] = []
         for ring in self.pools.rings():
@@ -198,12 +198,12 @@ class LocalState:
             self.pools.mark_used(ring, addresses)
         if not all(self.has_received(ring, addresses) for ring, addresses in taken):
             for allocation in self.allocations:
-                self._note_foreign(allocation)
+                self._track_if_foreign(allocation)
         for ring in self.pools.rings():
             for addresses in self.loans.ranges(ring):
                 self.pools.remove_free(ring, addresses)
 
-    def _note_foreign(self, allocation: Allocation) -> None:
+    def _track_if_foreign(self, allocation: Allocation) -> None:
         if not is_owned_here(allocation, self.has_received):
             self.foreign.add(allocation)
 
@@ -263,8 +263,8 @@ class LocalState:
         """
         parts: Sequence[Range] = (addresses,)
         if withheld:
-            leased = (loan.range for loan in self.allocations.held_within(ring, addresses))
-            parts = subtract(self.exclusive(ring, addresses), leased)
+            allocated = (loan.range for loan in self.allocations.held_within(ring, addresses))
+            parts = subtract(self.exclusive(ring, addresses), allocated)
         for part in parts:
             for pool_space, piece in self.pools.spaces_in(ring, part):
                 unused = pool_space.space.remove(piece)
@@ -308,12 +308,12 @@ class LocalState:
 
     def end_loans(self, now: float) -> list[Step]:
         """Ends the loans that were released or not renewed in time, and starts their cooldown."""
-        over = self.loans.end(now)
-        if not over:
+        ended = self.loans.end(now)
+        if not ended:
             return []
-        for lent in over:
+        for lent in ended:
             self.start_cooldown(lent.loan.ring, lent.loan.range, now, withheld=True)
-        return [Persist((), tuple(lent.record_key for lent in over), Durability.PROCESS)]
+        return [Persist((), tuple(lent.record_key for lent in ended), Durability.PROCESS)]
 
     # Decisions
 
@@ -333,8 +333,10 @@ class LocalState:
         region = merge_spans((*changed_ranges(changes), *self.cooldowns.all_withheld()))
         writes: list[Persist | None] = [Persist((), (), Durability.PROCESS)]
         cooling = self.cooldowns.end(self.pools, region)
-        near = self.pools.overlapping(region)
-        cooled = self._reuse_order.withdraw(part for pool in near for part in self.pools.slices_of(pool.name))
+        affected = self.pools.overlapping(region)
+        cooled = self._reuse_order.withdraw(
+            part for pool in affected for part in self.pools.slices_of(pool.name)
+        )
         deleted = {name for name, _, after in changes if after is None}
         for span in region:
             self._empty_spaces(span, deleted)
@@ -375,7 +377,7 @@ class LocalState:
                 self.pools.mark_used(ring, piece)
             if not all(self.has_received(ring, piece) for piece in taken):
                 for allocation in self.allocations.within(ring, addresses):
-                    self._note_foreign(allocation)
+                    self._track_if_foreign(allocation)
             for piece in meeting(lent, addresses):
                 self.pools.remove_free(ring, piece)
 
@@ -388,8 +390,8 @@ class LocalState:
         yield from self.allocations.uses(spans, self.grants.allocations())
         for span in spans:
             for loan in (lent.loan for lent in self.loans.of(span.ring)):
-                for both in meeting(span.ranges, loan.range):
-                    yield AddressUse(loan.key, span.ring, both)
+                for overlap in meeting(span.ranges, loan.range):
+                    yield AddressUse(loan.key, span.ring, overlap)
 
     def received(self, spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
         """Returns the addresses in `spans` that this daemon owns and whose grants have arrived."""
@@ -401,13 +403,14 @@ class LocalState:
 
     def foreign_uses(self, spans: Iterable[RingRanges]) -> tuple[RingRanges, ...]:
         """Returns the addresses in `spans` of foreign allocations, and of allocations in transit."""
-        holders = (*self.foreign.all(), *self.grants.allocations())
+        allocations = (*self.foreign.all(), *self.grants.allocations())
         return merge_spans(
             RingRanges(
-                span.ring, tuple(both for addresses in span.ranges for both in meeting(in_use, addresses))
+                span.ring,
+                tuple(overlap for addresses in span.ranges for overlap in meeting(in_use, addresses)),
             )
             for span in spans
-            if (in_use := union(ranges_held(span.ring, holders)))
+            if (in_use := union(ranges_held(span.ring, allocations)))
         )
 
     def apply_decision(self, decided: RingRuns, now: float) -> RingChange:
@@ -472,12 +475,12 @@ class LocalState:
         self.pools.gain(ring, gained)
         # Addresses that this daemon regains may still be in use here.
         in_use = self.foreign.within(ring, gained)
-        for kept in (
+        for unavailable in (
             *in_use,
             *meeting(self.loans.ranges(ring), gained),
             *meeting(self.cooldowns.withheld(ring), gained),
         ):
-            self.pools.remove_free(ring, kept)
+            self.pools.remove_free(ring, unavailable)
 
     def give_away(self, ring: RingId, addresses: Range, receiver: Peer) -> RingChange:
         """
@@ -564,7 +567,7 @@ class LocalState:
         self.allocations.add(allocation, boot)
         for ring, addresses in allocation.ranges:
             self.pools.mark_used(ring, addresses)
-        self._note_foreign(allocation)
+        self._track_if_foreign(allocation)
 
     def drop_allocation(self, allocation: Allocation) -> tuple[RecordKey, ...]:
         """Removes an allocation that moves to another daemon, and returns the record keys to delete."""

@@ -37,7 +37,7 @@ class LostNames:
     def lose(self, had: Allocation) -> Report:
         """Records and reports that an allocation's addresses are now used by another key, or in no pool."""
         self._add(_Loss(had))
-        addresses = _in_words(had)
+        addresses = _format_addresses(had)
         if not had.waits:
             self._new.append(Loss("allocation-lost", f"{had.key} (had {addresses})"))
             return Report.warning("allocation-lost", key=had.key, range=addresses)
@@ -80,5 +80,5 @@ class LostNames:
         return new
 
 
-def _in_words(had: Allocation) -> str:
+def _format_addresses(had: Allocation) -> str:
     return ranges_in_words(had.ranges[: len(had.given)])

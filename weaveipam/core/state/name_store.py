@@ -180,7 +180,7 @@ class NameStore:
         changed: dict[Place, NameRecord] = {}
         for record in records:
             known = self._records.get(record.place)
-            newest = replace(record if known is None else max(record, known, key=_age), number=number)
+            newest = replace(record if known is None else max(record, known, key=_version), number=number)
             if newest != known and not self.has_ended(newest):
                 self._records[record.place] = changed[record.place] = newest
         return self._write(tuple(map(StoredName, changed.values())), ())
@@ -204,10 +204,12 @@ class NameStore:
         """Deletes `count` ends, or all if it is None. This is safe only once a list has superseded them."""
         return self._write((), map(EndedName, _pop(self._ended, count)))
 
-    def drop(self, is_over: Callable[[NameRecord], bool]) -> list[Persist]:
+    def drop(self, is_obsolete: Callable[[NameRecord], bool]) -> list[Persist]:
         """Deletes the records and ends that a decision has made obsolete at all electors."""
-        names = [self._records.pop(record.place) for record in list(filter(is_over, self._records.values()))]
-        ended = [self._ended.pop(record.place) for record in list(filter(is_over, self._ended.values()))]
+        names = [
+            self._records.pop(record.place) for record in list(filter(is_obsolete, self._records.values()))
+        ]
+        ended = [self._ended.pop(record.place) for record in list(filter(is_obsolete, self._ended.values()))]
         return self._write((), (*map(StoredName, names), *map(EndedName, ended)))
 
     def clear(self, count: int | None = None) -> list[Persist]:
@@ -232,11 +234,11 @@ class NameStore:
             return []
         records, ended = self._garbage
         names = _pop(records, count)
-        gone: tuple[Record, ...] = (
+        deleted: tuple[Record, ...] = (
             *map(StoredName, names),
             *map(EndedName, () if records else _pop(ended, count)),
         )
-        return [Persist((), tuple(record.record_key for record in gone), Durability.HOST)]
+        return [Persist((), tuple(record.record_key for record in deleted), Durability.HOST)]
 
     def answer(self, entries: Sequence[NameEntry], number: int = 0) -> tuple[list[Persist], NameReply]:
         """
@@ -244,8 +246,8 @@ class NameStore:
 
         `number` is the number of the next decision. Commit the writes before sending the reply.
         """
-        looks = (entry for entry in entries if entry.action is NameAction.LOOK)
-        in_use = tuple(entry.request for entry in looks if entry.record.place in self._records)
+        lookups = (entry for entry in entries if entry.action is NameAction.LOOK)
+        in_use = tuple(entry.request for entry in lookups if entry.record.place in self._records)
         stores = [entry.record for entry in entries if entry.action is NameAction.STORE]
         ends = (self._ended.get(record.place) for record in stores if record.place not in self._records)
         lost = tuple(end.kept for end in ends if end is not None and end.kept is not None)
@@ -261,7 +263,7 @@ class NameStore:
         for ring, part in ((span.ring, part) for span in query.spans for part in span.ranges):
             first, stop = (bisect_left(index, (ring, at), key=_start) for at in (part.start, part.stop))
             known = (
-                place for place in map(index.__getitem__, range(first, stop)) if self._fits(place, query)
+                place for place in map(index.__getitem__, range(first, stop)) if self._matches(place, query)
             )
             places += islice(known, size - len(places))
         names = tuple(filter(None, map(self._records.get, places)))
@@ -270,7 +272,7 @@ class NameStore:
         ended = tuple(filter(None, map(self._ended.get, places)))
         return RecordPage(names, ended, self._listed, len(places) == size)
 
-    def _fits(self, place: Place, query: RecordQuery) -> bool:
+    def _matches(self, place: Place, query: RecordQuery) -> bool:
         if (record := self._records.get(place)) is not None:
             return query.origin in {"", record.origin}
         return place in self._ended and not query.is_brief
@@ -317,9 +319,9 @@ class NameStore:
             self._index = None
             return
         for place in places:
-            at = bisect_left(self._index, place)
-            if self._index[at : at + 1] != [place]:
-                self._index.insert(at, place)
+            position = bisect_left(self._index, place)
+            if self._index[position : position + 1] != [place]:
+                self._index.insert(position, place)
 
 
 class ListIntake:
@@ -343,7 +345,7 @@ class ListIntake:
         new = []
         for record in records:
             known = self._unlisted.pop(record.place, None)
-            if known is not None and _age(known) > _age(record):
+            if known is not None and _version(known) > _version(record):
                 self._older.append(record)
             elif (
                 known is None or not known.number or (known.token, known.kept) != (record.token, record.kept)
@@ -373,7 +375,7 @@ def _nameless_places(records: Iterable[Record]) -> Iterator[Place]:
 def _keep_newest(newest: dict[Place, NameRecord], records: Iterable[NameRecord]) -> None:
     for record in records:
         known = newest.setdefault(record.place, record)
-        if known is not record and (_age(record), record.number) >= (_age(known), known.number):
+        if known is not record and (_version(record), record.number) >= (_version(known), known.number):
             newest[record.place] = record
 
 
@@ -381,7 +383,7 @@ def _pop(records: dict[Place, NameRecord], count: int | None) -> list[NameRecord
     return [records.popitem()[1] for _ in islice(range(len(records)), count)]
 
 
-def _age(record: NameRecord) -> tuple[Token, bool]:
+def _version(record: NameRecord) -> tuple[Token, bool]:
     """
     Returns a sort key by which newer records are greater.
 

@@ -26,8 +26,8 @@ class Nest:
 
     def own_ranges(self, pool: Pool, pool_range: PoolRange) -> tuple[Range, ...]:
         """Returns the parts of a pool's range that do not belong to a pool nested in it."""
-        below = self.children.get(pool.name)
-        return subtract((pool_range.range,), below) if below else (pool_range.range,)
+        nested = self.children.get(pool.name)
+        return subtract((pool_range.range,), nested) if nested else (pool_range.range,)
 
 
 def nest(pools: Iterable[Pool]) -> Nest:
@@ -46,14 +46,16 @@ def nest(pools: Iterable[Pool]) -> Nest:
     nested.sort(key=lambda entry: (entry[0], entry[1], entry[2].start, -entry[2].size, entry[3]))
     parents: dict[str, str] = {}
     children: dict[str, list[Range]] = {}
-    above: list[tuple[str, Family, Range, str]] = []
+    ancestors: list[tuple[str, Family, Range, str]] = []
     for network, family, addresses, name in nested:
-        while above and not (above[-1][:2] == (network, family) and above[-1][2].covers(addresses)):
-            above.pop()
-        if above:
-            parents[name] = above[-1][3]
-            children.setdefault(above[-1][3], []).append(addresses)
-        above.append((network, family, addresses, name))
+        while ancestors and not (
+            ancestors[-1][:2] == (network, family) and ancestors[-1][2].covers(addresses)
+        ):
+            ancestors.pop()
+        if ancestors:
+            parents[name] = ancestors[-1][3]
+            children.setdefault(ancestors[-1][3], []).append(addresses)
+        ancestors.append((network, family, addresses, name))
     return Nest(parents, {name: tuple(ranges) for name, ranges in children.items()})
 
 
@@ -88,12 +90,12 @@ def prefixes(pools: Collection[Pool], network: str) -> list[Prefix]:
 
 def moved(before: Collection[Pool], after: Collection[Pool]) -> Iterator[tuple[Pool, PoolRange, Range]]:
     """Yields the addresses that each pool with a kind loses in a change, even to a pool nested in it."""
-    kinds = [pool for pool in before if pool.kind]
-    if not kinds:
+    with_kind = [pool for pool in before if pool.kind]
+    if not with_kind:
         return
     nest_before, nest_after = nest(before), nest(after)
     pools_after = {pool.name: pool for pool in after}
-    for pool in kinds:
+    for pool in with_kind:
         kept: list[Range] = []
         if (changed := pools_after.get(pool.name)) is not None:
             for pool_range in changed.ranges:

@@ -43,8 +43,8 @@ def rivals_of(local: LocalState, kept: Allocation, is_from_disk: Callable[[Alloc
         for ring, part in kept.ranges
         for allocation in local.allocations.within(ring, part)
     }
-    if (namesake := local.allocations.get(kept.network, kept.key)) is not None:
-        rivals[namesake.key] = namesake
+    if (same_key := local.allocations.get(kept.network, kept.key)) is not None:
+        rivals[same_key.key] = same_key
     found = Rivalry([], [])
     for allocation in rivals.values():
         wins_tie = is_durable_record(allocation) and not local.allocations.marks.is_doubted(allocation)

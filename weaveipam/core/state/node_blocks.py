@@ -139,7 +139,7 @@ def claim(ring: Ring, areas: Sequence[Range], block: Range, me: Peer) -> Ring:
 
 
 def spare_blocks(
-    ring: Ring, areas: Sequence[Range], size: int, taken: Collection[Range], there: Container[Peer]
+    ring: Ring, areas: Sequence[Range], size: int, taken: Collection[Range], reachable: Container[Peer]
 ) -> Iterator[Range]:
     """
     Yields the blocks that this daemon could claim, lowest first.
@@ -149,22 +149,22 @@ def spare_blocks(
         areas: The sorted, disjoint ranges to search.
         size: The number of addresses in a block.
         taken: The blocks to skip.
-        there: This daemon and the members that it can reach. Blocks with other owners are skipped.
+        reachable: This daemon and the members that it can reach. Blocks with other owners are skipped.
     """
     starts = {addresses.start for addresses in taken}
-    looks = 0
+    examined = 0
     for area in areas:
-        at = -(-area.start // size) * size
-        while at + size <= area.stop and looks < LOOKS_MAX:
-            looks += 1
-            block = Range(at, at + size)
-            at = block.stop
+        position = -(-area.start // size) * size
+        while position + size <= area.stop and examined < LOOKS_MAX:
+            examined += 1
+            block = Range(position, position + size)
+            position = block.stop
             if block.start in starts:
                 continue
             runs = list(ring.within(block))
-            away = [run for run in runs if run.owner not in there]
-            if away:
-                last = ring.at(away[-1].start)
-                at = max(at, (last.stop if last else 0) // size * size)
+            unreachable = [run for run in runs if run.owner not in reachable]
+            if unreachable:
+                last = ring.at(unreachable[-1].start)
+                position = max(position, (last.stop if last else 0) // size * size)
             elif sum(run.size for run in runs) == size:
                 yield block

@@ -165,7 +165,7 @@ class Pools:
         """
         The slices whose free addresses have changed, and that may need a refill. The consumer clears it.
         """
-        self._stocked: OrderedDict[PoolSlice, None] = OrderedDict()
+        self._with_free: OrderedDict[PoolSlice, None] = OrderedDict()
         """
         The slices that may have free addresses. If not all hints fit, those of the first slices are sent.
         """
@@ -249,7 +249,7 @@ class Pools:
     def outside(self, span: RingRanges) -> tuple[Range, ...]:
         """Returns the addresses of a span that are in no pool."""
         whole = self._layouts.get(span.ring, _NO_LAYOUT).whole
-        return subtract(span.ranges, (both for part in span.ranges for _, both in whole.within(part)))
+        return subtract(span.ranges, (overlap for part in span.ranges for _, overlap in whole.within(part)))
 
     def covers(self, ring: RingId, start: int, stop: int) -> bool:
         """
@@ -295,9 +295,11 @@ class Pools:
 
     def slice_for(self, pool: str, ring: RingId, within: Sequence[Range]) -> PoolSlice:
         """Returns the pool slice that serves a request: the reserved one if it covers all of `within`."""
-        kept = PoolSlice(pool, ring, reserved=True)
-        is_kept = within and kept in self.spaces and all(map(self.spaces[kept].covers, within))
-        return kept if is_kept else PoolSlice(pool, ring)
+        reserved_slice = PoolSlice(pool, ring, reserved=True)
+        is_reserved = (
+            within and reserved_slice in self.spaces and all(map(self.spaces[reserved_slice].covers, within))
+        )
+        return reserved_slice if is_reserved else PoolSlice(pool, ring)
 
     def has_family(self, pool: str, family: Family) -> bool:
         """Returns whether a pool exists and has ranges in a family."""
@@ -322,7 +324,9 @@ class Pools:
         """Returns all slices of a pool, including those of reserved addresses."""
         network = self._pools[pool].network
         parts = (
-            PoolSlice(pool, RingId(network, family), kept) for family in Family for kept in (False, True)
+            PoolSlice(pool, RingId(network, family), reserved)
+            for family in Family
+            for reserved in (False, True)
         )
         return [pool_slice for pool_slice in parts if pool_slice in self.spaces]
 
@@ -345,7 +349,7 @@ class Pools:
 
     def spaces_in(self, ring: RingId, addresses: Range) -> Iterator[tuple[PoolSpace, Range]]:
         """Yields each assignable part of a range, together with the `PoolSpace` that it belongs to."""
-        return ((self.spaces[pool_slice], both) for pool_slice, both in self.areas_in(ring, addresses))
+        return ((self.spaces[pool_slice], overlap) for pool_slice, overlap in self.areas_in(ring, addresses))
 
     def areas_in(self, ring: RingId, addresses: Range) -> Iterator[tuple[PoolSlice, Range]]:
         """Yields each assignable part of a range, together with the slice that it belongs to."""
@@ -395,30 +399,30 @@ class Pools:
 
         If the hints need more than `HINTS_BYTES`, successive calls rotate through them.
         """
-        left = HINTS_BYTES
+        bytes_left = HINTS_BYTES
         chosen: list[FreeHint] = []
         empty: list[PoolSlice] = []
-        for pool_slice in self._stocked:
+        for pool_slice in self._with_free:
             free = self.spaces[pool_slice].space.free_count
             if not free or pool_slice.reserved or not self.enabled(pool_slice):
                 empty.append(pool_slice)
                 continue
-            left -= HINT_BYTES + len(pool_slice.pool.encode())
-            if left < 0:
+            bytes_left -= HINT_BYTES + len(pool_slice.pool.encode())
+            if bytes_left < 0:
                 break
             chosen.append(FreeHint(pool_slice.pool, pool_slice.ring.family, free.bit_length()))
         for pool_slice in empty:
-            del self._stocked[pool_slice]
-        if left < 0:
-            self._stocked.move_to_end(next(iter(self._stocked)))
+            del self._with_free[pool_slice]
+        if bytes_left < 0:
+            self._with_free.move_to_end(next(iter(self._with_free)))
         return tuple(sorted(chosen, key=attrgetter("pool", "family")))
 
     def review_all(self) -> None:
         """Adds all slices to `to_review`. Call it when any slice's need for a refill may have changed."""
         self.to_review.update(dict.fromkeys(self.spaces))
 
-    def _note_free(self, pool_slice: PoolSlice) -> None:
-        self.to_review[pool_slice] = self._stocked[pool_slice] = None
+    def _on_free_changed(self, pool_slice: PoolSlice) -> None:
+        self.to_review[pool_slice] = self._with_free[pool_slice] = None
 
     # Pool changes
 
@@ -448,20 +452,20 @@ class Pools:
                 layout.areas.clear(addresses)
         for _, before, after in changes:
             if before is not None:
-                self._unlist(before, after)
+                self._unregister(before, after)
             if after is not None:
-                self._list(after)
-        near = [self._pools[name] for name in sorted(names) if name in self._pools]
-        nesting = nest(near)
-        for pool in near:
+                self._register(after)
+        affected = [self._pools[name] for name in sorted(names) if name in self._pools]
+        nesting = nest(affected)
+        for pool in affected:
             self._add_pool(pool, nesting, within)
         for ring in within:
-            self._sum_up(ring)
+            self._update_ring(ring)
         self.listed, self.revision = pools, object()
         self.cache.clear()
         self._derived.clear()
 
-    def _list(self, pool: Pool) -> None:
+    def _register(self, pool: Pool) -> None:
         """Adds a pool to the indexes that do not depend on addresses."""
         self._pools[pool.name] = pool
         self._count(pool, 1)
@@ -476,8 +480,8 @@ class Pools:
         if pool.holds_services:
             self.for_services.add(pool.name)
 
-    def _unlist(self, pool: Pool, after: Pool | None) -> None:
-        """Undoes `_list`, and drops the spaces that `after`, the pool's next version, cannot reuse."""
+    def _unregister(self, pool: Pool, after: Pool | None) -> None:
+        """Undoes `_register`, and drops the spaces that `after`, the pool's next version, cannot reuse."""
         is_alike = after is not None and allocates_alike(pool, after)
         families = {part.family for part in after.ranges} if after is not None and is_alike else ()
         for pool_slice in self.slices_of(pool.name):
@@ -503,10 +507,10 @@ class Pools:
             if not self._kinds[pool.network]:
                 del self._kinds[pool.network]
 
-    def _sum_up(self, ring: RingId) -> None:
+    def _update_ring(self, ring: RingId) -> None:
         """Updates the name addresses of a ring from its layout, and drops the layout if it is empty."""
         whole = self._layouts[ring].whole
-        if names := tuple(both for _, both in whole.within(NAMES)):
+        if names := tuple(overlap for _, overlap in whole.within(NAMES)):
             self._name_space[ring] = RingRanges(ring, names)
         else:
             self._name_space.pop(ring, None)
@@ -518,36 +522,36 @@ class Pools:
         for family, parts in groupby(pool.ranges, key=attrgetter("family")):
             ring = RingId(pool.network, family)
             region = within.get(ring, ())
-            met = [
+            overlapping = [
                 (part, pieces)
                 for part in (parts if region else ())
                 if (pieces := meeting(region, part.range))
             ]
-            ranges = [part for part, _ in met]
-            if pool.kind and met:
+            ranges = [part for part, _ in overlapping]
+            if pool.kind and overlapping:
                 self._parents[pool.name] = nesting.parents.get(pool.name, "")
-            own = self._add_ranges(pool, ring, met, nesting.children.get(pool.name, ()))
+            own = self._add_ranges(pool, ring, overlapping, nesting.children.get(pool.name, ()))
             assignable = subtract(own, (hole for addresses in ranges for hole in addresses.excluded))
             places = _preallocations(pool, {ring: own})
             self._preallocated.update(places)
             reserved = [Range(address, address + 1) for _, address in places]
-            reserved += [kept_range for addresses in ranges for kept_range in addresses.reserved]
+            reserved += [reserved_range for addresses in ranges for reserved_range in addresses.reserved]
             reserved += meeting(own, NAMES)
-            others = subtract(assignable, reserved) if reserved else assignable
-            self._set_space(PoolSlice(pool.name, ring), region, others)
-            kept = subtract(assignable, others) if reserved else ()
-            self._set_space(PoolSlice(pool.name, ring, reserved=True), region, kept)
+            dynamic = subtract(assignable, reserved) if reserved else assignable
+            self._set_space(PoolSlice(pool.name, ring), region, dynamic)
+            reserved_only = subtract(assignable, dynamic) if reserved else ()
+            self._set_space(PoolSlice(pool.name, ring, reserved=True), region, reserved_only)
 
     def _add_ranges(
         self,
         pool: Pool,
         ring: RingId,
-        met: Iterable[tuple[PoolRange, Sequence[Range]]],
+        overlapping: Iterable[tuple[PoolRange, Sequence[Range]]],
         children: Sequence[Range],
     ) -> tuple[Range, ...]:
         """Indexes pieces of a pool's ranges, minus the nested `children`, and returns those addresses."""
         own: list[Range] = []
-        for part, pieces in met:
+        for part, pieces in overlapping:
             for addresses in subtract(pieces, children) if children else pieces:
                 self._layouts[ring].ranges.put(addresses, (pool.name, part))
                 own.append(addresses)
@@ -567,7 +571,7 @@ class Pools:
         pool_space.replace(region, assignable)
         for addresses in assignable:
             self._layouts[pool_slice.ring].areas.put(addresses, pool_slice)
-        self._note_free(pool_slice)
+        self._on_free_changed(pool_slice)
         if pool_slice.reserved and not pool_space.size:
             self._drop_space(pool_slice)
 
@@ -578,7 +582,7 @@ class Pools:
             (),
             self._cooldown_s if pool.cooldown_s is None else float(pool.cooldown_s),
             partial(self.cooling.setdefault, pool_slice),
-            partial(self._note_free, pool_slice),
+            partial(self._on_free_changed, pool_slice),
             sequential=pool.order is Order.SEQUENTIAL and not pool_slice.reserved,
             block=1 << (family.bits - lengths[0]) if lengths and not pool_slice.reserved else 0,
         )
@@ -586,7 +590,7 @@ class Pools:
     def _drop_space(self, pool_slice: PoolSlice) -> None:
         self.spaces.pop(pool_slice).space.detach()
         self.cooling.pop(pool_slice, None)
-        self._stocked.pop(pool_slice, None)
+        self._with_free.pop(pool_slice, None)
         self.to_review[pool_slice] = None  # so that its refills are cancelled
 
 

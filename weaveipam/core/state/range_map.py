@@ -35,7 +35,7 @@ class RangeMap(Generic[_T]):
 
     def within(self, addresses: Range) -> Iterator[tuple[_T, Range]]:
         """Yields each value within a range, together with the part of the range that has it, in order."""
-        for index in range(*self._meeting(addresses)):
+        for index in range(*self._overlapping(addresses)):
             found = self.ranges[index]
             if found.start < addresses.start or addresses.stop < found.stop:
                 found = Range(max(found.start, addresses.start), min(found.stop, addresses.stop))
@@ -59,7 +59,7 @@ class RangeMap(Generic[_T]):
 
     def clear(self, addresses: Range) -> int:
         """Removes the values within a range, and returns how many addresses had one."""
-        low, high = self._meeting(addresses)
+        low, high = self._overlapping(addresses)
         if low == high:
             return 0
         first, last = self.ranges[low], self.ranges[high - 1]
@@ -76,7 +76,7 @@ class RangeMap(Generic[_T]):
         self._starts[low:high] = [part.start for part in kept]
         return size
 
-    def _meeting(self, addresses: Range) -> tuple[int, int]:
+    def _overlapping(self, addresses: Range) -> tuple[int, int]:
         """Returns the slice bounds of the stored ranges that overlap `addresses`."""
         low = bisect_right(self._starts, addresses.start)
         if low and addresses.start < self.ranges[low - 1].stop:

@@ -108,7 +108,7 @@ class Rings:
         """The number of addresses that have an owner."""
         self.owners: Counter[Peer] = Counter()
         """The number of runs of each daemon that owns any."""
-        self._audit = self._audits()
+        self._audit = self._audit_steps()
         self.merge_counts: dict[RingId, int] = {}
         """How often each ring has changed since this daemon started."""
 
@@ -171,7 +171,7 @@ class Rings:
         self._rings[ring] = merged.ring
         self._count(ring, merged.removed, merged.added)
         self.merge_counts[ring] = self.merge_counts.get(ring, 0) + 1
-        gained, lost = self._moved(mine, merged.won)
+        gained, lost = self._gained_and_lost(mine, merged.won)
         durable = gained or lost or any(run.author == self._me for run in merged.won)
         persist = _write(
             ring, merged.removed, merged.added, Durability.HOST if durable else Durability.PROCESS
@@ -205,7 +205,7 @@ class Rings:
         """Returns the anti-entropy table of one ring."""
         # A peer can send any ring ID, and `run_digests` caches its results forever, so call it only for known
         # rings.
-        digest = run_digests(ring, self._key) if ring in self._rings else _weightless
+        digest = run_digests(ring, self._key) if ring in self._rings else _zero_digest
         return RingTable(ring, self[ring], digest)
 
     def missing_from(self, share: RingShare) -> RingShare | None:
@@ -214,9 +214,9 @@ class Rings:
 
         Merge the share before calling this.
         """
-        theirs = frozenset(share.runs)
+        peer_runs = frozenset(share.runs)
         mine = self[share.ring].starting(Range(share.low, share.high))
-        runs = tuple(run for run in mine if run not in theirs)
+        runs = tuple(run for run in mine if run not in peer_runs)
         return RingShare(share.low, share.high, False, share.ring, runs) if runs else None
 
     def audit(self) -> bool:
@@ -230,20 +230,20 @@ class Rings:
         """
         return next(self._audit)
 
-    def _audits(self) -> Iterator[bool]:
+    def _audit_steps(self) -> Iterator[bool]:
         """Verifies the rings in an endless loop, one chunk per step. Yields True after a correction."""
         while True:
             yield False
             for ring in sorted(self._rings):
                 digest = run_digests(ring, self._key)
                 before, counted = self._rings[ring], self._sums[ring]
-                weighed = 0
+                rehashed = 0
                 for chunk in before.chunks:
-                    weighed += sum(map(digest, chunk.runs))
+                    rehashed += sum(map(digest, chunk.runs))
                     yield False
-                difference = (weighed - counted) % TOTALS
+                difference = (rehashed - counted) % TOTALS
                 if difference:
-                    self._add(ring, difference)
+                    self._add_to_fingerprint(ring, difference)
                     self._rings[ring] = Ring.of(self._rings[ring])  # new chunks, without cached sums
                     self.size, self.owners = 0, Counter()
                     self._count_owners((run for runs in self._rings.values() for run in runs), 1)
@@ -268,7 +268,7 @@ class Rings:
         self._count_owners(added, 1)
         self._count_owners(removed, -1)
         digest = run_digests(ring, self._key)
-        self._add(ring, sum(map(digest, added)) - sum(map(digest, removed)))
+        self._add_to_fingerprint(ring, sum(map(digest, added)) - sum(map(digest, removed)))
 
     def _count_owners(self, runs: Iterable[Run], sign: int) -> None:
         for run in runs:
@@ -277,11 +277,13 @@ class Rings:
             if self.owners[run.owner] <= 0:
                 del self.owners[run.owner]
 
-    def _add(self, ring: RingId, weight: int) -> None:
+    def _add_to_fingerprint(self, ring: RingId, weight: int) -> None:
         self._sums[ring] = (self._sums.get(ring, 0) + weight) % TOTALS
         self.fingerprint = (self.fingerprint + weight) % TOTALS
 
-    def _moved(self, before: Ring, won: Iterable[Run]) -> tuple[tuple[Range, ...], tuple[Range, ...]]:
+    def _gained_and_lost(
+        self, before: Ring, won: Iterable[Run]
+    ) -> tuple[tuple[Range, ...], tuple[Range, ...]]:
         """Returns the ranges that this daemon gains, and those that it loses, through the runs in `won`."""
         gained: list[Range] = []
         lost: list[Range] = []
@@ -303,7 +305,7 @@ def _write(ring: RingId, removed: Iterable[Run], added: Sequence[Run], durabilit
     return Persist(tuple(Owned(ring, run) for run in added), delete, durability)
 
 
-def _weightless(_run: Run) -> int:
+def _zero_digest(_run: Run) -> int:
     """Serves as the digest function for a ring without runs."""
     return 0
 

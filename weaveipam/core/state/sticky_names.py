@@ -49,8 +49,8 @@ def lacks_name_pool(request: Allocate, pools: Pools) -> bool:
     """Returns whether a request needs a name, but its network has no pool of name addresses yet."""
     if not (request.sticky or request.cluster_wide) or request.dry_run:
         return False
-    has_some = meeting(pools.whole(RingId(request.network, Family.V6)), NAMES)
-    return not has_some and automatic_name(request.network) not in pools
+    name_addresses = meeting(pools.whole(RingId(request.network, Family.V6)), NAMES)
+    return not name_addresses and automatic_name(request.network) not in pools
 
 
 def name_address(name: str) -> Range:
@@ -145,8 +145,8 @@ def can_keep(local: LocalState, kept: Allocation) -> bool:
 def has_name(local: LocalState, kept: Allocation) -> bool:
     """Returns whether a local allocation has exactly the addresses of `kept`, including the name address."""
     ring, address = kept.name_place
-    here = local.allocations.at(ring, address.start)
-    return here is not None and here.ranges == kept.ranges
+    allocation = local.allocations.at(ring, address.start)
+    return allocation is not None and allocation.ranges == kept.ranges
 
 
 def lose_name(local: LocalState, kept: Allocation) -> Report:

@@ -30,7 +30,7 @@ class TrustFilter:
         """The members whose statements are ignored."""
         self._removed: frozenset[Peer] = frozenset()
         self._closed: frozenset[Peer] = frozenset()
-        self._over: frozenset[Peer] = frozenset()
+        self._excluded: frozenset[Peer] = frozenset()
         """The members that are fenced, closed or removed, and so receive no addresses."""
         self._generation_max = 0
         """The number of the last decision that this daemon has applied."""
@@ -57,7 +57,7 @@ class TrustFilter:
         """
         self._fenced, self._removed, self._generation_max = fenced, removed, generation_max
         self._closed = frozenset(closed)
-        self._over = removed.union(fenced, self._closed)
+        self._excluded = removed.union(fenced, self._closed)
 
     def follow_absences(self, absent: Collection[Absence], *, has_promised: bool) -> None:
         """Sets the absence marks, and whether this daemon has made a promise in an open ballot."""
@@ -71,11 +71,11 @@ class TrustFilter:
 
     def is_excluded(self, peer: Peer) -> bool:
         """Returns whether an identity is removed or being removed, and so must not receive addresses."""
-        return not RULES.may_receive(peer, self._over)
+        return not RULES.may_receive(peer, self._excluded)
 
     def learns_from(self, sender: Peer) -> bool:
         """Returns whether to accept decisions and owners from a sender, even those that it merely relays."""
-        return RULES.learns_from(sender, self._over)
+        return RULES.learns_from(sender, self._excluded)
 
     def is_closed(self, peer: Peer) -> bool:
         """Returns whether a decision has closed an identity, but its addresses have not been taken yet."""

@@ -52,7 +52,7 @@ class Assembly:
         search: Search,
         requests: PeerRequests,
         local: LocalState,
-        there: Container[Peer],
+        reachable: Container[Peer],
     ) -> None:
         """
         Finds the candidate blocks. Call `advance` to send the first requests.
@@ -62,7 +62,7 @@ class Assembly:
             search: The search that found no owner with a whole free block.
             requests: Sends the requests to the owners.
             local: This daemon's state.
-            there: The reachable members.
+            reachable: The reachable members.
         """
         self._requester = requester
         self._search = search
@@ -70,10 +70,10 @@ class Assembly:
         self._rings = local.rings
         pool_slice = search.query.pool_slice
         self._pool_space = local.pools.spaces[pool_slice]
-        self._moves = self._rings.merge_counts.get(pool_slice.ring, 0)
+        self._merge_count = self._rings.merge_counts.get(pool_slice.ring, 0)
         """The ring's merge count at the start, to detect whether the ring changes during the assembly."""
         area, space = self._pool_space.assignable, self._pool_space.space
-        self._queue = candidates(search.query, self._rings[pool_slice.ring], area, space, local.me, there)
+        self._queue = candidates(search.query, self._rings[pool_slice.ring], area, space, local.me, reachable)
         self._wave: list[Candidate] = []
         """The candidates whose owners are currently being surveyed."""
         self._free: set[BlockPiece] = set()
@@ -109,18 +109,20 @@ class Assembly:
         """Sends the next requests or sets `outcome`. Does nothing while a response is outstanding."""
         while not self._requests.awaits(self._requester, self._search.query):
             if self._target is None:
-                self._judge()
+                self._choose_target()
             if self._target is not None:
                 return self._collect(self._target, now)
             if not self._queue:
-                moved = self._moves != self._rings.merge_counts.get(self._search.query.pool_slice.ring, 0)
+                moved = self._merge_count != self._rings.merge_counts.get(
+                    self._search.query.pool_slice.ring, 0
+                )
                 self.outcome = AssemblyOutcome.MOVED if moved else AssemblyOutcome.NOTHING
                 return []
             if requests := self._survey(now):
                 return requests
         return []
 
-    def _judge(self) -> None:
+    def _choose_target(self) -> None:
         """Makes the wave's best completely free candidate the target, and records the nearest miss."""
         for candidate in self._wave:
             free = [piece.addresses.size for piece in candidate.pieces if piece in self._free]
@@ -145,8 +147,8 @@ class Assembly:
         steps: list[Step] = []
         for owner, ranges in pieces.items():
             for first in range(0, len(ranges), PIECES_MAX):
-                some = tuple(ranges[first : first + PIECES_MAX])
-                survey = PieceSurvey(0, query.pool_slice.pool, query.pool_slice.ring, some)
+                batch = tuple(ranges[first : first + PIECES_MAX])
+                survey = PieceSurvey(0, query.pool_slice.pool, query.pool_slice.ring, batch)
                 steps += self._requests.ask(self._requester, query, owner, survey, now)
         return steps
 
@@ -157,8 +159,8 @@ class Assembly:
         if requests is None:
             self.outcome = AssemblyOutcome.FOUND
             text = format_range(self._search.query.pool_slice.ring.family, target.block)
-            givers = ",".join(sorted({str(piece.owner) for piece in target.pieces}))
-            return [Report.info("block-assembled", range=text, peers=givers)]
+            donors = ",".join(sorted({str(piece.owner) for piece in target.pieces}))
+            return [Report.info("block-assembled", range=text, peers=donors)]
         return requests or self._fail(target, "an owner is gone")
 
     def _fail(self, target: Candidate, why: str) -> list[Step]:

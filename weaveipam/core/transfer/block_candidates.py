@@ -82,5 +82,5 @@ def candidates(
 
 def _rank(candidate: Candidate) -> tuple[int, int, int, int]:
     owners = {piece.owner for piece in candidate.pieces}
-    here = sum(own.size for own in candidate.own)
-    return -here, len(owners), len(candidate.pieces), candidate.block.start
+    owned = sum(own.size for own in candidate.own)
+    return -owned, len(owners), len(candidate.pieces), candidate.block.start

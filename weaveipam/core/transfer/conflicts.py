@@ -35,8 +35,8 @@ def all_conflicts(local: LocalState, reclaimer: Reclaimer) -> Conflicts:
     lent: list[LentOut] = []
     twice: list[UsedTwice] = []
     for loan, owner in local.foreign.loans(local.rings):
-        kept = reclaimer.is_reserved(loan, owner)
-        foreign.append(Foreign(loan.ring, loan.range, loan.key, owner, kept))
+        is_reserved = reclaimer.is_reserved(loan, owner)
+        foreign.append(Foreign(loan.ring, loan.range, loan.key, owner, is_reserved))
         other = reclaimer.conflicting_key(loan, owner)
         if other:
             holders = KeyHolder(loan.key, local.me), KeyHolder(other, owner)
@@ -61,16 +61,16 @@ def conflict_problems(found: Conflicts) -> list[Problem]:
     foreign = [
         foreign
         for foreign in found.foreign
-        if (foreign.ring, foreign.range) not in reported and not _is_moving(foreign)
+        if (foreign.ring, foreign.range) not in reported and not _is_migrating(foreign)
     ]
     by_owner = sorted(foreign, key=lambda found: (found.adopted, found.owner, found.ring, found.range))
     for (adopted, owner), group in groupby(by_owner, key=lambda found: (found.adopted, found.owner)):
         conflicts = list(group)
         count = sum(foreign.range.size for foreign in conflicts)
-        named = listed([range_in_words(foreign.ring.family, foreign.range) for foreign in conflicts])
+        ranges = listed([range_in_words(foreign.ring.family, foreign.range) for foreign in conflicts])
         reserved = "has reserved them" if adopted else "has not confirmed that it reserves them"
         sentence = (
-            f"{count} addresses in use here belong to {owner}, which {reserved} for their users: {named}"
+            f"{count} addresses in use here belong to {owner}, which {reserved} for their users: {ranges}"
         )
         problems.append(Problem("foreign" if adopted else "foreign-unadopted", sentence))
     return problems
@@ -91,6 +91,6 @@ def resolution(local: LocalState, request: ResolveConflict) -> Resolution | Refu
     return Refusal(Reason.NOT_FOUND, f"nothing of {text} is contested: {whose}; see weaveipam conflicts")
 
 
-def _is_moving(foreign: Foreign) -> bool:
+def _is_migrating(foreign: Foreign) -> bool:
     """Returns whether an address is foreign only because of a VM migration, which needs no action."""
     return foreign.adopted and foreign.key.startswith(SHARED)

@@ -58,9 +58,9 @@ class Cordon:
         self._leaver = leaver
         self.wake_at = math.inf
         """When `wake` is next due, in seconds on the monotonic clock."""
-        self._staying: set[Peer] = set()
+        self._accepting: set[Peer] = set()
         """The members that have reported since the last `wake` that they accept addresses."""
-        self._told: set[Peer] = set()
+        self._notified: set[Peer] = set()
         """The members that have been notified of the cordon."""
         self._notices = Retry(local.settings.donor_timeout_s, PAUSE_MAX * local.settings.donor_timeout_s)
         self._postponed = 0
@@ -75,7 +75,7 @@ class Cordon:
         if cordoned == self._local.cordons.here:
             return []
         self._local.cordons.here, self._local.changes.conditions = cordoned, True
-        told, self._told, self._staying = self._told, set(), set()
+        notified, self._notified, self._accepting = self._notified, set(), set()
         self._notices.soon(now)
         self._postponed = 0
         if cordoned:
@@ -83,7 +83,7 @@ class Cordon:
             detail = "this node may go soon, so the daemon gives its free addresses to nodes that stay"
             return [Report.info("cordoned", detail=detail)]
         self.wake_at = math.inf
-        members = (member for member in self._membership.alive() if member.peer in told)
+        members = (member for member in self._membership.alive() if member.peer in notified)
         notices = (SendMessage(member.endpoint, CordonNotice(cordoned=False)) for member in members)
         return [Report.info("uncordoned"), *notices]
 
@@ -91,11 +91,11 @@ class Cordon:
         """Handles another member's cordon notice, or its acknowledgement of this daemon's notice."""
         if isinstance(message, CordonNoticeAck):
             if message.takes and self._local.cordons.here:
-                self._staying.add(header.sender)
+                self._accepting.add(header.sender)
             return []
         self._local.cordons.note(header.sender, now, cordoned=message.cordoned)
-        takes = self._local.readiness.serving and self._leaver.wants_ranges
-        return [SendMessage(header.endpoint, CordonNoticeAck(takes))] if message.cordoned else []
+        accepts = self._local.readiness.serving and self._leaver.wants_ranges
+        return [SendMessage(header.endpoint, CordonNoticeAck(accepts))] if message.cordoned else []
 
     def wake(self, now: float, *, busy: bool) -> list[Step]:
         """
@@ -108,18 +108,18 @@ class Cordon:
         if now < self.wake_at:
             return []
         self.wake_at = now + self._local.settings.donor_timeout_s
-        staying, self._staying = sorted(self._staying), set()
+        accepting, self._accepting = sorted(self._accepting), set()
         if self._leaver.leaving or not self._local.readiness.admitted:
             return []
         self._postponed = self._postponed + 1 if busy else 0
         if busy and self._postponed <= POSTPONED_MAX:
             return []
-        return [*self._give(staying, now), *self._ask(now)]
+        return [*self._hand_over(accepting, now), *self._notify_if_due(now)]
 
-    def _give(self, staying: list[Peer], now: float) -> list[Step]:
+    def _hand_over(self, accepting: list[Peer], now: float) -> list[Step]:
         donor = self._donor
         receivers = [
-            peer for peer in staying if donor.can_receive(peer) and not donor.grants.has_grant_to(peer)
+            peer for peer in accepting if donor.can_receive(peer) and not donor.grants.has_grant_to(peer)
         ]
         if not receivers:
             return []
@@ -135,7 +135,7 @@ class Cordon:
         # reach them before the gossip does.
         return [step for step in steps if not isinstance(step, Publish)]
 
-    def _ask(self, now: float) -> list[Step]:
+    def _notify_if_due(self, now: float) -> list[Step]:
         """Sends notices if there is anything to hand over, or else periodically reminds adjacent owners."""
         starts = self._donor.defragment_timer.starts
         is_due = now >= self._notices.at
@@ -144,21 +144,21 @@ class Cordon:
         if idle_names(self._local) or spare_ranges(self._local):
             others = min(ASKED << self._notices.doublings, ASKED_MAX)
             self._notices.again(now)
-            return self._tell(others)
+            return self._notify(others)
         self._starts, self._notices.doublings = starts, 0
         if not is_due:
             return []
         self._notices.at = now + self._local.cordons.repeat_s
-        return self._tell(0)
+        return self._notify(0)
 
-    def _tell(self, others: int) -> list[Step]:
+    def _notify(self, others: int) -> list[Step]:
         """Sends the notice to the owners of adjacent ranges, and to `others` random other members."""
-        beside, alive = ring_neighbours(self._local), self._membership.alive()
-        near = self._some([member for member in alive if member.peer in beside], ASKED_MAX)
-        far = self._some([member for member in alive if member.peer not in beside], others)
-        self._told.intersection_update(member.peer for member in alive)
-        self._told.update(member.peer for member in (*near, *far))
-        return [SendMessage(member.endpoint, CordonNotice()) for member in (*near, *far)]
+        adjacent_owners, alive = ring_neighbours(self._local), self._membership.alive()
+        adjacent = self._sample([member for member in alive if member.peer in adjacent_owners], ASKED_MAX)
+        distant = self._sample([member for member in alive if member.peer not in adjacent_owners], others)
+        self._notified.intersection_update(member.peer for member in alive)
+        self._notified.update(member.peer for member in (*adjacent, *distant))
+        return [SendMessage(member.endpoint, CordonNotice()) for member in (*adjacent, *distant)]
 
-    def _some(self, members: list[MemberView], most: int) -> list[MemberView]:
-        return self._rng.sample(members, min(len(members), most))
+    def _sample(self, members: list[MemberView], limit: int) -> list[MemberView]:
+        return self._rng.sample(members, min(len(members), limit))

@@ -53,7 +53,7 @@ def spare_ranges(local: LocalState) -> dict[RingId, list[Range]]:
         unused = subtract(ranges, kept)
         if local.cordons.may_stay:
             unused = subtract(unused, _reserve(local, ring, unused))
-        if found := _with_few_fragments(local.rings[ring], local.me, unused):
+        if found := _limit_fragmentation(local.rings[ring], local.me, unused):
             spare[ring] = found
     return spare
 
@@ -68,16 +68,16 @@ def bundles(local: LocalState, receivers: Sequence[Peer]) -> list[RangeBundle]:
         parts: dict[Peer, list[tuple[RingId, Range]]] = {}
         for addresses, receiver in new_owners(view, [local.me], receivers):
             parts.setdefault(receiver, []).append((ring, addresses))
-        found += [RangeBundle(receiver, tuple(given)) for receiver, given in parts.items()]
+        found += [RangeBundle(receiver, tuple(granted)) for receiver, granted in parts.items()]
     return found
 
 
 def ring_neighbours(local: LocalState) -> set[Peer]:
     """Returns the members that own a range adjacent to one of this daemon's ranges."""
-    beside = (
+    adjacent = (
         local.rings[ring].at(at) for ring, run in local.rings.owned() for at in (run.start - 1, run.stop)
     )
-    return {run.owner for run in beside if run is not None} - {local.me}
+    return {run.owner for run in adjacent if run is not None} - {local.me}
 
 
 def _blocks(local: LocalState, ring: RingId) -> list[Range]:
@@ -98,26 +98,26 @@ def _reserve(local: LocalState, ring: RingId, unused: Sequence[Range]) -> list[R
             continue
         wanted = min(SHARE_MIN, pool_space.size // (2 * len(local.rings.owners)))
         wanted += -wanted % (pool_space.block or 1)
-        left = [
-            both
+        remaining = [
+            overlap
             for part in unused
-            for both in meeting(pool_space.assignable, part)
-            if both.start not in NAMES
+            for overlap in meeting(pool_space.assignable, part)
+            if overlap.start not in NAMES
         ]
-        while wanted > 0 and left:
-            block = max(map(largest_block, left), key=lambda addresses: addresses.size)
+        while wanted > 0 and remaining:
+            block = max(map(largest_block, remaining), key=lambda addresses: addresses.size)
             reserve.append(Range(block.start, block.start + min(wanted, block.size)))
             wanted -= block.size
-            left = list(subtract(left, [block]))
+            remaining = list(subtract(remaining, [block]))
     return sorted(reserve)
 
 
-def _with_few_fragments(ring: Ring, me: Peer, unused: Sequence[Range]) -> list[Range]:
+def _limit_fragmentation(ring: Ring, me: Peer, unused: Sequence[Range]) -> list[Range]:
     """Returns `unused` without the small gaps whose transfer would fragment the ring too much."""
 
     def divides(addresses: Range) -> bool:
-        beside = (ring.at(addresses.start - 1), ring.at(addresses.stop))
-        return all(run is not None and run.owner == me for run in beside)
+        adjacent = (ring.at(addresses.start - 1), ring.at(addresses.stop))
+        return all(run is not None and run.owner == me for run in adjacent)
 
     fragments = len(ring.ranges_of(me))
     gaps = sorted(filter(divides, unused), key=lambda addresses: -addresses.size)

@@ -69,18 +69,18 @@ class DefragmentTimer:
     def postpone(self, now: float) -> None:
         """Delays a scheduled scan. Call it after an allocation, because more addresses may be needed soon."""
         if self.wake_at < math.inf:
-            self.wake_at = min(self._drawn(now), self._since + PATIENCE * self._pause_s())
+            self.wake_at = min(self._random_time(now), self._since + PATIENCE * self._pause_s())
 
     def restart(self, now: float) -> None:
         """Schedules the next scan after a pause."""
         self._since = now
-        self.wake_at = self._drawn(now)
+        self.wake_at = self._random_time(now)
 
     def stop(self) -> None:
         """Cancels the scheduled scan, because there is nothing to grant until the next `start`."""
         self.wake_at = math.inf
 
-    def _drawn(self, now: float) -> float:
+    def _random_time(self, now: float) -> float:
         """Returns a random time one to two pauses from now, so that owners do not scan simultaneously."""
         return now + self._pause_s() * (1 + self._rng.random())
 
@@ -97,7 +97,7 @@ class Island(NamedTuple):
     """The member that should receive the island, or None if no adjacent owner is reachable."""
 
 
-def islands(local: LocalState, there: Container[Peer], home_ranges: HomeRanges) -> list[Island]:
+def islands(local: LocalState, reachable: Container[Peer], home_ranges: HomeRanges) -> list[Island]:
     """
     Returns the islands that this daemon can grant, with their receivers.
 
@@ -105,7 +105,7 @@ def islands(local: LocalState, there: Container[Peer], home_ranges: HomeRanges) 
 
     Args:
         local: This daemon's state.
-        there: The other reachable members that may receive addresses.
+        reachable: The other reachable members that may receive addresses.
         home_ranges: This node's home ranges, which it keeps.
 
     Cost: O(n log n) in the runs of the rings and the ranges of the pool slices.
@@ -114,30 +114,30 @@ def islands(local: LocalState, there: Container[Peer], home_ranges: HomeRanges) 
     for ring in local.pools.rings():
         runs = local.rings[ring]
         mine = runs.ranges_of(local.me)
-        if not any(_beside(addresses, runs) for addresses in mine):
+        if not any(_adjacent_runs(addresses, runs) for addresses in mine):
             continue
         if len(mine) > FOUND_MAX:  # the scan may stop early, so start with the ranges that have a receiver
-            mine = _reachable_first(mine, runs, there)
-        unused, by_pool = _unused(local, ring, mine, home_ranges)
+            mine = _reachable_first(mine, runs, reachable)
+        unused, by_pool = _find_unused(local, ring, mine, home_ranges)
         kept = {
             island
             for pool, sizes in by_pool.items()
             for *_, island in nlargest(_count_kept(local, local.pools[pool]), sizes)
         }
         found += [
-            Island(ring, island, _receiver_of(island, runs, there))
+            Island(ring, island, _receiver_of(island, runs, reachable))
             for island in unused
-            if island not in kept and _beside(island, runs)
+            if island not in kept and _adjacent_runs(island, runs)
         ]
     return found
 
 
-def _reachable_first(mine: Sequence[Range], ring: Ring, there: Container[Peer]) -> tuple[Range, ...]:
-    edges = {edge for run in ring if run.owner in there for edge in (run.start, run.stop)}
+def _reachable_first(mine: Sequence[Range], ring: Ring, reachable: Container[Peer]) -> tuple[Range, ...]:
+    edges = {edge for run in ring if run.owner in reachable for edge in (run.start, run.stop)}
     return tuple(sorted(mine, key=lambda part: part.start not in edges and part.stop not in edges))
 
 
-def _unused(
+def _find_unused(
     local: LocalState, ring: RingId, mine: Sequence[Range], home_ranges: HomeRanges
 ) -> tuple[list[Range], dict[str, list[tuple[int, int, Range]]]]:
     """
@@ -157,8 +157,8 @@ def _unused(
         unused.append(addresses)
         for pool, size in free.items():
             by_pool[pool].append((size, addresses.size, addresses))
-        many = (pool for pool in free if len(by_pool[pool]) > FOUND_MAX)
-        if any(len(by_pool[pool]) > FOUND_MAX + _count_kept(local, local.pools[pool]) for pool in many):
+        crowded = (pool for pool in free if len(by_pool[pool]) > FOUND_MAX)
+        if any(len(by_pool[pool]) > FOUND_MAX + _count_kept(local, local.pools[pool]) for pool in crowded):
             break
     return unused, by_pool
 
@@ -197,13 +197,13 @@ def _free_sizes(local: LocalState, ring: RingId, addresses: Range) -> Counter[st
     return free
 
 
-def _beside(island: Range, ring: Ring) -> list[Run]:
+def _adjacent_runs(island: Range, ring: Ring) -> list[Run]:
     """Returns the runs directly before and after an island."""
-    beside = (ring.at(island.start - 1), ring.at(island.stop))
-    return [run for run in beside if run is not None]
+    adjacent = (ring.at(island.start - 1), ring.at(island.stop))
+    return [run for run in adjacent if run is not None]
 
 
-def _receiver_of(island: Range, ring: Ring, there: Container[Peer]) -> Peer | None:
+def _receiver_of(island: Range, ring: Ring, reachable: Container[Peer]) -> Peer | None:
     """Returns the reachable owner of the larger adjacent run, who can merge both ranges, or None."""
-    runs = [(run.size, run.owner) for run in _beside(island, ring) if run.owner in there]
+    runs = [(run.size, run.owner) for run in _adjacent_runs(island, ring) if run.owner in reachable]
     return max(runs)[1] if runs else None

@@ -127,21 +127,21 @@ class Donor:
             if lowest is not None:
                 return [SendMessage(header.endpoint, PieceFindings(request.request, (lowest,)))]
             return refuse(header, request, RefusalReason.NONE_FREE)
-        kept = sticky_names.grantable_allocation(self._local, request)
-        if kept is not None:
-            return self.move_name(kept, header.sender, now, request.request)
+        idle = sticky_names.grantable_allocation(self._local, request)
+        if idle is not None:
+            return self.move_name(idle, header.sender, now, request.request)
         shared = sticky_names.shared_allocation(self._local, request)
         if shared is not None:
             return refuse(header, request, RefusalReason.TAKEN, shared)
-        cooling_here = pool_space.space.cooling_ranges() if request.need is Need.COOLING else ()
+        cooling_before = pool_space.space.cooling_ranges() if request.need is Need.COOLING else ()
         addresses = self._donate(pool_slice, request, header.sender)
         if addresses is None:
             reason = RefusalReason.TAKEN if self._all_in_use(request) else RefusalReason.NONE_FREE
             return refuse(header, request, reason)
         cooling = [
-            CoolingRange(request.ring, both)
-            for addresses_here in sorted(cooling_here)
-            if (both := addresses_here.meet(addresses))
+            CoolingRange(request.ring, overlap)
+            for cooling_range in sorted(cooling_before)
+            if (overlap := cooling_range.meet(addresses))
         ]
         return self.grant(request.ring, addresses, header.sender, request.request, now, cooling)
 
@@ -162,9 +162,9 @@ class Donor:
 
     def follow_decisions(self) -> list[Step]:
         """Removes addresses that a decision has reassigned or taken out of the pools from pending grants."""
-        less, void = self.grants.apply_decision(self._remaining_part)
-        back, reports = self._take_back(void)
-        put: tuple[Record, ...] = (*less, *back)
+        shrunk, void = self.grants.apply_decision(self._remaining_part)
+        restored, reports = self._take_back(void)
+        put: tuple[Record, ...] = (*shrunk, *restored)
         delete = tuple(pending_grant.record_key for pending_grant in void)
         if not put and not delete:
             return []
@@ -181,7 +181,7 @@ class Donor:
 
     def _take_back(self, grants: Iterable[PendingGrant]) -> tuple[list[Leased], list[Report]]:
         """Restores the allocations of unacknowledged grants, but not the ownership of their addresses."""
-        back: list[Leased] = []
+        restored: list[Leased] = []
         reports: list[Report] = []
         for grant in grants:
             if grant.acknowledged:
@@ -191,28 +191,28 @@ class Donor:
                     continue  # the decision that removes the receiver or this identity preserves the name
                 kept, new_reports = keep_allocation(self._local, allocation, grant.receiver.name)
                 if kept is not None:
-                    back.append(Leased(kept))
+                    restored.append(Leased(kept))
                 reports += new_reports
-        return back, reports
+        return restored, reports
 
     def _remaining_part(self, grant: PendingGrant) -> PendingGrant | None:
         """Returns the part of a grant that is still valid after a decision, or None if no part is."""
         if self._local.trust.is_removed(grant.receiver):
             return None
-        inside = self._local.pools.clip
+        clip = self._local.pools.clip
         left = [
-            RingRuns(part.ring, tuple(left for run in part.runs for left in inside(part.ring, run)))
+            RingRuns(part.ring, tuple(left for run in part.runs for left in clip(part.ring, run)))
             for part in grant.parts
         ]
         left = [part for part in left if part.runs]
         return replace(grant, ring=left[0].ring, runs=left[0].runs, also=tuple(left[1:])) if left else None
 
-    def _donate(self, pool_slice: PoolSlice, request: SpaceRequest, asker: Peer) -> Range | None:
+    def _donate(self, pool_slice: PoolSlice, request: SpaceRequest, requester: Peer) -> Range | None:
         """Selects free addresses for a peer's request, or returns None if this daemon has none to spare."""
         pool_space, home = self._local.pools.spaces[pool_slice], self.home_ranges.of(pool_slice)
         if request.need is Need.REFILL and request.within:  # the peer is collecting its home ranges
             return take_home_range(
-                pool_space, request.within, home, self._local.rings[request.ring], self._local.me, asker
+                pool_space, request.within, home, self._local.rings[request.ring], self._local.me, requester
             )
         return take_donation(
             pool_space, request, home, self._local.settings.watermark(pool_space.owned, pool_space.size)
@@ -235,10 +235,12 @@ class Donor:
         pool_slice = PoolSlice(request.pool, request.ring)
         pool_space = self._local.pools.spaces.get(pool_slice)
         collecting = None if pool_space is None else pool_space.collecting
-        mine = collecting is not None and collecting.meet(request.piece) and self._local.me < header.sender
+        wins_tie = (
+            collecting is not None and collecting.meet(request.piece) and self._local.me < header.sender
+        )
         # If both daemons are collecting the block, the order of their names breaks the tie. Otherwise they
         # could swap pieces forever.
-        if mine or not self._is_free(pool_slice, request.piece, header.sender):
+        if wins_tie or not self._is_free(pool_slice, request.piece, header.sender):
             return refuse(header, request, RefusalReason.NONE_FREE)
         # Any loan in the piece is to the sender, because `_is_free` would otherwise have returned False.
         lent = meeting(self._local.loans.ranges(pool_slice.ring), request.piece)
@@ -249,11 +251,11 @@ class Donor:
         """Returns whether a peer is reachable, and is not leaving, removed or marked as absent."""
         return is_present(peer, self._membership) and not self._is_barred(peer)
 
-    def _is_free(self, pool_slice: PoolSlice, addresses: Range, asker: Peer | None = None) -> bool:
+    def _is_free(self, pool_slice: PoolSlice, addresses: Range, requester: Peer | None = None) -> bool:
         """
         Returns whether a whole range is free on this daemon, so that it can be granted as a piece.
 
-        In a `per_node` pool, the range may also contain addresses that are lent to `asker`, but no other
+        In a `per_node` pool, the range may also contain addresses that are lent to `requester`, but no other
         addresses in use, and no part of this daemon's own block.
         """
         pool_space = self._local.pools.spaces.get(pool_slice)
@@ -269,14 +271,14 @@ class Donor:
         if (block and block.meet(addresses)) or not self._local.has_received(pool_slice.ring, addresses):
             return False
         loans = self._local.loans.meeting(pool_slice.ring, addresses)
-        left = subtract([addresses], (loan.loan.range for loan in loans if loan.holder == asker))
+        not_lent = subtract([addresses], (loan.loan.range for loan in loans if loan.holder == requester))
         return not self._local.allocations.within(pool_slice.ring, addresses) and all(
             self._local.exclusive(pool_slice.ring, part) == (part,)
             and all(
                 space.space.free_within(piece) == piece.size  # includes the reserved slice
                 for space, piece in self._local.pools.spaces_in(pool_slice.ring, part)
             )
-            for part in left
+            for part in not_lent
         )
 
     def defragment(self, now: float, *, busy: bool) -> list[Step]:
@@ -293,14 +295,18 @@ class Donor:
         self.defragment_timer.restart(now)
         if busy:
             return []
-        alive = (neighbour.peer for neighbour in self._membership.alive())
+        alive = (member.peer for member in self._membership.alive())
         staying = (peer for peer in alive if not self._local.cordons.has(peer, now))
         receivers = [peer for peer in staying if not self._is_barred(peer)]
         found = islands(self._local, receivers, self.home_ranges)
         if not found:
             self.defragment_timer.stop()
-        gifts = [(ring, addresses, receiver) for ring, addresses, receiver in found if receiver is not None]
-        steps = [step for gift in gifts[:GIFTS_MAX] for step in self.grant(*gift, UNSOLICITED, now)]
+        transfers = [
+            (ring, addresses, receiver) for ring, addresses, receiver in found if receiver is not None
+        ]
+        steps = [
+            step for transfer in transfers[:GIFTS_MAX] for step in self.grant(*transfer, UNSOLICITED, now)
+        ]
         if receivers:
             for ring, addresses in self.shared_ranges.take_surplus():
                 steps += self.grant(ring, addresses, self._rng.choice(receivers), UNSOLICITED, now)

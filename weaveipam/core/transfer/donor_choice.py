@@ -40,23 +40,23 @@ class DonorChoice:
         query = search.query
         owners = self._owners(query)
         free = {
-            neighbour.peer: self._free_at(neighbour.peer, query)
-            for neighbour in self._membership.alive()
-            if neighbour.peer in owners
+            member.peer: self._free_at(member.peer, query)
+            for member in self._membership.alive()
+            if member.peer in owners
         }
         if search.need is Need.REFILL and query.is_refill:
             free = {peer: count for peer, count in free.items() if count > self._local.settings.watermark_min}
-        least = self.size(search)
-        if least > query.size:
-            free = {peer: count for peer, count in free.items() if count >= least}
+        size = self.size(search)
+        if size > query.size:
+            free = {peer: count for peer, count in free.items() if count >= size}
         # Members that own addresses only in the ring's other pools come last. They are still asked, because
         # they may have received addresses of this pool a moment ago.
         in_pool = () if all(free.values()) else self._owners_in_pool(query)
-        drawn = [
+        ranked = [
             (count > 0 or peer in in_pool, (1 + count) * self._rng.random(), peer)
             for peer, count in free.items()
         ]
-        return [peer for _, _, peer in sorted(drawn, reverse=True)]
+        return [peer for _, _, peer in sorted(ranked, reverse=True)]
 
     def size(self, search: Search) -> int:
         """Returns how many addresses to request. With `block_size`, a whole block is tried first."""
@@ -76,7 +76,7 @@ class DonorChoice:
                     break
                 if run.owner != self._local.me:
                     owners[run.owner] = None
-        alive = {neighbour.peer for neighbour in self._membership.alive()} if owners else ()
+        alive = {member.peer for member in self._membership.alive()} if owners else ()
         return [owner for owner in owners if owner in alive]
 
     def reachable(self) -> frozenset[Peer]:
@@ -100,12 +100,12 @@ class DonorChoice:
 
     def _owners(self, query: SpaceQuery) -> Collection[Peer]:
         """Returns the owners of the query's ranges, or of the whole ring if the query specifies no ranges."""
-        name = query.pool_slice.ring
-        ring = self._local.rings[name]
+        ring_id = query.pool_slice.ring
+        ring = self._local.rings[ring_id]
         if query.within:
             return {run.owner for addresses in query.within for run in ring.within(addresses)}
-        known, owners = self._owners_in.get(name, (None, frozenset()))
+        known, owners = self._owners_in.get(ring_id, (None, frozenset()))
         if known is not ring:
             owners = frozenset(run.owner for run in ring)
-            self._owners_in[name] = ring, owners
+            self._owners_in[ring_id] = ring, owners
         return owners

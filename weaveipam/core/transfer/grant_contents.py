@@ -62,8 +62,8 @@ def take_contents(
                 if lent.holder == receiver and addresses.covers(lent.loan.range):
                     local.loans.release(receiver, lent.request)  # the new owner will never report its end
             local.pools.lose(ring, addresses)
-    is_of_name = any(lease.name for lease in allocations.values())
-    changes = [_restate(local, ring, ranges, receiver, marked=is_of_name) for ring, ranges in parts.items()]
+    moves_name = any(lease.name for lease in allocations.values())
+    changes = [_restate(local, ring, ranges, receiver, marked=moves_name) for ring, ranges in parts.items()]
     dropped = tuple(key for lease in allocations.values() for key in local.drop_allocation(lease))
     persist = combine(*(change.persist for change in changes), Persist((), dropped, Durability.HOST))
     return TransferredContents(tuple(changes), tuple(allocations.values()), tuple(cooling), persist)
@@ -79,8 +79,8 @@ def note_departing(local: LocalState, peer: Peer, attempt: int) -> list[Step]:
     if peer not in local.departing:
         for ring in local.pools.rings():
             runs = [run for run in local.rings[ring].owned_by(local.me) if run.author == peer]
-            given = (run.range for run in runs)
-            changes.append(_restate(local, ring, subtract(given, local.awaited(runs)), local.me))
+            granted = (run.range for run in runs)
+            changes.append(_restate(local, ring, subtract(granted, local.awaited(runs)), local.me))
     local.departing[peer] = attempt
     return _commit(changes, Persist((Departing(peer, attempt),), (), Durability.HOST))
 
@@ -135,8 +135,8 @@ def end_stale_waits(local: LocalState, now: float) -> list[Step]:
 def _commit(changes: Sequence[RingChange], *others: Persist | None) -> list[Step]:
     """Returns a single durable write for ring changes and other records, followed by the changes' gossip."""
     writes = [write for write in (*(change.persist for change in changes), *others) if write is not None]
-    news = (step for change in changes for step in change.news)
-    return [replace(combine(*writes), durability=Durability.HOST), *news] if writes else []
+    gossip = (step for change in changes for step in change.news)
+    return [replace(combine(*writes), durability=Durability.HOST), *gossip] if writes else []
 
 
 def parts_of(message: Grant) -> list[Ownership]:
@@ -179,7 +179,7 @@ def accept_contents(
     """
     fresh = {change.ring: list(change.gained) for change in changes}
     restated: list[RingChange] = []
-    kept: list[Record] = []
+    records: list[Record] = []
     reports: list[Step] = []
     for part in parts_of(message):
         awaited = _awaited(local, part.ring, part.runs)
@@ -188,15 +188,15 @@ def accept_contents(
             local.receive_awaited(part.ring, addresses, now)
         fresh[part.ring] += awaited
     for allocation in message.allocations:
-        received, said = _receive_allocation(local, allocation, donor, fresh, now)
-        kept += [] if received is None else [Leased(received)]
-        reports += said
+        received, new_reports = _receive_allocation(local, allocation, donor, fresh, now)
+        records += [] if received is None else [Leased(received)]
+        reports += new_reports
     for cooling in _cooling(message, local.me):
         for gained in fresh.get(cooling.ring, ()):
-            both = cooling.range.meet(gained)
-            if both is not None:
-                local.start_cooldown(cooling.ring, both, now)
-    allocations = Persist(tuple(kept), (), Durability.HOST) if kept else None
+            overlap = cooling.range.meet(gained)
+            if overlap is not None:
+                local.start_cooldown(cooling.ring, overlap, now)
+    allocations = Persist(tuple(records), (), Durability.HOST) if records else None
     return [*_commit(restated, allocations), *reports]
 
 

@@ -48,10 +48,10 @@ def take_donation(
         if request.need is Need.REFILL:
             free = sum(space.free_within(addresses) for addresses in others)
             return donate(request.size, others) if others and free >= plenty else None
-        given = donate(request.size, others) if others else None
-        given = given or space.allocate_block(request.size, home)  # from home ranges, only the minimum
-        if given is not None:
-            return given
+        granted = donate(request.size, others) if others else None
+        granted = granted or space.allocate_block(request.size, home)  # from home ranges, only the minimum
+        if granted is not None:
+            return granted
     if request.need is Need.REFILL and space.free_count < plenty:
         return None
     if pool_space.block > request.size and not request.within:
@@ -60,13 +60,18 @@ def take_donation(
             return whole
     if len(request.within) > 1 and not pool_space.sequential:
         for addresses in request.within:  # clients use the ranges in this order
-            if (given := donate(request.size, (addresses,))) is not None:
-                return given
+            if (granted := donate(request.size, (addresses,))) is not None:
+                return granted
     return donate(request.size, request.within, cooling=request.need is Need.COOLING)
 
 
 def take_home_range(
-    pool_space: PoolSpace, within: Sequence[Range], home: Sequence[Range], ring: Ring, me: Peer, asker: Peer
+    pool_space: PoolSpace,
+    within: Sequence[Range],
+    home: Sequence[Range],
+    ring: Ring,
+    me: Peer,
+    requester: Peer,
 ) -> Range | None:
     """
     Selects the range to grant to a peer that is collecting its home ranges, or returns None.
@@ -81,14 +86,14 @@ def take_home_range(
         home: This daemon's home ranges in the pool slice, sorted and disjoint.
         ring: The ring that contains the pool slice.
         me: This daemon's identity.
-        asker: The peer's identity.
+        requester: The peer's identity.
     """
     free = pool_space.space.free_ranges()
-    found = [both for addresses in subtract(within, home) for both in meeting(free, addresses)]
+    found = [overlap for addresses in subtract(within, home) for overlap in meeting(free, addresses)]
     if found:
         return max(found, key=lambda addresses: addresses.size)
-    shared = [both for addresses in within for both in meeting(home, addresses)]
-    if not shared or pool_space.sequential or 2 * _owned(ring, shared, asker) >= _owned(ring, shared, me):
+    shared = [overlap for addresses in within for overlap in meeting(home, addresses)]
+    if not shared or pool_space.sequential or 2 * _owned(ring, shared, requester) >= _owned(ring, shared, me):
         return None
     return pool_space.space.donate(1, shared)
 

@@ -77,7 +77,7 @@ class Leaver:
         """The number of the latest attempt to leave, or 0 if there has been none."""
         self.leaving = False
         """Whether this daemon is leaving, or has left."""
-        self._is_bound = False
+        self._must_stay = False
         """Whether a decision still needs this daemon, so that it must not leave yet."""
         self.left = False
         """
@@ -88,7 +88,7 @@ class Leaver:
         self._accepts: dict[Peer, bool] = {}
         """Maps each member that has acknowledged the notice to whether it accepts ranges."""
         self._wake_at = math.inf
-        self._ask_at = 0.0
+        self._check_departing_at = 0.0
         """When to check next whether leaving members are still leaving."""
         self._done_since = math.inf
         """The time since which nothing has been left to do. The leave finishes `leave_pause_s` later."""
@@ -107,8 +107,8 @@ class Leaver:
     @property
     def wants_ranges(self) -> bool:
         """Whether this daemon accepts addresses that no local client is waiting for."""
-        goes = self.leaving or self.is_back or self._local.cordons.here
-        return self._local.readiness.admitted and not goes
+        may_disappear = self.leaving or self.is_back or self._local.cordons.here
+        return self._local.readiness.admitted and not may_disappear
 
     def restore(self, records: Iterable[Record], now: float) -> None:
         """Restores the state of a leave from stored records."""
@@ -151,7 +151,7 @@ class Leaver:
         if not self._local.readiness.serving:
             detail = f"the daemon is not ready: {self._local.readiness.reason}"
             return [Reply(request_id, Refusal(Reason.NOT_READY, detail))]
-        if why := self._why_not_begin():
+        if why := self._obstacle_to_start():
             return [Reply(request_id, Refusal(Reason.CONFLICT, why))]
         self._attempt, self.leaving = self._attempt + 1, True
         self._accepts, self._done_since, self._wake_at = {}, math.inf, now
@@ -164,7 +164,7 @@ class Leaver:
             if is_of_node(allocation.key, self._local.me.name)
         ]
         steps += AllocationManager(self._local).release(own, now)
-        return [*steps, *self._repeat(now), Reply(request_id, self.departure())]
+        return [*steps, *self._continue_leave(now), Reply(request_id, self.departure())]
 
     def stay(self, request_id: int) -> list[Step]:
         """Cancels the leave, unless the daemon has already left. Transferred ranges do not return."""
@@ -176,8 +176,8 @@ class Leaver:
             self.leaving, self._wake_at, self._local.changes.conditions = False, math.inf, True
             steps.append(Persist((Leaving(self._attempt, stays=True),), (), Durability.HOST))
             steps.append(Report.info("staying"))
-            for neighbour in self._membership.alive():
-                steps += self._tell_staying(neighbour.peer, neighbour.endpoint, self._attempt)
+            for member in self._membership.alive():
+                steps += self._send_cancellation(member.peer, member.endpoint, self._attempt)
         return [*steps, Reply(request_id, self.departure())]
 
     def client_asked(self) -> list[Step]:
@@ -192,24 +192,27 @@ class Leaver:
         ranges = [addresses for _, addresses in owned(self._local)]
         receivers = self._receivers() if self.leaving else self._members()
         bundles = [] if self.left else plan(self._local, receivers, GIFTS_MAX)
-        gifts = [(bundle.receiver, ring, addresses) for bundle in bundles for ring, addresses in bundle.parts]
+        transfers = [
+            (bundle.receiver, ring, addresses) for bundle in bundles for ring, addresses in bundle.parts
+        ]
         return LeaveProgress(
             peer=self._local.me,
             state="left" if self.left else "leaving" if self.leaving else "staying",
-            why=self._why(),
+            why=self._status_detail(),
             obstacles=tuple(obstacles(self._local)),
             addresses=sum(map(size_without_names, ranges)),
             ranges=sum(size_without_names(addresses) > 0 for addresses in ranges),
             gifts=tuple(
-                PlannedTransfer(*gift, len(self._local.allocations.within(*gift[1:]))) for gift in gifts
+                PlannedTransfer(*transfer, len(self._local.allocations.within(*transfer[1:])))
+                for transfer in transfers
             ),
             unacknowledged=self._donor.grants.count_by_receiver(),
-            unheard=tuple(self._unheard()) if self.leaving else (),
+            unheard=tuple(self._unconfirmed_members()) if self.leaving else (),
         )
 
     # Obstacles
 
-    def _why_not_begin(self) -> str:
+    def _obstacle_to_start(self) -> str:
         """Returns why this daemon cannot start to leave, or an empty string if it can."""
         why = why_not_begin(self._local)
         if why or self._members():
@@ -219,20 +222,20 @@ class Leaver:
             "stop this daemon and delete its data directory"
         )
 
-    def _why(self) -> str:
+    def _status_detail(self) -> str:
         """Returns why the daemon cannot leave, or what its leave is waiting for, or else ""."""
         if self.left:
             return ""
         if not self.leaving:
-            return self._why_not_begin()
+            return self._obstacle_to_start()
         if not self._local.readiness.serving:
             return "waits for a member to answer after the start"
-        return self._why_not_done() or "has transferred everything, and ends in a moment"
+        return self._obstacle_to_finish() or "has transferred everything, and ends in a moment"
 
-    def _why_not_done(self) -> str:
+    def _obstacle_to_finish(self) -> str:
         """Returns why the leave is incomplete, or "" if everything is transferred and all members know."""
         if owned(self._local) and not self._receivers():
-            if self._unheard():
+            if self._unconfirmed_members():
                 return "waits for members to confirm the leave"
             return (
                 "no member accepts this daemon's ranges: all are unreachable, are cordoned, leave too, or"
@@ -247,13 +250,13 @@ class Leaver:
             return with_advice(f"waits until {names} confirm the transfers", advice)
         if owned(self._local):
             return "transfers its ranges"
-        if self._is_bound:
+        if self._must_stay:
             return "waits for a decision of the members, or for their choice of who keeps the roster after it"
-        if self._unheard():
-            return f"waits until {listed(self._unheard())} confirm the leave"
+        if self._unconfirmed_members():
+            return f"waits until {listed(self._unconfirmed_members())} confirm the leave"
         return "" if self._members() else "waits until another member can be reached"
 
-    def _unheard(self) -> list[str]:
+    def _unconfirmed_members(self) -> list[str]:
         """Returns the names of the reachable members that have not acknowledged the notice."""
         return [member.name for member in self._members() if member not in self._accepts]
 
@@ -262,13 +265,13 @@ class Leaver:
     @property
     def wake_at(self) -> float:
         """When `wake` is next due, in seconds on the monotonic clock."""
-        return min(self._wake_at, self._ask_at) if self._local.departing else self._wake_at
+        return min(self._wake_at, self._check_departing_at) if self._local.departing else self._wake_at
 
     def wake(self, now: float) -> list[Step]:
         """Checks on other members that are leaving, and continues this daemon's own leave."""
-        return [*self._forget_left(now), *self._repeat(now)]
+        return [*self._forget_left(now), *self._continue_leave(now)]
 
-    def _repeat(self, now: float) -> list[Step]:
+    def _continue_leave(self, now: float) -> list[Step]:
         """Resends the notice to members that have not accepted, and advances the leave or finally exits."""
         if now < self._wake_at:
             return []
@@ -276,29 +279,27 @@ class Leaver:
             self._wake_at = self._stop_at if now < self._stop_at else math.inf
             return [] if now < self._stop_at else [Stop()]
         self._wake_at = now + self._local.settings.repeat_s
-        unconfirmed = [
-            neighbour for neighbour in self._membership.alive() if not self._accepts.get(neighbour.peer)
-        ]
+        unconfirmed = [member for member in self._membership.alive() if not self._accepts.get(member.peer)]
         steps: list[Step] = [
-            SendMessage(neighbour.endpoint, LeaveNotice(self._attempt))
-            for neighbour in self._rng.sample(unconfirmed, min(len(unconfirmed), NOTICES_MAX))
+            SendMessage(member.endpoint, LeaveNotice(self._attempt))
+            for member in self._rng.sample(unconfirmed, min(len(unconfirmed), NOTICES_MAX))
         ]
         return [*steps, *self.advance(now)]
 
     def follow_decisions(self, *, is_bound: bool) -> None:
         """Records whether a decision still needs this daemon, in which case the leave cannot finish yet."""
-        self._is_bound = is_bound
+        self._must_stay = is_bound
 
     def advance(self, now: float) -> list[Step]:
         """Sends the grants that are possible now, and finishes the leave if nothing remains to be done."""
         if not self.leaving or self.left or not self._local.readiness.serving:
             return []
         steps: list[Step] = []
-        room = GIFTS_MAX - len(self._donor.grants)
-        bundles = plan(self._local, self._receivers(), room) if room > 0 else []
+        capacity = GIFTS_MAX - len(self._donor.grants)
+        bundles = plan(self._local, self._receivers(), capacity) if capacity > 0 else []
         for bundle in bundles:
             steps += self._donor.transfer(bundle, now)
-        if self._why_not_done():
+        if self._obstacle_to_finish():
             self._done_since = math.inf
             return steps
         self._done_since = min(self._done_since, now)
@@ -315,9 +316,9 @@ class Leaver:
 
     def _members(self) -> list[Peer]:
         return [
-            neighbour.peer
-            for neighbour in self._membership.alive()
-            if not self._local.trust.is_excluded(neighbour.peer)
+            member.peer
+            for member in self._membership.alive()
+            if not self._local.trust.is_excluded(member.peer)
         ]
 
     def _receivers(self) -> list[Peer]:
@@ -336,18 +337,18 @@ class Leaver:
         """Handles a message about another member's leave, or about this daemon's own."""
         match message:
             case LeaveNotice():
-                return self._note_leaving(header, message, now)
+                return self._handle_notice(header, message, now)
             case LeaveNoticeAck():
-                return self._confirmed(header, message, now)
+                return self._handle_notice_ack(header, message, now)
             case LeaveCancelled():
-                return self._staying(header, message, now)
+                return self._handle_cancellation(header, message, now)
 
-    def _note_leaving(self, header: Header, notice: LeaveNotice, now: float) -> list[Step]:
+    def _handle_notice(self, header: Header, notice: LeaveNotice, now: float) -> list[Step]:
         """Persists that a member is leaving, and acknowledges its notice once no grant to it is pending."""
         peer = header.sender
         if not self._local.readiness.serving:
             return []  # this daemon may not change its ring yet, and the member will retry
-        self._ask_at = now + self._local.settings.member_check_s
+        self._check_departing_at = now + self._local.settings.member_check_s
         steps: list[Step] = []
         if self._local.departing.get(peer, 0) < notice.attempt:  # otherwise it is a duplicate, or late
             steps += note_departing(self._local, peer, notice.attempt)
@@ -364,15 +365,15 @@ class Leaver:
         attempt = self._local.departing[peer]
         return [SendMessage(endpoint, LeaveNoticeAck(attempt, self.wants_ranges))]
 
-    def _confirmed(self, header: Header, response: LeaveNoticeAck, now: float) -> list[Step]:
+    def _handle_notice_ack(self, header: Header, response: LeaveNoticeAck, now: float) -> list[Step]:
         if not self.leaving:
-            return self._tell_staying(header.sender, header.endpoint, response.attempt)
+            return self._send_cancellation(header.sender, header.endpoint, response.attempt)
         if response.attempt != self._attempt:
             return []
         self._accepts[header.sender] = response.takes
         return self.advance(now)
 
-    def _tell_staying(self, peer: Peer, endpoint: Endpoint, attempt: int) -> list[Step]:
+    def _send_cancellation(self, peer: Peer, endpoint: Endpoint, attempt: int) -> list[Step]:
         """
         Tells a member that the leave is cancelled, unless a grant to that member is still pending.
 
@@ -386,10 +387,10 @@ class Leaver:
     def acknowledged(self, header: Header, now: float) -> list[Step]:
         """Continues the leave, or its cancellation, after a member has acknowledged a grant."""
         if self._attempt and not self.leaving:
-            return self._tell_staying(header.sender, header.endpoint, self._attempt)
+            return self._send_cancellation(header.sender, header.endpoint, self._attempt)
         return self.advance(now)
 
-    def _staying(self, header: Header, message: LeaveCancelled, now: float) -> list[Step]:
+    def _handle_cancellation(self, header: Header, message: LeaveCancelled, now: float) -> list[Step]:
         """Handles a member's cancellation of its leave."""
         if self._local.departing.get(header.sender) != message.attempt:
             return []
@@ -400,11 +401,11 @@ class Leaver:
         departing = self._local.departing
         left = [peer for peer in departing if self._membership.state_of(peer) is MemberState.LEFT]
         steps = [step for peer in left for step in self._forget(peer, now)]
-        if departing and now >= self._ask_at:
-            self._ask_at = now + self._local.settings.member_check_s
-            for neighbour in self._membership.alive():
-                if neighbour.peer in departing:  # its cancellation may have been lost
-                    steps += self.confirm_leaving(neighbour.peer, neighbour.endpoint)
+        if departing and now >= self._check_departing_at:
+            self._check_departing_at = now + self._local.settings.member_check_s
+            for member in self._membership.alive():
+                if member.peer in departing:  # its cancellation may have been lost
+                    steps += self.confirm_leaving(member.peer, member.endpoint)
         return steps
 
     def _forget(self, peer: Peer, now: float) -> list[Step]:

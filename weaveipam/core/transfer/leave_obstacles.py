@@ -41,7 +41,7 @@ def why_not_begin(local: LocalState) -> str:
     pods = [obstacle for obstacle in obstacles(local) if not obstacle.durable]
     if pods:
         return (
-            f"only this daemon can release the allocations of {_named(pods)}; "
+            f"only this daemon can release the allocations of {_format_allocations(pods)}; "
             "drain this node first, or release them"
         )
     return why_not_end(local)
@@ -52,19 +52,19 @@ def why_not_end(local: LocalState) -> str:
     found = obstacles(local)
     if not found:
         return ""
-    return f"keys here have addresses that another daemon owns: {_named(found)}. Release them"
+    return f"keys here have addresses that another daemon owns: {_format_allocations(found)}. Release them"
 
 
 def why_not_give(local: LocalState) -> str:
     """Returns why the remaining ranges cannot be transferred to any member, or "" if they can."""
-    waits = why_not_end(local)
-    if waits or transferable(local):
-        return waits
+    why = why_not_end(local)
+    if why or transferable(local):
+        return why
     ranges = ranges_in_words(owned(local)[:SHOWN_MAX])
     return f"{ranges} cannot be transferred yet: grants of other members for it have not arrived"
 
 
-def _named(allocations: Sequence[Allocation]) -> str:
+def _format_allocations(allocations: Sequence[Allocation]) -> str:
     """Formats up to `SHOWN_MAX` keys with their addresses."""
     shown = []
     for allocation in allocations[:SHOWN_MAX]:

@@ -50,40 +50,43 @@ def transferable(local: LocalState) -> list[tuple[RingId, Range]]:
     return found
 
 
-def plan(local: LocalState, receivers: Sequence[Peer], most: int) -> list[RangeBundle]:
+def plan(local: LocalState, receivers: Sequence[Peer], limit: int) -> list[RangeBundle]:
     """
     Plans the next grants of this daemon's leave.
 
     Args:
         local: This daemon's state.
         receivers: The members that accept ranges.
-        most: The maximum number of grants to return.
+        limit: The maximum number of grants to return.
     """
     if not receivers:
         return []
     owners = {ring: new_owners(local.rings[ring], [local.me], receivers) for ring in local.pools.rings()}
     bundles: list[RangeBundle] = []
-    tied: list[RangeBundle] = []
+    inseparable: list[RangeBundle] = []
     for ring, addresses in transferable(local):
         parts = [
-            RangeBundle(receiver, ((ring, both),))
+            RangeBundle(receiver, ((ring, overlap),))
             for part, receiver in owners[ring]
-            if (both := part.meet(addresses))
+            if (overlap := part.meet(addresses))
         ]
         undivided = RangeBundle(parts[0].receiver, ((ring, addresses),))
         allocations = local.allocations.within(ring, addresses)
         if any(len(allocation.addresses) > 1 for allocation in allocations):
-            tied.append(undivided)
+            inseparable.append(undivided)
         elif any(allocation.addresses[0].range.size > 1 for allocation in allocations):
             # Dividing the range could split an allocated block.
             bundles.append(undivided)
         else:
             bundles += parts
-    if tied and _contain_whole_allocations(local, tied):
+    if inseparable and _contain_whole_allocations(local, inseparable):
         bundles.insert(
-            0, RangeBundle(tied[0].receiver, tuple(part for bundle in tied for part in bundle.parts))
+            0,
+            RangeBundle(
+                inseparable[0].receiver, tuple(part for bundle in inseparable for part in bundle.parts)
+            ),
         )
-    return bundles[:most]
+    return bundles[:limit]
 
 
 def _contain_whole_allocations(local: LocalState, bundles: Sequence[RangeBundle]) -> bool:

@@ -67,19 +67,19 @@ class NodeBlockClaims:
         self._revision: object = None
         self._pod_cidrs: Mapping[Family, Range] = {}
         self._labels: Mapping[str, str] = {}
-        self._parts: dict[PoolSlice, int] = {}
+        self._block_sizes: dict[PoolSlice, int] = {}
         """
         Maps each slice of a `per_node` pool that selects this node to the number of addresses in a block.
         """
         self.blocks: dict[PoolSlice, Range] = {}
         """This node's block in each slice for which it has one."""
-        self._seen: dict[PoolSlice, Ring] = {}
+        self._checked_rings: dict[PoolSlice, Ring] = {}
         """The version of the ring against which each slice was last checked."""
         self._skipped: dict[tuple[PoolSlice, Range], float] = {}
         """Maps each slice and block that could not be acquired to the time until which it is skipped."""
         self._awaited_until: dict[PoolSlice, float] = {}
         """The time until which to keep requesting a refused block that contains this node's durable keys."""
-        self._look_at = math.inf
+        self._retry_at = math.inf
         self._is_new = True
         """
         Whether the daemon has just started or the pools have just changed, so that owners may be unknown.
@@ -88,30 +88,30 @@ class NodeBlockClaims:
     @property
     def wake_at(self) -> float:
         """When `wake` is next due, in seconds on the monotonic clock."""
-        return self._look_at
+        return self._retry_at
 
     @property
     def state(self) -> tuple[object, ...]:
         """An opaque value. When it changes, the requests that wait for a block should be retried."""
-        return (self._is_new, tuple(self.blocks.values()), tuple(map(self._target, self._parts)))
+        return (self._is_new, tuple(self.blocks.values()), tuple(map(self._target, self._block_sizes)))
 
     def serves(self, pool_slice: PoolSlice) -> bool:
         """Returns whether this node is eligible for a block in a pool slice."""
-        return pool_slice in self._parts
+        return pool_slice in self._block_sizes
 
     def is_taking(self, pool_slice: PoolSlice) -> bool:
         """Returns whether this node has no block in a pool slice yet, but may still get one."""
-        if pool_slice in self.blocks or pool_slice not in self._parts:
+        if pool_slice in self.blocks or pool_slice not in self._block_sizes:
             return False
         if self._local.pools[pool_slice.pool].pod_cidr and not self._local.pod_cidrs:
             return True
-        return self._is_new or self._target(pool_slice) is not None or not self._may_take()
+        return self._is_new or self._target(pool_slice) is not None or not self._may_acquire()
 
     def wake(self, now: float) -> list[Step]:
         """Looks for missing blocks if the timer is due."""
-        due = self._look_at <= now
+        due = self._retry_at <= now
         if due:
-            self._look_at, self._is_new = math.inf, False
+            self._retry_at, self._is_new = math.inf, False
         return self.follow(now, look=due)
 
     def follow(self, now: float, *, look: bool = True) -> list[Step]:
@@ -129,21 +129,21 @@ class NodeBlockClaims:
             or self._labels is not local.node_labels
         ):
             self._follow_pools()
-        if not self._parts or not self._may_take():
-            self._look_at = math.inf
+        if not self._block_sizes or not self._may_acquire():
+            self._retry_at = math.inf
             return []
         steps: list[Step] = []
-        for pool_slice in self._parts:
+        for pool_slice in self._block_sizes:
             ring = self._local.rings[pool_slice.ring]
-            changed = ring is not self._seen.get(pool_slice)
+            changed = ring is not self._checked_rings.get(pool_slice)
             if pool_slice in self.blocks:
                 steps += self._keep(pool_slice, now) if changed else []
             elif changed or look:
                 steps += self._restore(pool_slice, now)
-            self._seen[pool_slice] = self._local.rings[pool_slice.ring]
-        lacking = any(pool_slice not in self.blocks for pool_slice in self._parts)
-        look_at = now + LOOK_S * (0.5 + self._rng.random())
-        self._look_at = min(self._look_at, look_at) if lacking else math.inf
+            self._checked_rings[pool_slice] = self._local.rings[pool_slice.ring]
+        lacking = any(pool_slice not in self.blocks for pool_slice in self._block_sizes)
+        retry_at = now + LOOK_S * (0.5 + self._rng.random())
+        self._retry_at = min(self._retry_at, retry_at) if lacking else math.inf
         return steps
 
     def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
@@ -153,7 +153,7 @@ class NodeBlockClaims:
         if isinstance(response, SpaceRefusal) and (
             response.reason is RefusalReason.NOT_READY or self._awaits_keys(request.query.pool_slice, now)
         ):
-            self._look_at = now + self._local.settings.round_pause_s
+            self._retry_at = now + self._local.settings.round_pause_s
             return []
         self._skip(request.query.pool_slice, now)
         return self.follow(now)
@@ -174,9 +174,9 @@ class NodeBlockClaims:
     def _is_kept_for_other(self, allocation: Allocation) -> bool:
         return inherited_from(allocation) not in {"", self._local.me.name}
 
-    def _may_take(self) -> bool:
-        leaves = self._leaver.leaving or self._leaver.is_back
-        return self._local.readiness.serving and self._local.readiness.admitted and not leaves
+    def _may_acquire(self) -> bool:
+        is_leaving = self._leaver.leaving or self._leaver.is_back
+        return self._local.readiness.serving and self._local.readiness.admitted and not is_leaving
 
     def _follow_pools(self) -> None:
         """Recomputes the eligible slices, and drops blocks that are no longer valid."""
@@ -184,7 +184,7 @@ class NodeBlockClaims:
         self._pod_cidrs = self._local.pod_cidrs
         self._labels = labels = self._local.node_labels
         pools = self._local.pools
-        self._parts = {
+        self._block_sizes = {
             pool_slice: size
             for name in sorted(pools.divided)
             for pool_slice in pools.slices_of(name)
@@ -195,17 +195,17 @@ class NodeBlockClaims:
         self.blocks = {
             pool_slice: addresses
             for pool_slice, addresses in self.blocks.items()
-            if self._parts.get(pool_slice) == addresses.size
-            and self._may_have(pool_slice, addresses)
+            if self._block_sizes.get(pool_slice) == addresses.size
+            and self._may_use(pool_slice, addresses)
             and any(area.covers(addresses) for area in self._areas(pool_slice))
         }
         self._skipped.clear()
-        for pool_slice in self._parts:
+        for pool_slice in self._block_sizes:
             target = self._target(pool_slice)
-            if target is not None and not self._may_have(pool_slice, target):
+            if target is not None and not self._may_use(pool_slice, target):
                 pools.spaces[pool_slice].collecting = None
 
-    def _may_have(self, pool_slice: PoolSlice, block: Range) -> bool:
+    def _may_use(self, pool_slice: PoolSlice, block: Range) -> bool:
         """
         Returns whether this node may use a block.
 
@@ -222,7 +222,7 @@ class NodeBlockClaims:
         per_node = self._local.pools[pool_slice.pool].per_node
         node_block = next(each for each in per_node if each.family is pool_slice.ring.family)
         blocks = usable_blocks(addresses, node_block)
-        return [both for area in self._areas(pool_slice) for both in meeting(blocks, area)]
+        return [overlap for area in self._areas(pool_slice) for overlap in meeting(blocks, area)]
 
     def _target(self, pool_slice: PoolSlice) -> Range | None:
         """Returns the block that this node is collecting in a pool slice, or None."""
@@ -235,9 +235,9 @@ class NodeBlockClaims:
     def _restore(self, pool_slice: PoolSlice, now: float) -> list[Step]:
         """Adopts the block that the ring shows for this node, as after a restart, or acquires a new one."""
         ring, areas = self._local.rings[pool_slice.ring], self._areas(pool_slice)
-        block = block_of(self._local.me, ring, areas, self._parts[pool_slice])
-        if block is None or not self._may_have(pool_slice, block):
-            return self._take(pool_slice, now)
+        block = block_of(self._local.me, ring, areas, self._block_sizes[pool_slice])
+        if block is None or not self._may_use(pool_slice, block):
+            return self._acquire(pool_slice, now)
         self.blocks[pool_slice] = block
         self._local.pools.spaces[pool_slice].collecting = None
         return []
@@ -256,11 +256,11 @@ class NodeBlockClaims:
         is_claimed = block_of(self._local.me, ring, areas, block.size) == block
         if is_claimed or not self._local.has_received(pool_slice.ring, block):
             return []
-        return self._state(pool_slice, block, now)
+        return self._claim(pool_slice, block, now)
 
-    def _take(self, pool_slice: PoolSlice, now: float) -> list[Step]:
+    def _acquire(self, pool_slice: PoolSlice, now: float) -> list[Step]:
         """Requests the next piece of the target block, or claims the block once this daemon has all of it."""
-        query = SpaceQuery(pool_slice, (), self._parts[pool_slice])
+        query = SpaceQuery(pool_slice, (), self._block_sizes[pool_slice])
         if self._requests.awaits(self, query):
             return []
         target = self._target(pool_slice) or self._choose(pool_slice, now)
@@ -279,7 +279,7 @@ class NodeBlockClaims:
         self.blocks[pool_slice] = target
         text = format_range(pool_slice.ring.family, target)
         taken = Report.info("block-taken", pool=pool_slice.pool, range=text)
-        return [*self._state(pool_slice, target, now), taken]
+        return [*self._claim(pool_slice, target, now), taken]
 
     def _choose(self, pool_slice: PoolSlice, now: float) -> Range | None:
         """
@@ -290,17 +290,17 @@ class NodeBlockClaims:
         Otherwise the lowest spare block is chosen, after skipping one for each member that also needs a block
         and whose name sorts earlier.
         """
-        ring, size = self._local.rings[pool_slice.ring], self._parts[pool_slice]
+        ring, size = self._local.rings[pool_slice.ring], self._block_sizes[pool_slice]
         areas = self._areas(pool_slice)
-        have = blocks_of(ring, areas, size)
-        there = reachable(self._local.me, self._membership)
+        claimed = blocks_of(ring, areas, size)
+        reachable_peers = reachable(self._local.me, self._membership)
         self._skipped = {key: until for key, until in self._skipped.items() if until > now}
         skipped = [block for place, block in self._skipped if place == pool_slice]
         if self._local.pools[pool_slice.pool].pod_cidr:
             assigned = self._local.pod_cidrs.get(pool_slice.ring.family)
             if assigned is None or assigned.size != size or not any(area.covers(assigned) for area in areas):
                 return None
-            return next(spare_blocks(ring, [assigned], size, skipped, there), None)
+            return next(spare_blocks(ring, [assigned], size, skipped, reachable_peers), None)
         allocations = [
             allocation
             for area in areas
@@ -308,31 +308,37 @@ class NodeBlockClaims:
         ]
         # This node could not return an inherited key without losing the block that contains it.
         inherited = self._blocks_with(pool_slice, filter(self._is_kept_for_other, allocations))
-        taken = [*have.values(), *skipped, *inherited]
+        taken = [*claimed.values(), *skipped, *inherited]
         own = (*self._local.foreign.all(), *filter(self._is_own_record, allocations))
         pool, me = self._local.pools[pool_slice.pool], self._local.me
         held = {each.node: each.range for each in pool.held_blocks if each.family is pool_slice.ring.family}
         for preferred in (self._blocks_with(pool_slice, own), [held[me.name]] if me.name in held else []):
-            if block := next(spare_blocks(ring, preferred, size, taken, there), None):
+            if block := next(spare_blocks(ring, preferred, size, taken, reachable_peers), None):
                 return block
-        lacking = [peer for peer in there.difference(have, self._local.departing) if peer.name not in held]
-        before = 0 if pool.node_selector else sum(peer < me for peer in lacking)
+        lacking = [
+            peer
+            for peer in reachable_peers.difference(claimed, self._local.departing)
+            if peer.name not in held
+        ]
+        ahead = 0 if pool.node_selector else sum(peer < me for peer in lacking)
         # Blocks that are held for other nodes, or are entirely reserved, are the last resort. A reserved
         # block can serve only requests for a static IP.
         for reserved, avoided in ((False, held.values()), (False, ()), (True, ())):
             space = self._local.pools.spaces.get(pool_slice._replace(reserved=reserved))
             usable = self._usable(pool_slice, space.assignable if space else ())
-            if found := list(islice(spare_blocks(ring, usable, size, [*taken, *avoided], there), before + 1)):
+            if found := list(
+                islice(spare_blocks(ring, usable, size, [*taken, *avoided], reachable_peers), ahead + 1)
+            ):
                 return found[-1]
         return None
 
     def _blocks_with(self, pool_slice: PoolSlice, allocations: Iterable[Allocation]) -> list[Range]:
         """Returns the usable blocks in which the allocations have addresses, in order."""
-        size, areas = self._parts[pool_slice], self._areas(pool_slice)
+        size, areas = self._block_sizes[pool_slice], self._areas(pool_slice)
         starts = {addresses.start // size * size for addresses in ranges_held(pool_slice.ring, allocations)}
         blocks = (Range(start, start + size) for start in sorted(starts))
         inside = (block for block in blocks if any(area.covers(block) for area in areas))
-        return [block for block in inside if self._may_have(pool_slice, block)]
+        return [block for block in inside if self._may_use(pool_slice, block)]
 
     def _skip(self, pool_slice: PoolSlice, now: float) -> None:
         """Abandons the block that is being collected, and skips it for `REFUSED_S`."""
@@ -341,7 +347,7 @@ class NodeBlockClaims:
             self._skipped[pool_slice, pool_space.collecting] = now + REFUSED_S
             pool_space.collecting = None
 
-    def _state(self, pool_slice: PoolSlice, block: Range, now: float) -> list[Step]:
+    def _claim(self, pool_slice: PoolSlice, block: Range, now: float) -> list[Step]:
         delta = claim(self._local.rings[pool_slice.ring], self._areas(pool_slice), block, self._local.me)
         change = self._local.merge(pool_slice.ring, delta)
         return [*change.writes, *self._local.announce(change, now)]

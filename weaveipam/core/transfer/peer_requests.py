@@ -113,9 +113,9 @@ class PeerRequests:
             return []
         number = self.last_number = self._rng.getrandbits(63)
         message = replace(message, request=number)
-        left = (self._local.settings.donor_tries if tries is None else tries) - 1
-        late_at = now + self._timeout_s(message)
-        self._open[number] = PeerRequest(requester, query, owner, message, left, late_at)
+        repeats = (self._local.settings.donor_tries if tries is None else tries) - 1
+        timeout_at = now + self._timeout_s(message)
+        self._open[number] = PeerRequest(requester, query, owner, message, repeats, timeout_at)
         return [SendMessage(member.endpoint, message)]
 
     def collect(self, requester: Requester, query: SpaceQuery, block: Range, now: float) -> list[Step] | None:
@@ -161,8 +161,8 @@ class PeerRequests:
     def _timeout_s(self, message: PeerMessage) -> float:
         """Returns the seconds to wait for a response."""
         is_refill = isinstance(message, SpaceRequest) and message.need is Need.REFILL
-        times = REFILL_PATIENCE if is_refill else 1
-        return times * self._local.settings.donor_timeout_s + self.round_trip_s
+        factor = REFILL_PATIENCE if is_refill else 1
+        return factor * self._local.settings.donor_timeout_s + self.round_trip_s
 
     def cancel(self, requester: Requester, query: SpaceQuery) -> None:
         """Cancels a requester's requests for a query. Any responses to them will be ignored."""

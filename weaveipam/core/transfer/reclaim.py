@@ -55,7 +55,7 @@ ENDS_NAMES_SINCE = 4
 FEW = 64
 """The number of foreign allocations above which changes to them are handled in batches."""
 
-_Wanted: TypeAlias = tuple[Loan, Peer]
+_ForeignAddress: TypeAlias = tuple[Loan, Peer]
 """An address that a local key uses, together with its owner."""
 
 
@@ -73,9 +73,9 @@ class Reclaimer:
         self._rng = rng
         self._local = local
         self._donor = donor
-        self._asked: dict[int, _Wanted] = {}
+        self._requested: dict[int, _ForeignAddress] = {}
         """The addresses of the latest requests, by request number. A repeated request keeps its number."""
-        self._answers: dict[_Wanted, str] = {}
+        self._keys_at_owner: dict[_ForeignAddress, str] = {}
         """
         The key that has each address at its owner, or "" if the owner has reserved it for the local key.
         """
@@ -96,12 +96,16 @@ class Reclaimer:
             self._local.foreign.changed = False
             is_costly = len(self._local.foreign) > FEW
             self._review_at = now + self._local.settings.repeat_s if is_costly else -math.inf
-            steps += self._tell_released()
-            if not set(self._local.foreign.loans(self._local.rings)).issubset(self._asked.values()):
+            steps += self._send_releases()
+            if not set(self._local.foreign.loans(self._local.rings)).issubset(self._requested.values()):
                 self.ask_soon(now)
         if self._local.loans.wake_at <= now:
             self._prolong_loans(now)
-        return [*steps, *(self._ask(now) if self._retry.at <= now else ()), *self._local.end_loans(now)]
+        return [
+            *steps,
+            *(self._request_all(now) if self._retry.at <= now else ()),
+            *self._local.end_loans(now),
+        ]
 
     # The user's side
 
@@ -111,55 +115,60 @@ class Reclaimer:
 
     def is_reserved(self, loan: Loan, owner: Peer) -> bool:
         """Returns whether the owner has confirmed that it will allocate the address to no conflicting key."""
-        return (loan, owner) in self._answers and not self.conflicting_key(loan, owner)
+        return (loan, owner) in self._keys_at_owner and not self.conflicting_key(loan, owner)
 
     def may_use(self, loan: Loan, owner: Peer) -> bool:
         """Returns whether the owner has reported the address under the same key, or one that may share it."""
-        key = self._answers.get((loan, owner), "")
+        key = self._keys_at_owner.get((loan, owner), "")
         return key == loan.key or is_shared(key, loan.key)
 
     def conflicting_key(self, loan: Loan, owner: Peer) -> str:
         """Returns the key that uses the same address at the owner, or an empty string if none is known."""
-        return "" if self.may_use(loan, owner) else self._answers.get((loan, owner), "")
+        return "" if self.may_use(loan, owner) else self._keys_at_owner.get((loan, owner), "")
 
     def foreign_in_use(self) -> tuple[Loan, ...]:
         """Returns the addresses that are in use on this daemon, but owned by other daemons."""
         return tuple(loan for loan, _ in self._local.foreign.loans(self._local.rings))
 
-    def _ask(self, now: float) -> list[Step]:
+    def _request_all(self, now: float) -> list[Step]:
         """Requests every foreign address. A daemon that is not admitted yet asks only for a loan."""
         loans = self._local.foreign.loans(self._local.rings)
-        numbers = {wanted: number for number, wanted in self._asked.items()}
-        self._asked = {numbers.get(wanted) or self._rng.getrandbits(63): wanted for wanted in loans}
-        self._answers = {wanted: self._answers[wanted] for wanted in loans if wanted in self._answers}
+        numbers = {foreign: number for number, foreign in self._requested.items()}
+        self._requested = {numbers.get(foreign) or self._rng.getrandbits(63): foreign for foreign in loans}
+        self._keys_at_owner = {
+            foreign: self._keys_at_owner[foreign] for foreign in loans if foreign in self._keys_at_owner
+        }
         if loans:
             self._retry.again(now)
         else:
             self._retry.stop()
         need = Need.COOLING if self._local.readiness.admitted else Need.LOOK
         requests = (
-            self._tell(number, wanted, (wanted[0].range,), need) for number, wanted in self._asked.items()
+            self._send_request(number, foreign, (foreign[0].range,), need)
+            for number, foreign in self._requested.items()
         )
         return [step for request in requests for step in request]
 
-    def _tell_released(self) -> list[Step]:
+    def _send_releases(self) -> list[Step]:
         """Tells the owners which of the requested addresses are no longer in use here."""
         steps: list[Step] = []
-        for number, wanted in list(self._asked.items()):
-            loan = wanted[0]
-            here = self._local.allocations.within(loan.ring, loan.range)
-            if all(allocation.key != loan.key for allocation in here):
-                del self._asked[number]
-                steps += self._tell(number, wanted, (), Need.LOOK)
+        for number, foreign in list(self._requested.items()):
+            loan = foreign[0]
+            allocations = self._local.allocations.within(loan.ring, loan.range)
+            if all(allocation.key != loan.key for allocation in allocations):
+                del self._requested[number]
+                steps += self._send_request(number, foreign, (), Need.LOOK)
         return steps
 
-    def _tell(self, number: int, wanted: _Wanted, within: tuple[Range, ...], need: Need) -> list[Step]:
+    def _send_request(
+        self, number: int, foreign: _ForeignAddress, within: tuple[Range, ...], need: Need
+    ) -> list[Step]:
         """
         Sends a request about a foreign address to its owner, if the owner's endpoint is known.
 
         An empty `within` tells the owner that the key has released the address.
         """
-        loan, owner = wanted
+        loan, owner = foreign
         member = as_identity(owner, self._membership)
         found = self._local.pools.range_at(loan.ring, loan.range.start)
         if member is None or found is None:
@@ -171,14 +180,14 @@ class Reclaimer:
 
     def refused(self, header: Header, refusal: SpaceRefusal, now: float) -> list[Step] | None:
         """Handles an owner's refusal, or returns None if the refusal is not for a request of this class."""
-        wanted = self._asked.get(refusal.request)
-        if wanted is None or wanted[1] != header.sender:
+        foreign = self._requested.get(refusal.request)
+        if foreign is None or foreign[1] != header.sender:
             return None
-        loan, self._local.changes.confirmed = wanted[0], True
+        loan, self._local.changes.confirmed = foreign[0], True
         key = "" if refusal.held is None else refusal.held.key
         allocation = self._local.allocations.get(loan.ring.network, loan.key)
-        is_of_name = allocation and allocation.name and allocation.name_place == (loan.ring, loan.range)
-        if allocation and is_of_name and refusal.reason is RefusalReason.NONE_FREE:
+        is_name_address = allocation and allocation.name and allocation.name_place == (loan.ring, loan.range)
+        if allocation and is_name_address and refusal.reason is RefusalReason.NONE_FREE:
             return [AllocationManager(self._local).remove_name(allocation)]
         is_copy = key in {loan.key, renamed_key(loan.key, self._local.me.name)} and not is_shared(
             key, loan.key
@@ -186,15 +195,15 @@ class Reclaimer:
         # The allocation was transferred to the owner, and then an old disk was restored here.
         if allocation is not None and is_copy:
             return AllocationManager(self._local).release([allocation], now, Ending.TRANSFERRED)
-        return self._note_answer(wanted, key)
+        return self._record_response(foreign, key)
 
-    def _note_answer(self, wanted: _Wanted, key: str) -> list[Step]:
+    def _record_response(self, foreign: _ForeignAddress, key: str) -> list[Step]:
         """Records which key has an address at its owner, and reports a newly discovered duplicate IP."""
-        before, self._answers[wanted] = self.conflicting_key(*wanted), key
-        other, (loan, owner) = self.conflicting_key(*wanted), wanted
+        before, self._keys_at_owner[foreign] = self.conflicting_key(*foreign), key
+        other, (loan, owner) = self.conflicting_key(*foreign), foreign
         if not other or other == before:
             return []
-        return [_report_twice(loan, KeyHolder(loan.key, self._local.me), KeyHolder(other, owner))]
+        return [_report_duplicate(loan, KeyHolder(loan.key, self._local.me), KeyHolder(other, owner))]
 
     # The owner's side
 
@@ -207,8 +216,12 @@ class Reclaimer:
         loan = Loan(request.ring, addresses, request.key)
         if self._donor.grants.answered(header.sender, request.request):
             return []
-        allocation = self._local_user(loan)
-        if allocation is None and header.speaks >= ENDS_NAMES_SINCE and self._has_ended(request.name, loan):
+        allocation = self._local_allocation(loan)
+        if (
+            allocation is None
+            and header.speaks >= ENDS_NAMES_SINCE
+            and self._is_released_name(request.name, loan)
+        ):
             return refuse(header, request, RefusalReason.NONE_FREE)
         ready = (
             self._local.readiness.serving
@@ -216,7 +229,7 @@ class Reclaimer:
             and self._donor.can_receive(header.sender)
         )
         if allocation is not None and _is_inherited(allocation, loan, header.sender):
-            if ready and all(self._can_give(ring, part) for ring, part in allocation.ranges):
+            if ready and all(self._can_transfer(ring, part) for ring, part in allocation.ranges):
                 return self._hand_back(allocation, header.sender, request.request, now)
             return refuse(header, request, RefusalReason.NOT_READY)
         if allocation is not None and allocation.waits and allocation.name == request.name:
@@ -250,26 +263,26 @@ class Reclaimer:
         """Extends the loans of daemons that are down, whose pods may still be running."""
         for lent in self._local.loans.due(now):
             user = self._membership.get(lent.holder.name)
-            runs = user is not None and user.present
-            left = self._membership.state_of(lent.holder) is MemberState.LEFT
-            if not (runs or left or self._local.trust.is_removed(lent.holder)):
+            is_running = user is not None and user.present
+            has_left = self._membership.state_of(lent.holder) is MemberState.LEFT
+            if not (is_running or has_left or self._local.trust.is_removed(lent.holder)):
                 self._local.loans.keep(lent, now + self._local.settings.unrenewed_loan_s)
 
-    def _has_ended(self, name: str, loan: Loan) -> bool:
+    def _is_released_name(self, name: str, loan: Loan) -> bool:
         """Returns whether an unused address belongs to a sticky name that was released in the meantime."""
         is_sticky = bool(name) and not name.startswith(CLUSTER) and loan.range.start in NAMES
         return is_sticky and self._local.readiness.serving and self._local.has_received(loan.ring, loan.range)
 
-    def _local_user(self, loan: Loan) -> Allocation | None:
+    def _local_allocation(self, loan: Loan) -> Allocation | None:
         return next(iter(self._local.allocations.within(loan.ring, loan.range)), None)
 
     def _can_grant(self, loan: Loan) -> bool:
         """Returns whether this daemon may grant an unused address. `per_node` pools move only blocks."""
         found = self._local.pools.range_at(loan.ring, loan.range.start)
         is_divided = found is not None and found[0] in self._local.pools.divided
-        return not is_divided and self._can_give(loan.ring, loan.range)
+        return not is_divided and self._can_transfer(loan.ring, loan.range)
 
-    def _can_give(self, ring: RingId, addresses: Range) -> bool:
+    def _can_transfer(self, ring: RingId, addresses: Range) -> bool:
         """
         Returns whether this daemon may transfer addresses.
 
@@ -294,7 +307,7 @@ class Reclaimer:
             return steps  # if it is the same allocation, the sender deletes its copy
         if steps and not is_shared(allocation.key, loan.key):
             steps.append(
-                _report_twice(
+                _report_duplicate(
                     loan, KeyHolder(loan.key, lent.holder), KeyHolder(allocation.key, self._local.me)
                 )
             )
@@ -317,7 +330,7 @@ def describe_conflict(found: UsedTwice) -> str:
     )
 
 
-def _report_twice(loan: Loan, user: KeyHolder, other: KeyHolder) -> Report:
+def _report_duplicate(loan: Loan, user: KeyHolder, other: KeyHolder) -> Report:
     detail = describe_conflict(UsedTwice(loan.ring, loan.range, user, other))
     text = range_in_words(loan.ring.family, loan.range)
     return Report.error("address-in-use-twice", range=text, detail=detail)

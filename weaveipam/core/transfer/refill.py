@@ -51,20 +51,20 @@ class Refiller:
         self._leaver = leaver
         self._wanted_ranges = False
         """The value of `Leaver.wants_ranges` at the last call of `take_slices`."""
-        self._turns_end: float | None = None
+        self._turns_end_at: float | None = None
         """When the last scheduled turn ends, or None if the pools have not changed since startup."""
 
     def take_turns(self, now: float) -> None:
         """Starts staggering first refills. Call it on a pool change, which all members see together."""
-        self._turns_end = now if self._turns_end is None else self._turns_end
+        self._turns_end_at = now if self._turns_end_at is None else self._turns_end_at
 
     def begins_at(self, query: SpaceQuery, now: float) -> float:
         """Returns when a new refill should start: now, or at a random time if it is the slice's first."""
-        if self._turns_end is None or query.within or self._local.pools.spaces[query.pool_slice].owned:
+        if self._turns_end_at is None or query.within or self._local.pools.spaces[query.pool_slice].owned:
             return now
         turns_s = self._local.settings.turns_s(1 + len(self._membership.alive()))
-        self._turns_end = max(self._turns_end, now) + turns_s
-        return self._turns_end - turns_s * self._rng.random()
+        self._turns_end_at = max(self._turns_end_at, now) + turns_s
+        return self._turns_end_at - turns_s * self._rng.random()
 
     def take_slices(self) -> list[PoolSlice]:
         """Returns the slices whose `queries` may have changed since the last call, even deleted ones."""

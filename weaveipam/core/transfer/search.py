@@ -220,9 +220,9 @@ class Searches:
             return self.start(query, now)
         # If the ring changes during a round, free addresses may have moved to an owner that has already
         # refused.
-        moves = self._local.rings.merge_counts.get(query.pool_slice.ring, 0)
+        merge_count = self._local.rings.merge_counts.get(query.pool_slice.ring, 0)
         if search.moves < 0:
-            search.begin(self._donors.donors(search), moves)
+            search.begin(self._donors.donors(search), merge_count)
         while search.queue:
             if requests := self._ask(search, search.queue.pop(0), now):
                 return requests
@@ -230,7 +230,7 @@ class Searches:
             search.in_parts, search.moves = True, -1
             return self._continue(search, now)
         need = search.need
-        search.end_round(moves, now, self._local.settings.round_pause_s)
+        search.end_round(merge_count, now, self._local.settings.round_pause_s)
         if search.need is not need:  # clients may now use local addresses in cooldown
             self._to_retry[query] = None
         if not search.failed:

@@ -51,7 +51,7 @@ class SharedRanges:
             return None
         size = sum(part.size for part in parts)
         all_free = pool_space.space.free_ranges()
-        free = [both for part in parts for both in meeting(all_free, part)]
+        free = [overlap for part in parts for overlap in meeting(all_free, part)]
         excess = sum(part.size for part in free) - (size + 1) // 2
         if excess <= 0:
             return None

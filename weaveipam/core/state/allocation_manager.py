@@ -54,11 +54,10 @@ class AllocationManager:
         """
         pool_space = self._local.pools.spaces[pool_slice]
         addresses, until = pool_space.space.allocate_block(size, within), -math.inf
-        from_cooldown = (
-            pool_space.space.allocate_cooling(size, within) if addresses is None and cooling else None
-        )
-        if from_cooldown is not None:
-            until, addresses = from_cooldown
+        if addresses is None and cooling:
+            from_cooldown = pool_space.space.allocate_cooling(size, within)
+            if from_cooldown is not None:
+                until, addresses = from_cooldown
         if addresses is None:
             return None
         pool_space.used += addresses.size

@@ -138,11 +138,9 @@ def _check_counters(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
 
 def _assignable_within(pool_space: PoolSpace, ranges: Sequence[Range]) -> list[Range]:
     """Returns the assignable addresses of a slice that lie in `ranges`, which must be sorted and disjoint."""
-    return (
-        [overlap for addresses in pool_space.assignable for overlap in meeting(ranges, addresses)]
-        if ranges
-        else []
-    )
+    if not ranges:
+        return []
+    return [overlap for addresses in pool_space.assignable for overlap in meeting(ranges, addresses)]
 
 
 def _size(ranges: Collection[Range]) -> int:

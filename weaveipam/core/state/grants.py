@@ -60,11 +60,9 @@ class Grants:
     @property
     def wake_at(self) -> float:
         """When the next retransmission is due, in seconds on the monotonic clock."""
-        return (
-            min([sent.retry.at for sent in self._unacknowledged.values()])
-            if self._unacknowledged
-            else math.inf
-        )
+        if not self._unacknowledged:
+            return math.inf
+        return min([pending.retry.at for pending in self._unacknowledged.values()])
 
     def restore(self, records: Iterable[PendingGrant], now: float) -> None:
         """Loads stored grants, and schedules the unacknowledged ones for immediate retransmission."""

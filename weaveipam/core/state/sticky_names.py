@@ -79,10 +79,8 @@ def name_record(local: LocalState, place: Place, allocation: Allocation | None =
     one.
     """
     ring, address = place
-    run, allocation = (
-        local.rings[ring].at(address.start),
-        allocation or local.allocations.at(ring, address.start),
-    )
+    run = local.rings[ring].at(address.start)
+    allocation = allocation or local.allocations.at(ring, address.start)
     assert run is not None, "the address of the name has an owner"
     if allocation is None:
         return NameRecord(ring, address, run.token)
@@ -166,11 +164,9 @@ def is_name_address(within: Sequence[Range]) -> bool:
 
 def requested_allocation(local: LocalState, request: SpaceRequest) -> Allocation | None:
     """Returns the local allocation of the name that a member requests, or None if there is no such name."""
-    return (
-        local.allocations.at(request.ring, request.within[0].start)
-        if is_name_address(request.within)
-        else None
-    )
+    if not is_name_address(request.within):
+        return None
+    return local.allocations.at(request.ring, request.within[0].start)
 
 
 def grantable_allocation(local: LocalState, request: SpaceRequest) -> Allocation | None:
@@ -183,11 +179,9 @@ def grantable_allocation(local: LocalState, request: SpaceRequest) -> Allocation
     allocation = requested_allocation(local, request)
     if allocation is None or not allocation.waits or not can_move(local, allocation):
         return None
-    return (
-        None
-        if any(local.loans.meeting(ring, addresses) for ring, addresses in allocation.ranges)
-        else allocation
-    )
+    if any(local.loans.meeting(ring, addresses) for ring, addresses in allocation.ranges):
+        return None
+    return allocation
 
 
 def can_move(local: LocalState, allocation: Allocation) -> bool:
@@ -213,8 +207,6 @@ def shared_allocation(local: LocalState, request: SpaceRequest) -> Allocation | 
         for ring, addresses in allocation.ranges
         for lent in local.loans.meeting(ring, addresses)
     ]
-    return (
-        allocation._replace(key=key, durable=False)
-        if allocation.shared or (allocation.waits and key in lent)
-        else None
-    )
+    if allocation.shared or (allocation.waits and key in lent):
+        return allocation._replace(key=key, durable=False)
+    return None

@@ -195,9 +195,15 @@ class Leaver:
         transfers = [
             (bundle.receiver, ring, addresses) for bundle in bundles for ring, addresses in bundle.parts
         ]
+        if self.left:
+            state = "left"
+        elif self.leaving:
+            state = "leaving"
+        else:
+            state = "staying"
         return LeaveProgress(
             peer=self._local.me,
-            state="left" if self.left else "leaving" if self.leaving else "staying",
+            state=state,
             why=self._status_detail(),
             obstacles=tuple(obstacles(self._local)),
             addresses=sum(map(size_without_names, ranges)),
@@ -380,9 +386,9 @@ class Leaver:
         The member must have all grants first. Otherwise it would stop awaiting them, and use their addresses
         as if they came from a daemon that stays.
         """
-        return (
-            [] if self._donor.grants.has_grant_to(peer) else [SendMessage(endpoint, LeaveCancelled(attempt))]
-        )
+        if self._donor.grants.has_grant_to(peer):
+            return []
+        return [SendMessage(endpoint, LeaveCancelled(attempt))]
 
     def acknowledged(self, header: Header, now: float) -> list[Step]:
         """Continues the leave, or its cancellation, after a member has acknowledged a grant."""

@@ -183,7 +183,8 @@ class Reclaimer:
         foreign = self._requested.get(refusal.request)
         if foreign is None or foreign[1] != header.sender:
             return None
-        loan, self._local.changes.confirmed = foreign[0], True
+        loan = foreign[0]
+        self._local.changes.confirmed = True
         key = "" if refusal.held is None else refusal.held.key
         allocation = self._local.allocations.get(loan.ring.network, loan.key)
         is_name_address = allocation and allocation.name and allocation.name_place == (loan.ring, loan.range)
@@ -199,8 +200,10 @@ class Reclaimer:
 
     def _record_response(self, foreign: _ForeignAddress, key: str) -> list[Step]:
         """Records which key has an address at its owner, and reports a newly discovered duplicate IP."""
-        before, self._keys_at_owner[foreign] = self.conflicting_key(*foreign), key
-        other, (loan, owner) = self.conflicting_key(*foreign), foreign
+        loan, owner = foreign
+        before = self.conflicting_key(loan, owner)
+        self._keys_at_owner[foreign] = key
+        other = self.conflicting_key(loan, owner)
         if not other or other == before:
             return []
         return [_report_duplicate(loan, KeyHolder(loan.key, self._local.me), KeyHolder(other, owner))]

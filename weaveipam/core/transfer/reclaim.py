@@ -50,7 +50,7 @@ from weaveipam.core.transfer.defragment import own_blocks
 from weaveipam.core.transfer.donor import Donor, refuse
 
 ENDS_NAMES_SINCE = 4
-"""The first wire version that understands the refusal which means that a key's sticky name was released."""
+"""The first wire version in which a daemon can be told that the sticky name of its key was released."""
 
 FEW = 64
 """The number of foreign allocations above which changes to them are handled in batches."""

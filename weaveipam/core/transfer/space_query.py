@@ -80,7 +80,7 @@ class Search:
     found_none: bool = False
     """For a refill, whether a client's search for the same query has failed since the last attempt."""
     near: tuple[Range, int] | None = None
-    """The candidate block that came closest to being free, and its number of free addresses."""
+    """The candidate block with the most free addresses, and the number of those addresses."""
 
     def begin(self, owners: Iterable[Peer], moves: int) -> None:
         """Starts a round that asks `owners` in order. `moves` is the ring's current merge count."""

@@ -1,5 +1,6 @@
 """
 The benchmarks behind `make bench`, which compare weaveipam with its alternatives on one machine.
 
-Each benchmark is a module with a `measure` function. Start with `parts`, which lists them in running order.
+Each benchmark, also called a *part*, is a function that takes a `Bench` and returns tables of results. It is
+usually the `measure` function of a module. Start with `parts`, which lists the benchmarks in running order.
 """

@@ -1,7 +1,7 @@
 """
-What an allocation costs the daemon's state machine as pools and allocations grow.
+Measures how the cost of an allocation grows with the number of pools, ranges and allocations.
 
-The node is driven directly, without sockets and disks.
+The benchmark calls the daemon's state machine, `Node`, directly, so sockets and disks are not included.
 """
 
 from __future__ import annotations
@@ -35,20 +35,20 @@ ROUNDS = 2000
 MANY_POOLS = 1_000
 MANY_LIVE = 1_000_000
 MANY_RANGES = 1_000
-"""Ranges of the daemon itself, between those of others."""
+"""The number of separate ranges that the daemon owns in the case with a fragmented ring."""
 GROWTH_MAX = 1.5
-"""Maximum ratio between the cost of an allocation in the large and the small case."""
+"""The maximum cost of an allocation in a large case, as a multiple of its cost in the smallest case."""
 
 ME = Peer("n1", 1)
 
 
 def pool(name: str, ranges: str) -> Pool:
-    """A pool of one range without restrictions."""
+    """Returns a pool with one range, from which every address can be allocated."""
     return parse_pool({"name": name, "ranges": ranges, "set_aside": False, "gateway": "none"})
 
 
 def leases(count: int) -> Iterable[Leased]:
-    """This many allocations of pods, from the first addresses of pool p."""
+    """Yields the stored records of `count` pod allocations, which use the first addresses of the pool `p`."""
     for index in range(count):
         what = Range(0x0A00_0000 + index, 0x0A00_0001 + index)
         one = Assigned("p", Family.V4, what, 8, None)
@@ -56,7 +56,7 @@ def leases(count: int) -> Iterable[Leased]:
 
 
 def scattered(count: int) -> Iterable[Owned]:
-    """Twice this many small ranges, of which every second one belongs to another daemon."""
+    """Yields `count` small ranges that another daemon owns, each followed by a gap of the same size."""
     other = Peer("n2", 1)
     for index in range(count):
         start = 0x0A00_0000 + 128 * index
@@ -64,12 +64,20 @@ def scattered(count: int) -> Iterable[Owned]:
 
 
 class Lone:
-    """The state machine of a daemon that is alone in its cluster."""
+    """
+    The state machine of a daemon that is the only member of its cluster, ready to allocate.
+
+    Args:
+        pools: The cluster's pools, which must include one named `p`.
+        live: The number of allocations that already exist.
+        owned: Ownership records to restore as well.
+    """
 
     def __init__(self, pools: list[Pool], live: int, owned: Iterable[Owned] = ()) -> None:
         genesis = ClusterGenesis(bytes(16), (ME,), tuple(sorted(pools, key=lambda pool: pool.name)))
         held: Iterable[Record] = chain((Identity(ME), Born(genesis)), owned, leases(live))
-        # In the order of digests: random, like pods' keys and addresses.
+        # Sorting the encoded records orders them by digest, which shuffles them like real pod keys and
+        # addresses.
         records = sorted(map(codec.encode_record, held))
         empty_bytes = resident_bytes()
         with lasting():
@@ -84,11 +92,11 @@ class Lone:
         self.held_bytes = resident_bytes() - empty_bytes
 
     def ask(self, request: Request) -> tuple[object, ...]:
-        """The effects of a request."""
+        """Submits a request to the node, and returns the effects."""
         return self.node.request(1, request, self.now)
 
     def turn(self) -> float:
-        """Time an allocation and its release, in seconds."""
+        """Allocates and releases one address, and returns the seconds that both took."""
         began = perf_counter()
         given = self.ask(Allocate("bench", wants=(Want(pools=("p",)),)))
         back = self.ask(Release("bench"))
@@ -102,7 +110,7 @@ class Lone:
 
 
 def settings() -> NodeSettings:
-    """Settings of a daemon that forms a cluster alone."""
+    """Returns the settings of a daemon that forms a single-node cluster."""
     return NodeSettings(
         endpoint=Endpoint("127.0.0.1", 1),
         join=(),
@@ -114,7 +122,7 @@ def settings() -> NodeSettings:
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Measure an allocation and its release in small and large cases, and the memory of the largest."""
+    """Times an allocation and its release in each case, and measures the memory used per allocation."""
     others = [pool(f"q{index}", f"11.{index // 256}.{index % 256}.0/24") for index in range(MANY_POOLS - 1)]
     live = bench.rounds(MANY_LIVE)
     bench.tell(f"starting with {live:,} allocations")

@@ -1,4 +1,10 @@
-"""The load of daemons on the API server, by its own metrics: when idle, in an update, after a restart."""
+"""
+Measures the load that daemons put on the Kubernetes API server.
+
+The benchmark fills a real API server with Nodes and pods, and runs the Kubernetes clients of many daemons in
+this process. It then reads the server's own metrics while the cluster is idle, during a rolling update, after
+a restart of the server, and while Services change.
+"""
 
 from __future__ import annotations
 
@@ -37,55 +43,57 @@ from weaveipam.kube.service_status import SERVICES, Announced
 
 RIGHTS = Path("deploy/services/node-rights.yaml")
 SLICE = 100
-"""Endpoints in one EndpointSlice, as Kubernetes fills them."""
+"""The number of endpoints per EndpointSlice, which matches the Kubernetes default."""
 NAMESPACE_PODS = 100
 BALANCERS, OTHER_SERVICES = 20, 100
-"""Services of type LoadBalancer, and of type ClusterIP."""
+"""The number of LoadBalancer Services, and the number of ClusterIP Services."""
 CLUSTER = "0123456789abcdef"
 WATCHES_MAX = 3
 REQUESTS_MAX = 1
-"""In a minute, of an idle daemon without Services."""
+"""The most requests that an idle daemon may send per minute in a cluster without Services."""
 _READ = 'resource="(pods|nodes|namespaces|services|endpointslices|secrets|configmaps|clusterrolebindings)"'
 _SAMPLE = re.compile(r"^(\w+)\{(.*)\} (\S+)$", re.MULTILINE)
 
 
 class Sizes(NamedTuple):
-    """The size of a run."""
+    """The size of the cluster, and how long the benchmark waits."""
 
     nodes: int = 5_000
     pods: int = 50_000
     daemons: int = 200
-    """Nodes with a copy of those parts of a daemon that use the API server."""
+    """The number of nodes for which the benchmark runs a daemon's Kubernetes clients."""
     idle_s: float = 620.0
-    """Longer than the longest watch."""
+    """Seconds for which the idle load is measured. This must exceed the timeout of the longest watch."""
     calm_s: float = 40.0
-    """Seconds that daemons get after a change. Longer than their longest wait after a failure."""
+    """Seconds that the daemons get to settle after a change. This must exceed their longest retry delay."""
 
 
 class Load(NamedTuple):
-    """Counters of the API server."""
+    """A snapshot of the API server's metrics, or the difference between two snapshots."""
 
     requests: float
-    """Of the daemons' account. The others also count the work of the server itself."""
+    """Requests from the daemons' service account. The other fields also include the server's own work."""
     refused: float
     objects: float
-    """Read from etcd or from the cache, for lists."""
+    """Objects that the server read from etcd or from its cache to serve list requests."""
     sent_bytes: float
     events: float
-    """Sent to watches. `sent_bytes` does not include all of them until the watch has ended."""
+    """Events sent to watches. `sent_bytes` does not include all of them until the watch has ended."""
     watches: float
 
     def without(self, other: Load) -> Load:
-        """The difference."""
+        """Returns this load minus `other`, field by field."""
         return Load(*(mine - theirs for mine, theirs in zip(self, other, strict=True)))
 
 
 def measure(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
     """
-    Measure one API server. By default, the share of the work applies to the numbers of objects and daemons.
+    Starts an API server, and measures its load per daemon in each situation.
+
+    Unless `sizes` is given, the default numbers of Nodes, pods and daemons are scaled by `bench.share`.
 
     Raises:
-        FileNotFoundError: the programs of Kubernetes are not installed.
+        FileNotFoundError: the Kubernetes binaries are not installed.
     """
     missing = {*PROGRAMS} - find_programs(os.environ).keys()
     if missing:
@@ -124,6 +132,7 @@ def measure(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
 
 
 async def _measure(bench: Bench, server: ApiServer, sizes: Sizes) -> dict[str, Load]:
+    """Returns the total load of all daemons, keyed by the column heading that describes the situation."""
     access = from_kubeconfig([server.kubeconfig])
     async with Client(access, timeout_s=60) as admin, AsyncExitStack() as stack:
         bench.tell(f"creating {sizes.nodes:,} Nodes and {sizes.pods:,} pods")
@@ -138,6 +147,7 @@ async def _measure(bench: Bench, server: ApiServer, sizes: Sizes) -> dict[str, L
             return await _load(admin)
 
         async def update() -> Load:
+            """Performs a rolling update of the DaemonSet, and returns the load that it caused."""
             before = await _load(admin)
             for number in range(sizes.nodes):
                 await _write_slice(admin, sizes, number, is_serving=False)
@@ -150,7 +160,9 @@ async def _measure(bench: Bench, server: ApiServer, sizes: Sizes) -> dict[str, L
             return after.without(before)._replace(watches=after.watches - alone.watches)
 
         bench.tell("restarting the server without daemons")
+        # The baseline: the load that a restarted server causes without any daemon.
         alone = await restart_server()
+        # This first update also starts the daemons.
         bench.tell("a rolling update")
         updated = await update()
         bench.tell(f"idle for {sizes.idle_s:g} s")
@@ -190,13 +202,14 @@ async def _create_balancer(admin: Client, number: int = BALANCERS) -> None:
 
 
 async def _churn(admin: Client) -> None:
+    """Changes each ClusterIP Service and its EndpointSlice once."""
     for name in (f"other-{number}" for number in range(OTHER_SERVICES)):
         await admin.patch(SERVICES, name, {"spec": {"ports": [{"port": 81}]}}, "default")
         await admin.patch(SLICES[0], name, {"endpoints": [{"addresses": ["10.32.0.9"]}]}, "default")
 
 
 async def _fill(admin: Client, sizes: Sizes) -> str:
-    """Creates all objects. Returns a token of the daemons' account."""
+    """Installs weaveipam and creates the Nodes and pods. Returns a token for the daemons' service account."""
 
     def create_pod(number: int) -> Awaitable[Object]:
         spec = {"nodeName": f"node-{number % sizes.nodes}", "containers": [{"name": "main", "image": "none"}]}
@@ -222,7 +235,7 @@ def _address(number: int) -> str:
 
 
 def _slice(sizes: Sizes, number: int) -> Object:
-    """The EndpointSlice with the daemon of a node."""
+    """Returns the EndpointSlice that lists the daemon on node `number`."""
     first = number - number % SLICE
     part = slice_of(
         {f"node-{other}": _address(other) for other in range(first, min(first + SLICE, sizes.nodes))}
@@ -238,7 +251,12 @@ async def _write_slice(admin: Client, sizes: Sizes, number: int, *, is_serving: 
 
 
 async def _start(stack: AsyncExitStack, access: Access, directory: Path, number: int, sizes: Sizes) -> None:
-    """Runs the parts of one daemon until the stack ends. It is a member, and sees the other copies."""
+    """
+    Starts the Kubernetes clients of one daemon, which run until `stack` is closed.
+
+    A stub replaces the daemon's core. It reports that the daemon has joined the cluster and sees all other
+    daemons.
+    """
     name = f"node-{number}"
     (folder := directory / name).mkdir(exist_ok=True)
     config = load({"kubernetes": True, "data_dir": str(folder)}, {}, None, host_name=name)
@@ -250,7 +268,7 @@ async def _start(stack: AsyncExitStack, access: Access, directory: Path, number:
         return MemberList(())
 
     def report(_: object) -> None:
-        """The counts show failures."""
+        """Discards a log report, because failures show up in the server's metrics."""
 
     client = await stack.enter_async_context(Client(access))
     keys = SharedKeys(config, (), report)

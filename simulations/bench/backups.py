@@ -1,4 +1,4 @@
-"""How long a restore and a backup take."""
+"""Measures how long it takes to back up and restore a cluster with many allocations."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ TIMEOUT_S = 900.0
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Restore a backup into a new cluster, and back that cluster up again."""
+    """Restores a backup into a new cluster, restores it a second time, and then backs up that cluster."""
     count = bench.rounds(ALLOCATIONS)
     records = _records(count)
     file = bench.directory / "backup.json"
@@ -54,7 +54,7 @@ def measure(bench: Bench) -> list[Table]:
 
 
 def _records(count: int) -> list[AllocationRecord]:
-    """The allocations of three nodes, each of which has allocated from its own third of the pool."""
+    """Returns the allocation records of three nodes, each of which used its own third of the pool."""
     family, whole = parse_range(RANGE)
     records = []
     for number in range(count):
@@ -68,6 +68,7 @@ def _records(count: int) -> list[AllocationRecord]:
 
 
 def _run_s(daemon: Daemon, command: str, file: Path) -> float:
+    """Runs `weaveipam backup COMMAND FILE` against the daemon, and returns the seconds that it took."""
     began = time.perf_counter()
     done = forks.run("--socket", daemon.socket, "backup", command, file, timeout_s=TIMEOUT_S)
     if done.returncode:

@@ -1,4 +1,4 @@
-"""The arguments of every part: a directory of its own, the amount of work, and a function for progress."""
+"""The context that every benchmark receives, and the error for a benchmark that cannot be completed."""
 
 from __future__ import annotations
 
@@ -8,20 +8,20 @@ from pathlib import Path
 
 
 class FailedError(Exception):
-    """Something could not be measured; the message says why."""
+    """A measurement could not be completed. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Bench:
-    """The surroundings of one part's run."""
+    """The context of one benchmark run: a scratch directory, a progress callback and the amount of work."""
 
     directory: Path
-    """Empty, and removed afterwards; its path is short enough for sockets in it."""
+    """An empty directory that is removed afterwards. Its path is short enough to hold Unix sockets."""
     tell: Callable[[str], None]
-    """Called with a line for each step that takes longer than some seconds."""
+    """Called with a progress message for each step that takes more than a few seconds."""
     share: float = 1.0
-    """Amount of work relative to the published page, over 0; less is faster and noisier."""
+    """The amount of work relative to the published results, greater than 0. Less is faster but noisier."""
 
     def rounds(self, whole: int) -> int:
-        """Number of repetitions, if the published page has `whole`; at least one."""
+        """Scales a count or duration of the full benchmark by `share`, and returns at least 1."""
         return max(1, round(whole * self.share))

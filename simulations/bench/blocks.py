@@ -1,4 +1,9 @@
-"""How many ranges and routes a busy pool is divided into, with and without `block_size`, in virtual time."""
+"""
+Measures how fragmented a busy pool becomes, with and without `block_size`.
+
+Pods start and exit on a simulated cluster in virtual time, and the load keeps shifting between the nodes, so
+that addresses are transferred. The benchmark counts the resulting ranges, and the routes that they need.
+"""
 
 from __future__ import annotations
 
@@ -24,15 +29,15 @@ NODES = 8
 POOL = "10.32.0.0/22"
 BLOCK_SIZE = "/26"
 USED = (0.5, 0.8)
-"""Shares of the pool that pods use, on average."""
+"""The average fractions of the pool that pods use. Each is measured separately."""
 HOLD_S = 100.0
-"""How long a pod lives, on average."""
+"""The average lifetime of a pod, in seconds."""
 COOLDOWN_S = 2
-"""Short, as pods live shorter here than in reality."""
+"""The pool's cooldown in seconds. It is short because the simulated pods are shorter-lived than real ones."""
 SHIFT_S = 200.0
-"""How long a node is as busy as before."""
+"""Seconds between changes in the distribution of pods over the nodes."""
 BUSY = (0.3, 1.0, 1.0, 2.5)
-"""How many pods a node gets, relative to others."""
+"""The weights from which each node draws its relative share of new pods."""
 SECONDS = 600
 FORMED_S = 10.0
 LOOK_S = 20.0
@@ -40,7 +45,7 @@ LOOK_S = 20.0
 
 @dataclass(slots=True)
 class _Pods:
-    """Pods that start and end, on some nodes more often than on others."""
+    """A workload of pods that start and exit, more often on some nodes than on others."""
 
     world: World
     starts_per_s: float
@@ -49,12 +54,12 @@ class _Pods:
     busy: list[float] = field(default_factory=list)
 
     def shift(self) -> None:
-        """Let other nodes be busy, now and from time to time."""
+        """Gives each node a new random weight, and schedules the next shift."""
         self.busy = [self.rng.choice(BUSY) for _ in self.world.machines]
         self.world.timeline.after(SHIFT_S, self.shift)
 
     def start(self) -> None:
-        """Start a pod now, and others later."""
+        """Starts a pod on a random node, and schedules the next pod."""
         (machine,) = self.rng.choices([*self.world.machines.values()], self.busy)
         key = f"pod-{next(self.numbers)}"
         machine.ask(next(self.numbers), Allocate(key), partial(self._answered, machine, key))
@@ -69,7 +74,7 @@ class _Pods:
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Count the ranges with different owners, and the fewest routes that lead to them."""
+    """Counts the contiguous ranges in the ring, and the minimum number of routes that cover them."""
     seconds = bench.rounds(SECONDS)
     runs = [_divided(block_size, used, seconds) for used in USED for block_size in ("", BLOCK_SIZE)]
     rows = [
@@ -86,7 +91,7 @@ def measure(bench: Bench) -> list[Table]:
 
 
 def _divided(block_size: str, used: float, seconds: float) -> tuple[float, float]:
-    """The average numbers of ranges and of routes."""
+    """Simulates one pool, and returns the average number of ranges and the average number of routes."""
     pools = pools_of([("default", POOL)], block_size=block_size)
     pools = tuple(replace(pool, cooldown_s=COOLDOWN_S) for pool in pools)
     world = World("dividing", Layout(pools=pools, preset="lan"), lambda _: None)
@@ -106,7 +111,7 @@ def _divided(block_size: str, used: float, seconds: float) -> tuple[float, float
 
 
 def _look(world: World, machine: Machine) -> tuple[int, int]:
-    """The present numbers, as one daemon knows them."""
+    """Returns the current numbers of ranges and routes, according to one daemon's copy of the ring."""
     while not machine.idle:
         world.timeline.run(world.now + 0.001)
     ring = machine.show(GetRing(RingId("default", Family.V4)))

@@ -1,13 +1,15 @@
 /*
- * Calls a CNI program as container runtimes do, some at a time, and prints how long each call took.
+ * Calls a CNI plugin as a container runtime does, and prints how long each call took.
  *
  *     callers PROGRAM CONFIG AT_ONCE FIRST COUNT
  *
- * CONFIG is each call's standard input, bench-FIRST and so on are the containers, each with an interface of its
- * own (ethFIRST and so on), as they may share a namespace; the rest of the environment is passed on.  Prints
- * nanoseconds: of all calls together, then of each in the order in which they ended, from before its process was
- * made until that was reaped.  What the program prints goes to standard error.  The exit status is 1 if any
- * call's was not 0.
+ * Makes COUNT calls, up to AT_ONCE of them concurrently. Each call reads the file CONFIG as its standard
+ * input. The container IDs count up from bench-FIRST, and the interface names from ethFIRST, because the
+ * containers may share a network namespace. The rest of the environment is inherited.
+ *
+ * The output is one duration in nanoseconds per line: first the total, and then each call in order of
+ * completion, measured from before its process is spawned until it is reaped. The plugin's own output goes
+ * to standard error. The exit status is 1 if any call failed.
  */
 
 #define _GNU_SOURCE

@@ -1,8 +1,8 @@
 """
-Call CNI programs as a container runtime does: many times, and some at once.
+Calls CNI plugins as a container runtime does, repeatedly and concurrently, and times the calls.
 
-A small program in C makes the calls, since starting processes from Python costs more than some of the
-measured times.
+A small C program, `callers.c`, makes the calls, because starting a process from Python takes longer than some
+of the calls that are measured.
 """
 
 from __future__ import annotations
@@ -21,41 +21,44 @@ from simulations.sources import HOME
 
 SOURCE = Path(__file__).with_name("callers.c")
 ANSWER_CHARACTERS = 500
-"""Maximum number of characters that an error quotes from an answer."""
+"""The most characters of a plugin's output that an error message quotes."""
 
 
 class CallError(Exception):
-    """A program did not exit with 0, so its times are worthless."""
+    """A plugin exited with a non-zero status, so its timings are meaningless."""
 
 
 @dataclass(frozen=True, slots=True)
 class CallSeries:
-    """Several calls, one after the other or concurrent."""
+    """The timings of a series of sequential or concurrent calls."""
 
     seconds: tuple[float, ...]
-    """From the start of each process to its end; in the order in which they ended."""
+    """The duration of each call from process start to exit, in order of completion."""
     wall_s: float
-    """Duration of all calls together."""
+    """The wall-clock duration of the whole series, in seconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """A CNI program and its arguments."""
+    """A CNI plugin, together with everything that is needed to call it."""
 
     path: Path
     config: Path
-    """The network configuration for standard input."""
+    """The file with the network configuration, which the plugin reads from standard input."""
     callers: Path
-    """The program that `build` made of SOURCE."""
+    """The binary that `build` compiled from `SOURCE`."""
     netns: str = "/var/run/netns/bench"
-    """Of all containers; an IPAM program never enters it."""
+    """The network namespace of every container. An IPAM plugin never enters it."""
 
     def call(self, verb: str, first: int, count: int, at_once: int = 1) -> CallSeries:
         """
-        Call it for that many containers, numbered from `first`.
+        Calls the plugin once for each of `count` containers, which are numbered from `first`.
+
+        Up to `at_once` calls run concurrently. The plugin's output is saved next to the configuration file,
+        with the suffix `.answers`.
 
         Raises:
-            CallError: it refused a call; the message has its last answer.
+            CallError: a call failed. The message quotes the end of the plugin's output.
         """
         environ = {
             "CNI_COMMAND": verb,
@@ -76,24 +79,26 @@ class Program:
 
 
 def configuration(path: Path, ipam: Mapping[str, object]) -> Path:
-    """A new file with the configuration that a main plugin passes to its IPAM plugin."""
+    """Writes the configuration that a main plugin passes to its IPAM plugin, and returns `path`."""
     path.write_text(json.dumps({"cniVersion": "1.0.0", "name": "bench", "type": "bridge", "ipam": ipam}))
     return path
 
 
 def build(source: Path, program: Path) -> Path:
     """
-    Compile a C file for this machine with `cc`, or with PyPI's `ziglang` if there is no `cc`.
+    Compiles a C file into the static binary `program`, and returns its path.
+
+    The compiler is `cc` if it is installed, and otherwise the `ziglang` package from PyPI.
 
     Raises:
-        subprocess.CalledProcessError: neither is installed, or the compilation failed.
+        subprocess.CalledProcessError: neither compiler is installed, or the compilation failed.
     """
     if shutil.which("cc") is not None:
         subprocess.run(["cc", "-Os", "-s", "-static", "-o", str(program), str(source)], check=True)
         return program
     target = f"{platform.machine()}-linux-musl"
     compiler = [sys.executable, "-m", "ziglang", "cc", "-Os", "-s", "-static", "-target", target]
-    # The cache of our own program's build: without it the first build takes half a minute.
+    # Share the cache with the CNI plugin's build, because a build with a cold cache takes half a minute.
     cache = str(HOME / ".cache" / "zig")
     environ = {**os.environ, "ZIG_GLOBAL_CACHE_DIR": cache, "ZIG_LOCAL_CACHE_DIR": cache}
     subprocess.run([*compiler, "-o", str(program), str(source)], env=environ, check=True)

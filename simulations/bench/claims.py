@@ -1,4 +1,9 @@
-"""Claims of machines on a real API server, from pools with few and many addresses in use."""
+"""
+Measures how fast the controller serves Cluster API claims from pools with few or many addresses in use.
+
+The controller runs in this process, against a real API server and a real daemon. Other controller benchmarks
+reuse `lead` and `for_each`.
+"""
 
 from __future__ import annotations
 
@@ -33,22 +38,24 @@ MANIFEST = Path("deploy/claims/cluster-api.yaml")
 IN_USE = (100, 10_000)
 ROUNDS = 5
 COUNT = 100
-"""Claims in a round. All of them are created at once."""
+"""The number of claims per round, all of which are created concurrently."""
 SLOWER_MAX = 1.2
-"""Maximum time with many addresses in use, as a multiple of that with few."""
+"""The maximum duration of a round with many addresses in use, as a multiple of the duration with few."""
 AT_ONCE = 16
 SPACE = "default"
 NETWORKS = "10.{}.0.0/16"
-"""Of the pools, from 64 on."""
+"""The CIDR template of the pools. A pool is identified by its second octet, and the first pool has 64."""
 POOLS = Kind("inclusterippools", GROUP, "v1alpha2", "InClusterIPPool")
 
 
 def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
     """
-    Measure one controller with its daemon. The pools take turns.
+    Measures the claim throughput of one controller, with one pool for each entry of `in_use`.
+
+    The rounds alternate between the pools, so that noise affects all of them equally.
 
     Raises:
-        FileNotFoundError: the programs of Kubernetes are not installed.
+        FileNotFoundError: the Kubernetes binaries are not installed.
     """
     missing = {*PROGRAMS} - find_programs(os.environ).keys()
     if missing:
@@ -75,7 +82,7 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
 
 
 async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence[int]) -> list[float]:
-    """The seconds of a round, by the number of addresses in use."""
+    """Returns the median duration of a round in seconds, for each entry of `in_use`."""
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(Client(from_kubeconfig([kubeconfig])))
         await define(client, *definitions("v1beta2"))
@@ -88,7 +95,7 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
             await for_each(range(count), partial(_hold, client, pool))
         log = Log(lambda report: bench.tell(f"{report.event} {dict(report.fields)}"))
         await lead(stack, controller.register, client, socket, log)
-        await _round(client, 64, 1)  # the controller is ready
+        await _round(client, 64, 1)  # wait until the controller is ready
         bench.tell("claiming")
         taken: list[list[float]] = [[] for _ in in_use]
         for _ in range(bench.rounds(ROUNDS)):
@@ -100,7 +107,7 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
 async def lead(
     stack: AsyncExitStack, register: Callable[[Manager], None], client: Client, socket: str, log: Log
 ) -> None:
-    """Runs a controller until the stack is closed."""
+    """Runs the controllers that `register` adds in this process, until `stack` is closed."""
     daemon, clock = await stack.enter_async_context(aclosing(InternalClient(socket))), Clock()
     recorder = EventRecorder(client, NAMESPACE, "bench", log, clock)
     manager = Manager(
@@ -111,7 +118,7 @@ async def lead(
 
 
 async def for_each(numbers: Iterable[int], work: Callable[[int], Awaitable[object]]) -> None:
-    """Calls a function for each number, some at the same time."""
+    """Awaits `work` for each number, with up to `AT_ONCE` calls in progress concurrently."""
     left = iter(numbers)
 
     async def go() -> None:
@@ -128,7 +135,7 @@ def _reference(pool: int) -> dict[str, str]:
 
 
 async def _hold(client: Client, pool: int, number: int) -> None:
-    """Creates an address object, as people do to keep an address."""
+    """Creates an IPAddress object without a claim, as an operator does to reserve an address."""
     family, first, _ = parse_cidr(NETWORKS.format(pool))
     name, address = f"kept-{pool}-{number}", format_address(family, first.start + 1 + number)
     spec = {"claimRef": {"name": name}, "poolRef": _reference(pool), "address": address, "prefix": 16}
@@ -137,7 +144,7 @@ async def _hold(client: Client, pool: int, number: int) -> None:
 
 
 async def _round(client: Client, pool: int, count: int) -> float:
-    """Seconds until new claims have addresses. Deletes them afterwards."""
+    """Creates `count` claims, and returns the seconds until all have addresses. Deletes them afterwards."""
     about = {"apiVersion": CLAIMS.api_version, "kind": CLAIMS.name, "spec": {"poolRef": _reference(pool)}}
     began = time.perf_counter()
     await for_each(
@@ -153,6 +160,6 @@ async def _round(client: Client, pool: int, count: int) -> float:
             break
     took = time.perf_counter() - began
     await for_each(range(count), lambda number: client.delete(CLAIMS, f"m{number}", SPACE))
-    while (await client.listing(CLAIMS, SPACE)).items:  # noqa: ASYNC110 - the API server sets no events
+    while (await client.listing(CLAIMS, SPACE)).items:  # noqa: ASYNC110 - there is no asyncio event to wait for
         await asyncio.sleep(0.1)
     return took

@@ -1,4 +1,4 @@
-"""The commands `bench`, `bench-compare` and `scale` of the simulator."""
+"""The `bench`, `bench-compare` and `scale` commands of `python -m simulations`."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ SCALE_PAGE = Path("docs/reference/scale.md")
 
 
 def _parts() -> Collection[str]:
-    from simulations.bench.parts import PARTS  # noqa: PLC0415 - help must be quick
+    from simulations.bench.parts import PARTS  # noqa: PLC0415 - keeps --help fast
 
     return PARTS
 
 
 def _measurements() -> Collection[str]:
-    from simulations.scale.measures import ALL  # noqa: PLC0415 - help must be quick
+    from simulations.scale.measures import ALL  # noqa: PLC0415 - keeps --help fast
 
     return ALL
 
@@ -77,7 +77,8 @@ def bench(*, only: list[str] | None, share: float, out: Path) -> None:
 
 
 def _part(name: str, share: float) -> Iterator[Taken]:
-    from simulations.bench.parts import PARTS  # noqa: PLC0415 - help must be quick
+    """Runs one benchmark and yields its result. Prints the tables after the caller has stored the result."""
+    from simulations.bench.parts import PARTS  # noqa: PLC0415 - keeps --help fast
     from simulations.bench.run_benchmark import take  # noqa: PLC0415 - as above
 
     taken = take(name, PARTS[name], share, _tell)
@@ -95,7 +96,7 @@ def bench_compare(*, old: Path, new: Path) -> None:
 
     The comparison compensates for the speed of the machine. The exit status is 1 if there is a regression.
     """
-    from simulations.bench.compare import slower  # noqa: PLC0415 - help must be quick
+    from simulations.bench.compare import slower  # noqa: PLC0415 - keeps --help fast
 
     changes = slower(_results(old, Taken), _results(new, Taken))
     for change in changes:
@@ -146,7 +147,7 @@ def scale(*, nodes: str | None, only: list[str] | None, again: bool, json_file: 
     The command prints the results of all runs and stores them in the JSON file. The Markdown report
     summarizes them.
     """
-    from simulations.bench.fleet_runs import fleet_runs  # noqa: PLC0415 - help must be quick
+    from simulations.bench.fleet_runs import fleet_runs  # noqa: PLC0415 - keeps --help fast
     from simulations.bench.scale_tables import scale_tables  # noqa: PLC0415 - as above
     from simulations.scale.measures import ALL, SIZES  # noqa: PLC0415 - as above
 
@@ -169,7 +170,11 @@ def _sizes_of(text: str) -> list[int]:
 
 
 def _measure(jobs: Iterable[Iterator[Entry]], results: Results[Entry]) -> int:
-    """Store each run when it is done, and return the exit status. After a failure, the next job begins."""
+    """
+    Runs the jobs, stores each result as soon as it arrives, and returns the exit status.
+
+    If a job fails, its error is printed and the next job starts.
+    """
     status = 0
     for job in jobs:
         try:

@@ -1,4 +1,4 @@
-"""How long a container runtime waits for ADD and DEL with our CNI program and with host-local."""
+"""Measures how long a container runtime waits for CNI ADD and DEL, with weaveipam and with host-local."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from simulations.bench.results import Row, Table
 from simulations.bench.timing import percentile
 
 HELD = (0, 1_000, 10_000, 50_000)
-"""Numbers of addresses in use during the measurement."""
+"""The numbers of addresses that are already in use during the measurements."""
 TIMES_MIN = {0: 4.0, 1_000: 15.0, 10_000: 100.0}
-"""By addresses in use: how many times as long as ours host-local's ADD must take."""
+"""The minimum speedup of ADD over host-local, keyed by the number of addresses in use."""
 AT_ONCE = (8, 32, 100)
-"""Numbers of concurrent callers."""
+"""The numbers of concurrent callers."""
 VERBS = ("ADD", "DEL")
 
 ROUNDS = 12
@@ -27,42 +27,46 @@ CALLS: Mapping[str, Mapping[int, int]] = {
     ECHO: {0: 40},
     NOTHING: {0: 40},
 }
-"""Calls of each verb in a round, by addresses in use, for each of which host-local reads a file."""
+"""
+The number of calls per verb and round, keyed by plugin and then by the number of addresses in use.
+
+host-local gets fewer calls as the pool fills, because each call reads one file per address in use.
+"""
 BURST_ROUNDS = 3
 BURST_CALLS = {0: 400, 1_000: 100}
-"""Calls of each verb in a round with many callers, by addresses in use."""
+"""The number of calls per verb and round with concurrent callers, keyed by the number of addresses in use."""
 
 BARRED_CALLERS = 32
-"""The number of callers to which the limits for many callers apply."""
+"""The number of concurrent callers at which the throughput and latency targets are checked."""
 
 Load: TypeAlias = tuple[str, int, int]
-"""A program, the number of addresses in use, and the number of callers."""
+"""One measured case: the plugin's name, the number of addresses in use, and the number of callers."""
 
 
 class Times:
-    """The times of all calls, by verb and load."""
+    """Calls the plugins, and collects the timings by verb and load."""
 
     def __init__(self, peers: Peers) -> None:
         self._peers = peers
         self._spells: dict[tuple[str, Load], list[CallSeries]] = {}
 
     def take(self, load: Load, count: int) -> None:
-        """Call ADD for this many containers, and then DEL."""
+        """Times ADD for `count` containers, and then DEL for the same containers."""
         name, in_use, at_once = load
         for verb in VERBS:
             spell = self._peers[name, in_use].call(verb, 0, count, at_once)
             self._spells.setdefault((verb, load), []).append(spell)
 
     def median_s(self, verb: str, load: Load) -> float:
-        """The median of all calls."""
+        """Returns the median duration of a call, in seconds."""
         return median(self._seconds(verb, load))
 
     def p99_s(self, verb: str, load: Load) -> float:
-        """The 99th percentile of all calls."""
+        """Returns the 99th percentile of the duration of a call, in seconds."""
         return percentile(self._seconds(verb, load), 0.99)
 
     def per_s(self, verb: str, load: Load) -> float:
-        """Calls per second, in the median round."""
+        """Returns the median throughput of the rounds, in calls per second."""
         return median(len(spell.seconds) / spell.wall_s for spell in self._spells[verb, load])
 
     def _seconds(self, verb: str, load: Load) -> list[float]:
@@ -70,7 +74,7 @@ class Times:
 
 
 def measure(bench: Bench, columns: Sequence[int] = HELD) -> list[Table]:
-    """Measure single and concurrent calls, with few and many addresses in use."""
+    """Measures sequential and concurrent calls, for each number of addresses in use in `columns`."""
     with peers(bench, columns) as programs:
         times = Times(programs)
         for number in range(rounds := bench.rounds(ROUNDS)):
@@ -91,7 +95,7 @@ def measure(bench: Bench, columns: Sequence[int] = HELD) -> list[Table]:
 
 def _one_caller(times: Times, columns: Sequence[int], peer: str) -> Table:
     ours, theirs = [(OURS, in_use, 1) for in_use in columns], [(HOST_LOCAL, in_use, 1) for in_use in columns]
-    no_more = [None] * (len(columns) - 1)  # the minimum times do not depend on addresses in use
+    no_more = [None] * (len(columns) - 1)  # the baselines do not depend on the addresses in use
     add = {load: times.median_s("ADD", load) for load in (*ours, *theirs)}
     echo_s = times.median_s("ADD", (ECHO, 0, 1))
     return Table(

@@ -1,7 +1,8 @@
 """
-Find what became slower between two runs.
+Finds the regressions between two sets of benchmark results.
 
-Times and rates are corrected by the machine's speed in each run; other values are compared directly.
+Times and rates are corrected for the speed that the machine had during each run. Other values are compared
+directly.
 """
 
 from __future__ import annotations
@@ -13,22 +14,26 @@ from simulations.bench.results import Results, Taken
 from simulations.report.formatting import reading
 
 FACTOR_MIN = 1.15
-"""Smallest change that is reported: medians of equal runs differ by some percent."""
+"""The smallest slowdown that is reported. The medians of identical runs already differ by a few percent."""
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One number that became worse."""
+    """A measured value that differs between two runs."""
 
     where: str
     factor: float
-    """How many times worse, corrected by the machine's speed."""
+    """How many times worse the new value is, corrected for the machine's speed."""
     old: str
     new: str
 
 
 def slower(old: Results[Taken], new: Results[Taken], factor_min: float = FACTOR_MIN) -> list[Change]:
-    """The numbers in both results that became worse by this factor, the worst first."""
+    """
+    Returns the values that became worse by at least `factor_min`, worst first.
+
+    Values that are missing from either set of results are ignored.
+    """
     changes = [
         change
         for taken in new

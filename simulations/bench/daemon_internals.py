@@ -1,7 +1,9 @@
 """
-The costs inside a daemon: requests without sockets, the commits that they share, and blocking of the loop.
+Measures costs inside a daemon: request handling, group commit, and stalls of the event loop.
 
-The parts of a daemon run in this process: its driver, its state machine, its store and its sockets.
+The daemon's driver, state machine, store and gossip transport run in this process, so requests need no
+socket. For comparison, the benchmark also sends requests to a real daemon over its CNI and HTTP sockets.
+Finally, it measures how long a joining node is busy merging the state of a large cluster.
 """
 
 from __future__ import annotations
@@ -39,33 +41,33 @@ from weaveipam.daemon.store import Store
 from weaveipam.daemon.transport import Transport
 
 AT_ONCE = (1, 8, 32, 100)
-"""Numbers of concurrent clients."""
+"""The numbers of concurrent clients."""
 REQUESTS = 20_000
-"""Requests for each number of clients, half of them allocations."""
+"""The total number of requests for each number of clients. Half are allocations, and half are releases."""
 ROUNDS = 1_000
-"""Allocations and releases through each socket."""
+"""The number of allocate-and-release pairs per socket, and of allocations with cold CPU caches."""
 TICK_S = 0.001
 NODES = (100, 1_000)
-"""Members, and runs of the ring, that a new node learns."""
+"""The sizes of the clusters that a new node joins. The ring has one range per member."""
 MERGED_WITHIN_S = 20.0
 
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """The cost of serving some clients."""
+    """The cost of serving a group of concurrent clients."""
 
     request_s: float
-    """Time per request, over all concurrent requests."""
+    """The elapsed seconds, divided by the number of requests from all clients."""
     writing_s: float
-    """Time in the store, per request."""
+    """Seconds spent in the store, per request."""
     commits: float
-    """Commits per request."""
+    """The number of commits per request."""
     stall_s: float
-    """The longest time for which the event loop was blocked."""
+    """The longest time for which the event loop was blocked, in seconds."""
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Measure few and many clients; then one through each socket; then new nodes in two clusters."""
+    """Measures requests without a socket, requests through each socket, and joins of large clusters."""
     served, cold_s = uvloop.run(_serve(bench.directory, bench.rounds(REQUESTS), bench.rounds(ROUNDS)))
     return [_requests(served, cold_s), _sockets(bench, 2 * served[0].request_s), _merges()]
 
@@ -109,7 +111,12 @@ def _sockets(bench: Bench, without_s: float) -> Table:
 
 
 async def _serve(directory: Path, requests_count: int, cold_count: int) -> tuple[list[Served], float]:
-    """Results by number of clients; and the seconds of an allocation after another program has run."""
+    """
+    Runs a daemon's components in this process, and sends requests directly to its driver.
+
+    Returns:
+        The cost for each entry of `AT_ONCE`, and the seconds that an allocation takes with cold CPU caches.
+    """
     inbox, store = Inbox(), Store.open(directory / "store.db").store
     transport = await Transport.open(Endpoint("127.0.0.1", 0), inbox.deliver)
     told = replace(settings(), pools=(pool("p", RANGE),))
@@ -117,7 +124,7 @@ async def _serve(directory: Path, requests_count: int, cold_count: int) -> tuple
         node = Node(ME, told, Random(1), asyncio.get_running_loop().time())
     driver = Driver(node, store, transport, lambda _report: None, inbox)
     driving = asyncio.ensure_future(driver.run())
-    await _client(driver, 0, 1)  # waits until it serves
+    await _client(driver, 0, 1)  # wait until the node is ready
     cold_s = await _cold(driver, cold_count)
     served = [await _crowd(driver, clients, requests_count) for clients in AT_ONCE]
     driver.stop()
@@ -128,7 +135,7 @@ async def _serve(directory: Path, requests_count: int, cold_count: int) -> tuple
 
 
 async def _crowd(driver: Driver, clients: int, requests_count: int) -> Served:
-    """Run this many clients, which share the requests."""
+    """Runs concurrent clients that share `requests_count` requests, and returns the cost."""
     turns = max(1, requests_count // 2 // clients)
     count = 2 * turns * clients
     watching = asyncio.ensure_future(_watch(stalls := [0.0]))
@@ -142,13 +149,13 @@ async def _crowd(driver: Driver, clients: int, requests_count: int) -> Served:
 
 
 def _written(driver: Driver) -> tuple[int, float]:
-    """Commits so far, and seconds that they took."""
+    """Returns the number of commits so far, and the total seconds that they took."""
     counts = driver.counters
     return counts["commits.process"] + counts["commits.host"], sum(driver.commit_seconds.values())
 
 
 async def _client(driver: Driver, number: int, turns: int) -> None:
-    """One client, which allocates and releases an address repeatedly."""
+    """Allocates and releases an address `turns` times."""
     key = f"client-{number}"
     for _ in range(turns):
         assert isinstance(await driver.ask(Allocate(key)), Allocated)
@@ -156,7 +163,7 @@ async def _client(driver: Driver, number: int, turns: int) -> None:
 
 
 async def _cold(driver: Driver, count: int) -> float:
-    """The median of this many allocations, one after the other."""
+    """Returns the median seconds of an allocation after another process has evicted the CPU caches."""
     taken = []
     for _ in range(count):
         await asyncio.to_thread(subprocess.run, ["true"], check=True)
@@ -168,7 +175,7 @@ async def _cold(driver: Driver, count: int) -> float:
 
 
 async def _watch(stalls: list[float]) -> None:
-    """Record the delay of the event loop repeatedly."""
+    """Appends the event loop's lag to `stalls` at every tick, until the task is cancelled."""
     while True:
         began = time.perf_counter()
         await asyncio.sleep(TICK_S)
@@ -176,13 +183,12 @@ async def _watch(stalls: list[float]) -> None:
 
 
 class _Timed(Node):
-    """A node that records how long each batch keeps it busy."""
+    """A node that records the CPU time that it spends on received packets."""
 
     busy_s: ClassVar[dict[float, float]] = {}
-    """Seconds of processor time by the time of the batch."""
+    """Seconds of CPU time per batch of packets, keyed by the batch's virtual time."""
 
     def receive(self, packet: bytes, source: Endpoint, now: float) -> tuple[Effect, ...]:
-        """As of `Node`."""
         began = time.thread_time()
         effects = super().receive(packet, source, now)
         self.busy_s[now] = self.busy_s.get(now, 0.0) + time.thread_time() - began
@@ -208,7 +214,11 @@ def _merges() -> Table:
 
 
 def _join(count: int) -> None:
-    """Let a new node learn everything that one member knows; the other members are known, but not running."""
+    """
+    Simulates a new node that joins a cluster of `count` members, until it knows all members and owners.
+
+    Only one member actually runs. The others exist only in its membership table.
+    """
     ours = POLICIES["ours"]
     fleet = Fleet(Shape(1, runs_count=count), ours, "inside")
     (member,) = fleet.running()

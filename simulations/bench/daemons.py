@@ -1,4 +1,4 @@
-"""Real daemons for measurements: alone or together, and with any number of allocations."""
+"""Helpers that create, start, fill and call real daemon processes for benchmarks."""
 
 from __future__ import annotations
 
@@ -19,21 +19,25 @@ from weaveipam.core.protocol.values import Allocation, Assigned
 from weaveipam.daemon.store import STORE_NAME, Store
 
 RANGE = "10.96.0.0/12"
-"""A daemon's own pool: a million addresses."""
+"""The range of a benchmark daemon's default pool, which has a million addresses."""
 PREFIX_LENGTH = 12
 PRESET = "lan"
-"""The preset of production, not the faster one of tests."""
+"""The gossip timings used in production, rather than the faster ones used in tests."""
 CONFIG = b'{"cniVersion": "1.0.0", "name": "bench", "type": "bridge", "ipam": {"type": "weaveipam"}}'
-"""The configuration that a runtime passes on."""
+"""The network configuration that a container runtime passes to the CNI plugin."""
 SEEDS = 3
-"""Number of daemons that form a cluster; the others join."""
+"""The number of daemons that bootstrap a cluster. The other daemons join it."""
 POLL_S = 0.002
-"""Seconds between two questions whether a daemon that starts is ready."""
+"""Seconds between readiness probes while a daemon starts."""
 _READY_S_MAX = 60.0
 
 
 def alone(directory: Path, name: str = "bench") -> Daemon:
-    """A daemon that forms a cluster by itself, not started; all its files are in the directory."""
+    """
+    Returns a daemon for a single-node cluster, without starting it.
+
+    Its files are kept in `directory / name`, and its only pool is also called `name`.
+    """
     endpoint = f"127.0.0.1:{free_port()}"
     return Daemon(
         DaemonPlan(
@@ -48,7 +52,11 @@ def alone(directory: Path, name: str = "bench") -> Daemon:
 
 
 def together(directory: Path, count: int, ranges: str) -> list[Daemon]:
-    """Daemons that form one cluster with one pool, not started, each at an address of its own on loopback."""
+    """
+    Returns `count` daemons that form one cluster, without starting them.
+
+    Each daemon has its own loopback address. The cluster has one pool, `pods`, with the given ranges.
+    """
     names, port = [f"n{number}" for number in range(1, count + 1)], free_port()
     endpoints = [f"127.0.1.{number}:{port}" for number in range(1, count + 1)]
     return [
@@ -69,10 +77,10 @@ def together(directory: Path, count: int, ranges: str) -> list[Daemon]:
 
 def start_all(daemons: Sequence[Daemon]) -> float:
     """
-    Seconds from starting all until each says that it can allocate.
+    Starts all the daemons, and returns the seconds until every one of them is ready to allocate.
 
     Raises:
-        DaemonError: one did not.
+        DaemonError: a daemon did not become ready.
     """
     began = time.perf_counter()
     for daemon in daemons:
@@ -84,10 +92,10 @@ def start_all(daemons: Sequence[Daemon]) -> float:
 
 def start(daemon: Daemon) -> float:
     """
-    Seconds from starting the daemon's process until it says that it can allocate.
+    Starts the daemon's process, and returns the seconds until it is ready to allocate.
 
     Raises:
-        DaemonError: it did not.
+        DaemonError: the daemon did not become ready.
     """
     began = time.perf_counter()
     daemon.start()
@@ -102,10 +110,13 @@ def start(daemon: Daemon) -> float:
 
 def call(daemon: Daemon, verb: str, container: str) -> float:
     """
-    Seconds from the connection to the CNI socket until the reply arrives, without any program.
+    Sends a CNI request directly to the daemon's socket, without running the CNI plugin.
+
+    Returns:
+        The seconds from connecting until the reply has arrived.
 
     Raises:
-        DaemonError: it refused.
+        DaemonError: the daemon rejected the request.
     """
     environ = {
         "CNI_COMMAND": verb,
@@ -128,7 +139,7 @@ def call(daemon: Daemon, verb: str, container: str) -> float:
 
 
 def give(daemon: Daemon, count: int) -> None:
-    """Add allocations for this many pods to the store of a daemon that has run, and is stopped now."""
+    """Writes `count` pod allocations into the store of a stopped daemon that has run before."""
     store = Store.open(daemon.plan.directory / "data" / STORE_NAME).store
     store.write([Persist(tuple(_leases(daemon.name, count)), (), Durability.HOST)])
     store.close()

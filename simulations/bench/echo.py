@@ -1,7 +1,7 @@
 """
-A server that answers every CNI call at once with the same result: the minimum cost of any daemon.
+A stub server that immediately responds to every CNI call with the same result.
 
-`python -m simulations.bench.echo SOCKET`.
+It gives a lower bound for the latency of any daemon. Run it with `python -m simulations.bench.echo SOCKET`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ RESULT = b'{"cniVersion": "1.0.0", "ips": [{"address": "10.0.0.2/16", "gateway":
 
 
 class _Echo(asyncio.Protocol):
-    """One connection, which is closed after one answer."""
+    """A connection that reads one request, sends the fixed result and closes."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
@@ -32,7 +32,7 @@ class _Echo(asyncio.Protocol):
 
 
 async def serve(path: str) -> None:
-    """Serve until cancelled; prints a line when it is ready."""
+    """Serves the Unix socket at `path` until cancelled, and prints a line once it is listening."""
     server = await asyncio.get_running_loop().create_unix_server(_Echo, path, backlog=512)
     print("serving", flush=True)
     await server.serve_forever()

@@ -1,4 +1,4 @@
-"""What sealing and opening a datagram costs, compared with unsealed ones."""
+"""Measures the cost of encrypting and decrypting a gossip datagram, for each key size and without a key."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from weaveipam.errors import PeerError
 
 ROUNDS = 100
 PACKETS = 100
-"""Packets in a round, for each direction."""
+"""The number of packets per round and operation."""
 CONTENT = bytes((codec.WIRE_VERSION,)) + bytes(DATAGRAM_BYTES_MAX - 33)
 RINGS = {
     "no key": UNSEALED,
@@ -27,7 +27,7 @@ WORK = ("seal", "open", "refuse")
 
 
 def each_s(job: Callable[[bytes], object], packets: Sequence[bytes]) -> float:
-    """Seconds per packet."""
+    """Calls `job` for each packet, and returns the average seconds per packet."""
     began = perf_counter()
     for packet in packets:
         job(packet)
@@ -35,7 +35,7 @@ def each_s(job: Callable[[bytes], object], packets: Sequence[bytes]) -> float:
 
 
 def refusing(receiver: Seal) -> Callable[[bytes], None]:
-    """Open packets that must be rejected."""
+    """Returns a function that tries to open a packet, and asserts that the receiver rejects it."""
 
     def attempt(packet: bytes) -> None:
         try:
@@ -48,7 +48,7 @@ def refusing(receiver: Seal) -> Callable[[bytes], None]:
 
 
 def round_s(ring: KeyRing, number: int) -> tuple[float, ...]:
-    """Seconds per datagram, in the order of WORK."""
+    """Runs one round, and returns the seconds per datagram for each operation in `WORK`."""
     sender, receiver = Seal(ring, number.to_bytes(8, "big")), Seal(ring, bytes(8))
     contents = [CONTENT] * PACKETS
     packets = [sender.seal(content, stream=False) for content in contents]
@@ -61,7 +61,7 @@ def round_s(ring: KeyRing, number: int) -> tuple[float, ...]:
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Measure each kind of key."""
+    """Times sealing, opening and rejecting a datagram with each key ring."""
     taken: dict[str, list[tuple[float, ...]]] = {name: [] for name in RINGS}
     for number in range(bench.rounds(ROUNDS)):
         for name, ring in RINGS.items():

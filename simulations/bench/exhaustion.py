@@ -1,4 +1,9 @@
-"""As many pods as addresses, started anywhere in a cluster: each gets one, and no pod asks twice."""
+"""
+Measures how long it takes to allocate every address of a pool.
+
+The benchmark starts as many pods as there are addresses, spread over a cluster of real daemons. Every pod
+must get an address without retrying.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +19,11 @@ DAEMONS = 10
 ADDRESSES = 1000
 FIRST = "10.0.0.1"
 LAST = 10
-"""Number of last pods whose time is shown."""
+"""The number of stragglers. The table also shows the time until all other pods have their addresses."""
 
 
 def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
-    """Allocate all addresses twice: unused ones, and then the same ones just after their release."""
+    """Allocates all addresses twice: first from an unused pool, and again right after releasing them."""
     count = max(LAST, daemons_count, bench.rounds(ADDRESSES))
     _, first = parse_address(FIRST)
     with ExitStack() as stack:

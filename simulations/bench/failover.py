@@ -1,4 +1,10 @@
-"""What a client notices when the node of a Service is off, busy, cut off or drained; beside keepalived."""
+"""
+Measures LoadBalancer failover as a client sees it, and compares it with keepalived.
+
+The node that announces a Service's addresses is powered off, frozen, upgraded, partitioned or drained.
+keepalived runs on the same hosts, which are network namespaces, and manages a second pair of addresses. The
+benchmark also measures the traffic and CPU usage of idle nodes.
+"""
 
 from __future__ import annotations
 
@@ -33,18 +39,22 @@ RIGHTS = Path("deploy/services/node-rights.yaml")
 NODES = (2, 5)
 ROUNDS, FAST_ROUNDS = 8, 3
 LONGER_S, FAST_S = 0.5, 1.5
-"""Limits: of the wait beyond that of keepalived, and of the whole wait with `fast_failover`."""
+"""
+Targets in seconds: how much slower than keepalived a failover may be, and its limit with `fast_failover`.
+"""
 GAP_S = 2.5
 PROBES_MAX, CORE_PERCENT_MAX = 5, 1
 OURS, THEIRS = ("172.30.0.200", "fd30::200"), ("172.30.0.210", "fd30::210")
+"""The IPv4 and IPv6 addresses that weaveipam announces, and those that keepalived announces."""
 LOST, NEXT = "node-1", "node-2"
+"""The node that initially announces the addresses and then fails, and a second node that stays up."""
 _ALL_PROTOCOLS = 3
 CALM_S = 4.0
-"""Seconds before each round, in which gossip gets over the last one."""
+"""Seconds to wait before each round, so that gossip recovers from the previous one."""
 AWAY_S = 10.0
 SERVICES = (1, 20, 200)
 TOLD_S, IDLE_S = 65.0, 30.0
-"""Seconds in which the neighbours are told of new addresses, and seconds in which packets are counted."""
+"""Seconds to wait until new addresses have been announced, and seconds for which packets are then counted."""
 
 CUT_TEXT = (
     "The node with the addresses is cut off and killed, until a client on the segment connects again."
@@ -73,15 +83,17 @@ IDLE_TEXT = (
 
 
 class _Site(NamedTuple):
+    """A cluster that announces Services, and the keepalived process on each of its nodes."""
+
     cluster: AnnouncingCluster
     keepalived: Mapping[str, Keepalived]
 
     def settle(self) -> None:
-        """Returns all addresses to the first node, which has the endpoint."""
+        """Moves all addresses back to the first node, which has the Service's endpoint."""
         cluster = self.cluster
 
         def is_settled() -> bool:
-            for address in THEIRS:  # the client can stay with a node that had it for a moment
+            for address in THEIRS:  # the client may have cached a node that briefly had the address
                 cluster.ip("client", "neighbour", "flush", "to", address)
             return all(cluster.holders(text) == [cluster.reach(text)] == [LOST] for text in OURS + THEIRS)
 
@@ -93,10 +105,10 @@ class _Site(NamedTuple):
 
 def measure(bench: Bench, counts: Sequence[int] = NODES) -> list[Table]:
     """
-    Measure clusters of these sizes. All tables but the first are for the last size.
+    Measures failover for each cluster size in `counts`. The other tables use only the last size.
 
     Raises:
-        OSError: keepalived or the programs of Kubernetes are missing, or there are no network namespaces.
+        OSError: keepalived or the Kubernetes binaries are missing, or network namespaces are unavailable.
     """
     if missing := {*PROGRAMS} - find_programs(os.environ).keys():
         raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
@@ -139,7 +151,12 @@ def _site(folder: Path, count: int) -> Iterator[_Site]:
 
 
 def _power_cuts(bench: Bench, site: _Site) -> tuple[float, float, float]:
-    """Our mean wait, that of keepalived, and our longest one with `fast_failover`."""
+    """
+    Powers off the announcing node repeatedly, and returns the failover times in seconds.
+
+    Returns:
+        The mean for weaveipam, the mean for keepalived, and the maximum for weaveipam with `fast_failover`.
+    """
     ours, theirs = zip(*(_power_cut(site) for _ in range(bench.rounds(ROUNDS))), strict=True)
     daemon = site.cluster.daemons[NEXT]
     daemon.ask(
@@ -153,7 +170,7 @@ def _power_cuts(bench: Bench, site: _Site) -> tuple[float, float, float]:
 
 
 def _power_cut(site: _Site) -> tuple[float, float]:
-    """Our wait, and that of keepalived."""
+    """Powers off the announcing node once, and returns the failover times of weaveipam and keepalived."""
     cluster = site.cluster
 
     def reached_at(address: str) -> float:
@@ -175,6 +192,7 @@ def _power_cut(site: _Site) -> tuple[float, float]:
 
 
 def _busy(site: _Site, away_s: float) -> None:
+    """Freezes the announcing node's processes for `away_s` seconds, as if the node were overloaded."""
     with site.cluster.stopped(LOST):
         site.keepalived[LOST].send(signal.SIGSTOP)
         time.sleep(away_s)
@@ -183,6 +201,7 @@ def _busy(site: _Site, away_s: float) -> None:
 
 
 def _upgrade(site: _Site, away_s: float) -> None:
+    """Stops the announcing node's processes, and restarts them after `away_s` seconds."""
     site.cluster.set_pod(LOST, is_ready=False)
     site.cluster.routes[LOST].close()
     site.cluster.daemons[LOST].terminate()
@@ -195,6 +214,7 @@ def _upgrade(site: _Site, away_s: float) -> None:
 
 
 def _gaps(site: _Site, _away_s: float) -> None:
+    """Makes the switch drop the announcing node's packets three times, for `GAP_S` seconds each."""
     for _ in range(3):
         time.sleep(CALM_S + random.random())
         with site.cluster.lab.gap(LOST):
@@ -218,6 +238,7 @@ def _drain(site: _Site, _away_s: float) -> None:
 
 
 def _work_on_a_node(bench: Bench, site: _Site) -> Table:
+    """Counts the failed connections and the moved addresses during each kind of disruption."""
     works: dict[str, Callable[[_Site, float], None]] = {
         "busy": _busy,
         "upgraded": _upgrade,
@@ -244,6 +265,7 @@ def _work_on_a_node(bench: Bench, site: _Site) -> Table:
 
 
 def _idle(bench: Bench, site: _Site) -> Table:
+    """Measures the traffic and CPU usage of an idle node as the number of Services grows."""
     cluster, rates = site.cluster, []
     counts = [bench.rounds(count) for count in SERVICES]
     for keepalived in site.keepalived.values():
@@ -267,7 +289,7 @@ def _idle(bench: Bench, site: _Site) -> Table:
 
 
 def _rates(cluster: AnnouncingCluster, seconds: float) -> list[float]:
-    """The ARP packets, packets and bytes that a node sends in a second, and its percent of a core."""
+    """Returns a node's average ARP packets, packets and bytes sent per second, and its CPU percentage."""
     pids = [process.pid for table in (cluster.daemons, cluster.routes) for process in table.values()]
     hosts = [daemon.plan.place.namespace for daemon in cluster.daemons.values()]
     before_s = sum(map(cpu_s, pids))
@@ -280,7 +302,7 @@ def _rates(cluster: AnnouncingCluster, seconds: float) -> list[float]:
 
 
 def _sent(seconds: float) -> list[tuple[int, int]]:
-    """The protocol and size of each frame that this host sends meanwhile."""
+    """Captures outgoing frames for `seconds`, and returns the protocol and size of each frame."""
     sent, until = [], time.monotonic() + seconds
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0) as link, suppress(TimeoutError):
         link.bind((UPLINK, _ALL_PROTOCOLS))

@@ -1,4 +1,9 @@
-"""Measure simulated clusters: each is built once, and each run has its own process with a copy of it."""
+"""
+Runs the `scale` measurements on simulated clusters.
+
+Building a large cluster is slow, so each one is built once. Every run then takes place in a forked process,
+which has its own copy of the cluster.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +23,9 @@ from simulations.simulator.timeline import Timeline
 from simulations.sources import commit
 
 LOOK_EVERY_S = 0.01
-"""Virtual seconds between two checks of the real time."""
+"""Virtual seconds between checks of the wall clock."""
 TELL_EVERY_S = 60.0
-"""Real seconds between two lines about the progress of virtual time."""
+"""Wall-clock seconds between progress messages."""
 
 
 def fleet_runs(
@@ -30,16 +35,16 @@ def fleet_runs(
     done: Collection[Key] = (),
 ) -> Iterator[FleetRun]:
     """
-    Make the runs one by one, the smallest clusters first.
+    Performs the runs one at a time, smallest clusters first, and yields their results.
 
     Args:
-        measurements: Which; those with the same cluster must be adjacent.
-        sizes: Numbers of nodes.
-        tell: Called with a line before and after each long step.
-        done: The runs to leave out.
+        measurements: The measurements to run. Those that use the same cluster shape must be adjacent.
+        sizes: The numbers of nodes.
+        tell: Called with a progress message for each long step.
+        done: The keys of the runs to skip.
 
     Raises:
-        FailedError: a run has failed.
+        FailedError: a run failed.
     """
     for nodes in sizes:
         held: tuple[Shape, Fleet] | None = None
@@ -51,7 +56,7 @@ def fleet_runs(
             ]
             shape = measurement.shape(nodes)
             if seeds and (held is None or held[0] != shape):
-                held = None  # before building the next one: memory may not suffice for two
+                held = None  # free the old cluster first, because two may not fit in memory
                 held = shape, _build(shape, tell)
             for seed in seeds:
                 assert held is not None
@@ -69,14 +74,14 @@ def _build(shape: Shape, tell: Callable[[str], None]) -> Fleet:
     gc.disable()
     fleet = Fleet(shape, POLICIES[shape.policy], f"scale/{shape.nodes}", _told(tell))
     gc.enable()
-    gc.freeze()  # these objects stay, and would slow down every collection
+    gc.freeze()  # these objects are long-lived, and would slow down every collection
     words = f"{shape.nodes} nodes" + (f" and {shape.runs_count} runs" if shape.runs_count else "")
     tell(f"a cluster of {words}, {shape.policy}: built in {time.monotonic() - began:.1f} s")
     return fleet
 
 
 def _told(tell: Callable[[str], None]) -> Timeline:
-    """A timeline that reports its progress at intervals, also in the runs that are forked from it."""
+    """Returns a timeline that periodically reports its progress, including in forked runs."""
     timeline, told = Timeline(), time.monotonic()
 
     def look() -> None:
@@ -91,7 +96,12 @@ def _told(tell: Callable[[str], None]) -> Timeline:
 
 
 def _forked(one: Measurement, fleet: Fleet, seed: int) -> Readings:
-    """One run on a copy of the cluster, which uses memory only for changes: in the end, as much again."""
+    """
+    Performs one run in a forked process, and returns its readings.
+
+    The child uses additional memory only for the pages that it changes, but these eventually add up to the
+    size of the cluster.
+    """
     context = get_context("fork")
     ours, theirs = context.Pipe(duplex=False)
     process = context.Process(target=_send, args=(theirs, one, fleet, seed))

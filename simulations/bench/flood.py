@@ -1,9 +1,8 @@
 """
-How long a container runtime waits while a process outside the cluster floods the daemon.
+Measures the latency of CNI ADD while a process outside the cluster floods the daemon with datagrams.
 
-There is a real daemon, alone in its ring, and one process that sends it datagrams from another address as
-fast as it can.  ADDs go straight to the daemon's socket, so that the time to start a program does not hide
-the difference.
+A real single-node daemon receives datagrams from another address, as fast as one process can send them. ADDs
+go directly to the daemon's socket, so that the startup time of the CNI plugin does not hide the difference.
 """
 
 from __future__ import annotations
@@ -26,28 +25,28 @@ from simulations.testbeds.ports import free_port
 STRANGER = "127.0.0.2"
 ROUNDS = 5
 CALLS = 200
-"""ADDs in a round of each sample."""
+"""The number of ADDs per round, for each kind of flood."""
 WORDS: dict[Kind | None, str] = {None: "quiet", "noise": "random bytes", "foreign": "another cluster's"}
 
 
 @dataclass(frozen=True, slots=True)
 class FloodResult:
-    """One kind of flood, and the measurements under it."""
+    """One kind of flood, and the measurements that were taken during it."""
 
     target: str
-    """`HOST:PORT`."""
+    """The destination of the flood, as `HOST:PORT`."""
     kind: Kind | None = None
-    """None: there is no flood."""
+    """The kind of datagram to send, or None for no flood."""
     seconds: list[float] = field(default_factory=list)
-    """The time of each ADD."""
+    """The duration of each ADD."""
     shares: list[float] = field(default_factory=list)
-    """Share of a processor that the daemon used; by round."""
+    """The fraction of one CPU that the daemon used in each round."""
     rates: list[float] = field(default_factory=list)
-    """Datagrams per second; by round."""
+    """The datagrams sent per second in each round."""
 
     @contextmanager
     def blowing(self) -> Iterator[None]:
-        """Send the flood until the block ends."""
+        """Runs the flood for the duration of the `with` block, and records its rate."""
         with ExitStack() as stack:
             flood = (
                 None if self.kind is None else stack.enter_context(Flood(STRANGER, self.target, self.kind))
@@ -57,7 +56,7 @@ class FloodResult:
         self.rates.append(0.0 if flood is None else flood.sent_count / (perf_counter() - began))
 
     def take(self, daemon: Daemon, calls: int) -> None:
-        """Measure one round."""
+        """Times `calls` ADDs during the flood, and then releases their addresses."""
         with self.blowing():
             began, used_s = perf_counter(), daemon.cpu_s
             self.seconds.extend(call(daemon, "ADD", f"pod-{number}") for number in range(calls))
@@ -67,7 +66,7 @@ class FloodResult:
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Measure ADDs under each kind of flood, in turn."""
+    """Measures ADDs under each kind of flood, alternating between the kinds."""
     with alone(bench.directory) as daemon:
         start(daemon)
         here = daemon.plan.place.bind

@@ -1,8 +1,8 @@
 /*
- * The least that connecting a pod costs: one process, and one batch for the kernel on each side.
+ * A lower bound for the cost of connecting a pod: one process, and one netlink batch per end of the veth pair.
  *
- * It takes the variables of CNI, and makes the address from the number in CNI_IFNAME.  It reads no
- * configuration, changes no setting, and asks nobody.
+ * The program takes the usual CNI environment variables, and derives the pod's address from the number in
+ * CNI_IFNAME. It reads no configuration, changes no sysctl, and contacts no daemon.
  */
 
 #define _GNU_SOURCE
@@ -60,7 +60,7 @@ static void begin_link(int type, int flags, int index)
     begin(type, flags, &head, sizeof head);
 }
 
-/* A route to one neighbour, or the default route through it. */
+/* Adds a host route to the neighbour, or a default route through it. */
 static void add_route(int index, in_addr_t neighbour, int is_default)
 {
     struct rtmsg head = {.rtm_family = AF_INET,

@@ -1,4 +1,4 @@
-"""The resources that a daemon takes from its host: memory, processor, time to start, and disk space."""
+"""Measures a daemon's resource usage: memory, CPU, startup time and installed size."""
 
 from __future__ import annotations
 
@@ -18,29 +18,33 @@ from simulations.scale.measures import Measurement
 from simulations.sources import HOME
 
 MEMBERS = (3, 100, 1000)
-"""Number of members of the cluster, including the measured daemon."""
+"""The cluster sizes, including the measured daemon."""
 CALM_S = 10
-"""Seconds between the daemon being ready and its measurement."""
+"""Seconds to wait between the daemon becoming ready and the start of the measurement."""
 IDLE_S = 15
-"""Duration of the measurement."""
+"""Seconds for which an idle daemon is measured."""
 READINGS = (("resident memory", "B", "rss_bytes"), ("share of a processor", "%", "cpu_share"))
-"""Readings of an idle daemon: text, unit, and name in `live.daemon`."""
+"""The rows of the idle table. Each has a text, a unit, and the name of a reading from `live.daemon`."""
 LATE_MAX_S = 1.0
-"""Maximum delay of simulated members: later ones seem dead to the daemon, which costs it time."""
+"""
+The most seconds by which the simulated members may lag behind real time.
+
+With more lag, the daemon considers them dead, which costs it CPU time and invalidates the CPU reading.
+"""
 STARTS = 3
-"""Number of starts of each kind."""
+"""The number of starts that are measured for each case."""
 ALLOCATIONS = (100_000, 1_000_000)
 START_S_MAX = 10.0
-"""Maximum time for the process to start, to read all of these, and to be ready."""
+"""The most seconds that a daemon may take to start, load its allocations and become ready."""
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Measure idle daemons, then starting ones, then files."""
+    """Measures idle daemons, daemon startup and file sizes."""
     return [idle(bench), starts(bench), files(bench)]
 
 
 def idle(bench: Bench, sizes: Sequence[int] = MEMBERS) -> Table:
-    """Measure a real daemon in small and large clusters in which nothing happens."""
+    """Measures the memory and CPU usage of a real daemon in idle clusters of the given sizes."""
     one = Measurement(
         name="idle",
         run=partial(live.daemon, calm_s=bench.rounds(CALM_S), burst_s=1.0),
@@ -53,7 +57,7 @@ def idle(bench: Bench, sizes: Sequence[int] = MEMBERS) -> Table:
     for count in simulated:
         try:
             (runs[count],) = fleet_runs([one], [count], bench.tell)
-        except FailedError as error:  # a thousand nodes in real time need an otherwise idle machine
+        except FailedError as error:  # a thousand real-time nodes need an otherwise idle machine
             bench.tell(str(error))
     rows = [
         Row(text=text, unit=unit, values=[_reading(runs.get(count), name) for count in simulated])
@@ -64,7 +68,7 @@ def idle(bench: Bench, sizes: Sequence[int] = MEMBERS) -> Table:
 
 
 def _reading(run: FleetRun | None, name: str) -> float | None:
-    """A reading; None if it could not be measured."""
+    """Returns a reading of the run, or None if it could not be measured reliably."""
     if run is None:
         return None
     value, late_s = run.readings[name], run.readings["lag_s"]
@@ -74,7 +78,7 @@ def _reading(run: FleetRun | None, name: str) -> float | None:
 
 
 def starts(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
-    """Measure the time from the start of the process until it can allocate."""
+    """Measures the time from process start until a daemon can allocate, with more and more allocations."""
     again = alone(bench.directory, "again")
     full = {count: alone(bench.directory, f"full-{count}") for count in counts}
     for daemon in (again, *full.values()):
@@ -106,7 +110,7 @@ def starts(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
 
 
 def files(bench: Bench) -> Table:
-    """The sizes of the installed files."""
+    """Measures the sizes of the wheel and of the installed CNI plugin."""
     where = bench.directory / "dist"
     command = [sys.executable, "-m", "build", "--wheel", "--no-isolation", "--outdir", str(where), str(HOME)]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)

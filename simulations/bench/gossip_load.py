@@ -1,8 +1,8 @@
 """
-How long a container runtime waits while the cluster gossips a lot.
+Measures the latency of CNI ADD while the daemon is under heavy gossip load.
 
-A real daemon gets many datagrams with a change of ownership each, which it checks, merges, stores and
-spreads.
+A real daemon receives a stream of datagrams. Each contains an ownership change, which the daemon must
+validate, merge, persist and forward.
 """
 
 from __future__ import annotations
@@ -31,16 +31,18 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, Endpoint, RingId
 
 ROUNDS = 10
 CALLS = 200
-"""ADDs in a round, with and without gossip."""
+"""The number of ADDs per round, both with and without gossip."""
 PER_S = 200
-"""Datagrams per second to the daemon, each with a change: an idle one gets one or two, without changes."""
+"""
+The datagrams sent to the daemon per second. An idle daemon receives one or two, which contain no changes.
+"""
 RUN_ADDRESSES = 64
 GROWTH_MAX = 2.0
-"""Maximum factor by which gossip may slow down an ADD, at the 99th percentile."""
+"""The maximum factor by which gossip may increase the 99th percentile of the ADD latency."""
 
 
 class Talker:
-    """A member that sends new statements about the second half of all addresses with each datagram."""
+    """A fake member that sends ownership changes for the upper half of the pool, one per datagram."""
 
     def __init__(self, daemon: Daemon) -> None:
         host, _, port = daemon.plan.place.bind.rpartition(":")
@@ -50,7 +52,7 @@ class Talker:
 
     @contextmanager
     def talking(self) -> Iterator[None]:
-        """Send the datagrams until the block ends."""
+        """Sends datagrams from a background thread for the duration of the `with` block."""
         over = Event()
         thread = Thread(target=self._talk, args=(over,))
         thread.start()
@@ -81,14 +83,14 @@ class Talker:
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Measure ADDs in a quiet cluster and under gossip, in turn."""
+    """Measures ADDs with and without gossip load, alternating between the two."""
     seconds: dict[str, list[float]] = {"quiet": [], f"{PER_S:,} changes a second": []}
     with ExitStack() as stack:
         daemon, other = together(bench.directory, 2, RANGE)
         for member in (daemon, other):
             stack.enter_context(member)
         start_all((daemon, other))
-        other.kill()  # otherwise it would contradict the statements about its half
+        other.kill()  # otherwise it would contradict the fake changes to its half of the pool
         config = configuration(bench.directory / "conf", {"type": OURS, "socket": str(daemon.cni_socket)})
         program = Program(install(bench.directory), config, build(SOURCE, bench.directory / "callers"))
         talker = Talker(daemon)

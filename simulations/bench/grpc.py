@@ -1,4 +1,4 @@
-"""The same requests over gRPC and over HTTP, at one real daemon."""
+"""Compares the latency of the gRPC and HTTP APIs, by sending the same requests to one real daemon."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ from weaveipam.client.internal_client import InternalClient
 from weaveipam.integrations.grpc import schemas
 
 HELD = 5000
-"""Allocations of the daemon."""
+"""The number of allocations that the daemon already has."""
 ROUNDS = 7
 PAIRS = 40
-"""Allocations and releases of one client in a round."""
+"""The number of allocate-and-release pairs per client and round."""
 AT_ONCE = 16
 START_S_MAX = 60.0
 
@@ -60,7 +60,7 @@ class _Grpc:
 
 
 def measure(bench: Bench, held: int = HELD) -> list[Table]:
-    """Measure both ways in turns, so that the load of the machine does not change their ratio."""
+    """Measures both APIs in alternation, so that the machine's load does not affect their ratio."""
     path = bench.directory / "grpc.sock"
     with alone(bench.directory) as daemon:
         start(daemon)
@@ -86,7 +86,7 @@ def measure(bench: Bench, held: int = HELD) -> list[Table]:
 
 
 async def _measure(bench: Bench, socket: str, path: Path, held: int) -> list[tuple[float, float]]:
-    """The seconds with HTTP and with gRPC, for each kind of work."""
+    """Returns the median seconds over HTTP and over gRPC, for each of the three workloads."""
     pairs = bench.rounds(PAIRS)
 
     async def in_turn(client: _Http | _Grpc, prefix: str = "key") -> int:
@@ -118,7 +118,7 @@ async def _measure(bench: Bench, socket: str, path: Path, held: int) -> list[tup
 
 
 async def _timed(work: Awaitable[int]) -> float:
-    """Seconds for one of the things that the work counts."""
+    """Awaits a workload that returns its number of operations, and returns the seconds per operation."""
     began = time.perf_counter()
     count = await work
     return (time.perf_counter() - began) / count

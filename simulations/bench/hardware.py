@@ -1,4 +1,4 @@
-"""The measuring machine: its description, and its present speed."""
+"""Describes the machine that runs the benchmarks, and measures its current speed."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from statistics import median
 from time import perf_counter
 
 PACE_ROUNDS = 25
-"""Repetitions of the fixed piece of work; some 10 ms each."""
+"""The number of repetitions of the calibration workload, each of which takes about 10 ms."""
 
 
 def machine() -> str:
-    """Processor, cores, memory, kernel and Python, as a phrase."""
+    """Returns a one-line description of the CPU, core count, memory, kernel and Python version."""
     processor = _field("/proc/cpuinfo", "model name") or platform.machine()
     memory_gb = int(_field("/proc/meminfo", "MemTotal").split()[0]) / 1e6
     cores = len(os.sched_getaffinity(0))
@@ -22,7 +22,7 @@ def machine() -> str:
 
 
 def pace_s() -> float:
-    """Seconds for a fixed piece of work, which makes the times of two runs comparable."""
+    """Returns the seconds that a fixed workload takes, which is used to compare the timings of two runs."""
     return median(_work_s() for _ in range(PACE_ROUNDS))
 
 
@@ -35,7 +35,7 @@ def _work_s() -> float:
 
 
 def _field(path: str, name: str) -> str:
-    """The first value of that name in a file of `name: value`; empty if there is none."""
+    """Returns the first value for `name` in a file of `name: value` lines, or an empty string."""
     for line in Path(path).read_text().splitlines():
         key, _, value = line.partition(":")
         if key.strip() == name:

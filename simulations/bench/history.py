@@ -1,4 +1,4 @@
-"""What a full history adds to ADD and DEL, and how long a question takes."""
+"""Measures how much a full allocation history slows down ADD and DEL, and how long a history query takes."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from weaveipam.daemon.history import DAY_S, FILE_NAME
 from weaveipam.daemon.history_file import HistoryFile
 
 PODS = 200_000
-"""More than the history has room for."""
+"""The number of entries to write, which is more than the history can hold."""
 ADDRESSES = 250
 ROUNDS, CALLS = 100, 100
 _FIRST = parse_range(RANGE)[1].start + 1
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Compare a daemon whose history is full with one that keeps none."""
+    """Compares a daemon whose history is full with a daemon whose history is disabled."""
     directory = bench.directory
     program, callers = install(directory), build(SOURCE, directory / "callers")
     (directory / "none.toml").write_text("history_days = 0\n")
@@ -71,7 +71,7 @@ def _fill(daemon: Daemon, count: int) -> None:
 
 
 def ended_pod(number: int, until: int) -> HistoryEntry:
-    """A pod that has run for a minute."""
+    """Returns the history entry of a pod that ran for one minute and exited at the Unix time `until`."""
     address = _FIRST + number % ADDRESSES
     given = Assigned("pods", Family.V4, Range(address, address + 1), PREFIX_LENGTH, None)
     labels = (("namespace", "shop"), ("pod", f"web-{number}"), ("uid", f"{number:036x}"))

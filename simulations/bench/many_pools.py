@@ -1,4 +1,15 @@
-"""The controller with many pools and network instances: a new leader, and the cost of one more."""
+"""
+Measures how the controller scales with the number of pools and network instances.
+
+The module contains three benchmarks:
+
+- `new_leader` measures how soon a newly elected controller serves claims when many objects already exist.
+- `more_instances` compares the CPU cost of creating a NetworkInstance when few exist and when many exist.
+- `more_pools` makes the same comparison for WeavePools.
+
+Each benchmark starts a real API server, and runs the controller and its daemon as separate processes so that
+their CPU time can be measured. A claim is *served* once its status shows that it has an address.
+"""
 
 from __future__ import annotations
 
@@ -34,41 +45,49 @@ from weaveipam.kube.watch import follow
 
 INSTANCES_MANIFEST = Path("deploy/nephio/network-instances.yaml")
 SERVED_S_MAX = 5.0
+"""The most seconds that a new leader may take to serve a pending claim."""
 COSTLIER_MAX = 2.0
-"""Maximum processor time of the last pool or instance, as a multiple of that of the first."""
+"""The maximum CPU time for creating the last pool or instance, as a multiple of the time for the first."""
 POOLS_MAX, INSTANCES_MAX = 10_000, 1_000
 ROUNDS = 15
+"""The number of objects that are measured at the start, and again at the end."""
 PAUSE_S = 0.5
-"""After each new object. The controller then reads the pools, and this belongs to its cost."""
+"""Seconds to wait after each new object. The controller then reads the pools, which is part of the cost."""
 PATIENCE_S = 900.0
 _NEW_CLAIMS = (CLAIMS, cluster_api.CLAIMS)
+"""The kinds of claim that are pending when a new leader starts: Nephio IPClaims and Cluster API claims."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sizes:
-    """The objects that a new leader finds."""
+    """The numbers of NetworkInstances and of InClusterIPPools that exist when a new leader starts."""
 
     leader_instances: int = 100
     leader_pools: int = 250
 
 
 def new_leader(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
-    """Measure how soon a new leader serves new claims."""
+    """Measures how soon a newly elected controller serves pending claims."""
     return _with_server(bench, lambda site: site.new_leader(sizes or Sizes()))
 
 
 def more_instances(bench: Bench, count: int = INSTANCES_MAX) -> list[Table]:
-    """Measure the first and the last network instance."""
+    """Compares the CPU cost of creating the first and the last of `count` NetworkInstances."""
     return _with_server(bench, lambda site: site.more_instances(count))
 
 
 def more_pools(bench: Bench, count: int = POOLS_MAX) -> list[Table]:
-    """Measure the first and the last WeavePool."""
+    """Compares the CPU cost of creating the first and the last of `count` WeavePools."""
     return _with_server(bench, lambda site: site.more_pools(count))
 
 
 def _with_server(bench: Bench, work: Callable[[_Site], Awaitable[Table]]) -> list[Table]:
-    """Raises FileNotFoundError if the programs of Kubernetes are not installed."""
+    """
+    Starts an API server, runs one benchmark against it, and returns the resulting table in a list.
+
+    Raises:
+        FileNotFoundError: the Kubernetes binaries are not installed.
+    """
     missing = {*PROGRAMS} - find_programs(os.environ).keys()
     if missing:
         raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
@@ -78,6 +97,7 @@ def _with_server(bench: Bench, work: Callable[[_Site], Awaitable[Table]]) -> lis
 
 
 async def _measure(bench: Bench, kubeconfig: Path, work: Callable[[_Site], Awaitable[Table]]) -> Table:
+    """Installs the CRDs and the controller's manifests, and then runs the benchmark."""
     async with Client(from_kubeconfig([kubeconfig])) as client:
         await define(client, *definitions("v1beta2"))
         await apply(client, MANIFESTS / "objects.yaml", MANIFESTS / "controller.yaml")
@@ -87,19 +107,21 @@ async def _measure(bench: Bench, kubeconfig: Path, work: Callable[[_Site], Await
 
 @dataclass(frozen=True, slots=True)
 class _Leader:
-    """A controller that has got the Lease, and its daemon."""
+    """A controller process that holds the leader Lease, and the daemon that it uses."""
 
     pid: int
     daemon: Daemon
 
     def cpu_s(self) -> tuple[float, float]:
-        """The processor time of the controller and of the daemon. `/proc` has only hundredths of seconds."""
-        controller, daemon = ((~pid << 3) | 2 for pid in (self.pid, self.daemon.pid or 0))  # clocks of Linux
+        """Returns the seconds of CPU time that the controller and the daemon have each used so far."""
+        # These are the IDs of the processes' CPU clocks on Linux, as in clock_getcpuclockid(3). The clocks
+        # are more precise than /proc, which counts hundredths of a second.
+        controller, daemon = ((~pid << 3) | 2 for pid in (self.pid, self.daemon.pid or 0))
         return time.clock_gettime(controller), time.clock_gettime(daemon)
 
 
 class _Site:
-    """An API server whose controllers lead one after the other."""
+    """An API server on which the benchmarks run their controllers, one at a time."""
 
     def __init__(self, bench: Bench, client: Client, kubeconfig: Path) -> None:
         self._bench = bench
@@ -109,7 +131,7 @@ class _Site:
 
     @contextmanager
     def _daemon(self, pools: int = 0) -> Iterator[Daemon]:
-        """Starts a new daemon with so many more pools than its own."""
+        """Runs a new single-node daemon with `pools` additional pools besides its default pool."""
         plan = alone(self._bench.directory, f"n{next(self._numbers)}").plan
         more = (f"p{number}={_range(number)}" for number in range(pools))
         with Daemon(replace(plan, pools=(*plan.pools, *more))) as daemon:
@@ -118,7 +140,7 @@ class _Site:
 
     @contextmanager
     def _leading(self, daemon: Daemon, *flags: str) -> Iterator[_Leader]:
-        """Starts a controller, and waits until it has the Lease."""
+        """Runs a controller process for the daemon, and yields once it has acquired the leader Lease."""
         command = [sys.executable, "-m", "weaveipam", "controller", f"--socket={daemon.socket}", *flags]
         log = daemon.plan.directory / "controller.log"
         with log.open("wb") as file:
@@ -138,7 +160,13 @@ class _Site:
             process.wait()
 
     async def new_leader(self, sizes: Sizes) -> Table:
-        """Three controllers lead. The second has the daemon of the first, and the third an empty one."""
+        """
+        Measures two changes of leader: one to a daemon with old data, and one to an empty daemon.
+
+        The first controller only reconciles the initial objects. The second controller reuses the first one's
+        daemon, which already has their allocations. The third controller gets a new daemon, in which it must
+        recreate every allocation.
+        """
         self._bench.tell("the first leader")
         count = sizes.leader_instances
         await for_each(range(count), self._add_instance)
@@ -153,6 +181,7 @@ class _Site:
                 pass
         with self._daemon() as daemon:
             async with self._taking_over(daemon, "third", sizes) as (leader, began, empty_s):
+                # Besides the initial claims, each of the two takeovers has added two.
                 await _allocations(daemon, count + 4)
                 all_s, (controller_s, daemon_s) = time.perf_counter() - began, leader.cpu_s()
         rows = [
@@ -176,7 +205,15 @@ class _Site:
     async def _taking_over(
         self, daemon: Daemon, name: str, sizes: Sizes
     ) -> AsyncIterator[tuple[_Leader, float, list[float]]]:
-        """Yields a new leader, when it got the Lease, and the seconds until each new claim was served."""
+        """
+        Creates one pending claim of each kind, and then starts a controller that serves them.
+
+        The claims are called `name`, and refer to the last network instance and the last InClusterIPPool.
+
+        Yields:
+            The leader, the `perf_counter` time at which it acquired the Lease, and the seconds from then
+            until each of the two claims was served.
+        """
         await self._add_claim(name, sizes.leader_instances - 1)
         pool = {"apiGroup": MACHINE_POOLS.group, "kind": MACHINE_POOLS.name}
         await self._add(cluster_api.CLAIMS, name, poolRef={**pool, "name": f"m{sizes.leader_pools - 1:05}"})
@@ -190,7 +227,7 @@ class _Site:
             yield leader, began, await asyncio.gather(*map(seconds, _NEW_CLAIMS))
 
     async def more_instances(self, count: int) -> Table:
-        """The controller itself creates all instances before the last ones."""
+        """Measures the first few instances, creates most of the others in bulk, and measures the last few."""
         rounds = self._bench.rounds(ROUNDS)
 
         async def add(number: int) -> None:
@@ -198,7 +235,7 @@ class _Site:
             await self._until(INSTANCES, name=f"i{number:05}")
 
         with self._daemon() as daemon, self._leading(daemon) as leader:
-            await add(0)  # the controller is ready
+            await add(0)  # wait until the controller is ready
             first = await _cost(leader, add, range(1, rounds + 1))
             self._bench.tell(f"creating {count:,} instances")
             await for_each(range(rounds + 1, count - rounds), self._add_instance)
@@ -207,7 +244,12 @@ class _Site:
         return _growth("network instance", "A NetworkInstance with one prefix", count, first, last)
 
     async def more_pools(self, count: int) -> Table:
-        """The second daemon starts with the pools before the last ones, and their objects exist."""
+        """
+        Measures the first few pools on a new daemon, and the last few on a daemon that has all others.
+
+        The second daemon gets those other pools from its configuration, and the controller creates their
+        WeavePool objects before the measurement starts.
+        """
         rounds = self._bench.rounds(ROUNDS)
 
         def create(number: int) -> Awaitable[None]:
@@ -218,11 +260,12 @@ class _Site:
             await self._until(POOLS, name=f"p{number}")
 
         with self._daemon() as daemon, self._leading(daemon) as leader:
+            # Wait until the controller has created the WeavePool for the daemon's default pool.
             await self._until(POOLS, 1)
             first = await _cost(leader, add, range(rounds))
         self._bench.tell(f"creating {count:,} pools")
         await self._clear()
-        before = count - rounds - 1  # each daemon has a pool of its own
+        before = count - rounds - 1  # the daemon's default pool also counts
         with self._daemon(before) as daemon, self._leading(daemon) as leader:
             await self._until(POOLS, before + 1, lambda item: "used" in item.get("status", ()))
             last = await _cost(leader, add, range(before, before + rounds))
@@ -244,7 +287,11 @@ class _Site:
     async def _until(
         self, kind: Kind, count: int = 1, holds: Callable[[Object], bool] | None = None, name: str = ""
     ) -> None:
-        """Waits until so many objects are ready, or the one with a name."""
+        """
+        Waits until `count` objects of this kind satisfy `holds`, which by default tests for readiness.
+
+        If `name` is given, only the object with that name is watched.
+        """
         ready: set[str] = set()
         changed = follow(self._client, kind, fields=f"metadata.name={name}" if name else "")
         async with asyncio.timeout(PATIENCE_S), aclosing(changed):
@@ -254,33 +301,44 @@ class _Site:
                     return
 
     async def _clear(self) -> None:
-        """Deletes all WeavePools while no controller runs, and what it has stored about its cluster."""
+        """
+        Deletes all WeavePools, and resets the state that the controller has stored about its cluster.
+
+        No controller may be running.
+        """
+        # Applying the manifest again recreates the controller's Lease and ConfigMap.
         await apply(self._client, MANIFESTS / "controller.yaml")
         for item in (await self._client.listing(POOLS)).items:
             await self._client.delete(POOLS, item["metadata"]["name"])
 
 
 def _range(number: int) -> str:
-    """One of 16,384 ranges outside the daemon's own pool."""
+    """Returns one of 16,384 disjoint /26 ranges, none of which overlaps the daemon's default pool."""
     return f"172.{16 + number // 1024}.{number // 4 % 256}.{number % 4 * 64}/26"
 
 
 def _is_ready(item: Object) -> bool:
+    """Returns whether an object has the condition `Ready`, or is a Cluster API claim with an address."""
     return condition_of(item, "Ready").get("status") == "True" or "addressRef" in item.get("status", ())
 
 
 async def _allocations(daemon: Daemon, count: int) -> None:
-    """Waits until a daemon has so many allocations."""
+    """Waits until the daemon has at least `count` allocations."""
     async with (
         asyncio.timeout(PATIENCE_S),
         aclosing(internal_client.InternalClient(str(daemon.socket))) as client,
     ):
-        while len(await client.ask("GET", "/v1/allocations")) < count:  # noqa: ASYNC110 - another process
+        while len(await client.ask("GET", "/v1/allocations")) < count:  # noqa: ASYNC110 - polls another process
             await asyncio.sleep(0.25)
 
 
 async def _cost(leader: _Leader, add: Callable[[int], Awaitable[None]], numbers: range) -> list[float]:
-    """The processor time of the controller and of the daemon for one more object; medians."""
+    """
+    Creates one object for each number, and measures the CPU time that each object costs.
+
+    Returns:
+        The median seconds per object for the controller, and for the daemon.
+    """
     await asyncio.sleep(PAUSE_S)
     marks = [leader.cpu_s()]
     for number in numbers:
@@ -291,6 +349,7 @@ async def _cost(leader: _Leader, add: Callable[[int], Awaitable[None]], numbers:
 
 
 def _growth(noun: str, what: str, count: int, first: Sequence[float], last: Sequence[float]) -> Table:
+    """Returns the table that compares the cost of the first objects with the cost of the last objects."""
     rows = []
     for process, few_s, many_s in zip(("controller", "daemon"), first, last, strict=True):
         rows += [

@@ -1,4 +1,4 @@
-"""Many pods at once: on one node, over a whole cluster, and again after all daemons were killed."""
+"""Measures how long pods wait for their addresses when many of them start at the same time."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from simulations.testbeds.hosts.processes import Daemon
 
 DAEMONS = 10
 ON_ONE = 100
-"""Pods that start at once on one node."""
+"""The number of pods in the burst on a single node."""
 ON_ALL = 1000
-"""Pods that start at once over all nodes."""
+"""The number of pods in the burst across all nodes."""
 
 
 def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
-    """Measure many pods on one daemon, then over all, and again after a restart of all daemons."""
+    """Measures a burst on one daemon, a burst on all daemons, and a repeat after all daemons were killed."""
     on_one, on_all = bench.rounds(ON_ONE), max(daemons_count, bench.rounds(ON_ALL))
     with ExitStack() as stack:
         daemons = together(bench.directory, daemons_count, RANGE)
@@ -62,7 +62,7 @@ def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
 
 
 def _held(daemons: Sequence[Daemon]) -> set[tuple[str, str]]:
-    """Each pod's key and addresses, as reported by all daemons."""
+    """Returns the key and the addresses of every allocation on these daemons."""
     return {
         (allocation["key"], str(allocation["addresses"]))
         for daemon in daemons

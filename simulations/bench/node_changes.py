@@ -1,4 +1,9 @@
-"""The processor time of the controller for one change of a Node, beside few and many Nodes."""
+"""
+Measures the CPU time that the controller spends on one Node update, in small and large clusters.
+
+The benchmark injects the updates directly into the informer, so the network and JSON decoding are not
+included.
+"""
 
 from __future__ import annotations
 
@@ -30,17 +35,17 @@ from weaveipam.kube.watch import Changes
 COUNTS = (50, 5_000)
 ROUNDS = 15
 CHANGES = 200
-"""In one round."""
+"""The number of Node updates per round."""
 SLOWER_MAX = 1.5
 _CONTROLLERS = {"nodes", "network", "services"}
 
 
 def measure(bench: Bench, counts: Sequence[int] = COUNTS) -> list[Table]:
     """
-    Measure the controllers that follow Nodes. The numbers of Nodes take turns.
+    Measures the controllers that watch Nodes, alternating between the Node counts in `counts`.
 
     Raises:
-        FileNotFoundError: the programs of Kubernetes are not installed.
+        FileNotFoundError: the Kubernetes binaries are not installed.
     """
     missing = {*PROGRAMS} - find_programs(os.environ).keys()
     if missing:
@@ -62,6 +67,7 @@ def measure(bench: Bench, counts: Sequence[int] = COUNTS) -> list[Table]:
 
 
 async def _measure(bench: Bench, server: ApiServer, socket: str, counts: Sequence[int]) -> list[float]:
+    """Returns the median seconds of CPU time per Node update, for each entry of `counts`."""
     managers: list[Manager] = []
 
     def register(manager: Manager) -> None:
@@ -85,7 +91,7 @@ async def _measure(bench: Bench, server: ApiServer, socket: str, counts: Sequenc
 
         async def take(changes: Changes) -> None:
             informer.take(changes)
-            while not queue.is_idle:  # noqa: ASYNC110 - a timer would be measured too
+            while not queue.is_idle:  # noqa: ASYNC110 - a timer would add to the measured time
                 await asyncio.sleep(0)
 
         taken: list[list[float]] = [[] for _ in counts]

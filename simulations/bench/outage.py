@@ -1,7 +1,8 @@
 """
-Which allocations survive if all hosts lose power at once, and how soon daemons serve again.
+Measures which allocations survive when all hosts lose power, and how soon the daemons are ready again.
 
-This runs in the simulator, whose disks lose unsynced data: killing real processes keeps the kernel's cache.
+The benchmark runs in the simulator, whose disks lose unsynced data. Killing real processes would not have
+that effect, because the kernel's page cache survives.
 """
 
 from __future__ import annotations
@@ -22,13 +23,13 @@ DAEMONS = 10
 ALLOCATIONS = 1000
 SETTLE_S = 10.0
 WITHIN_S = 2.0
-"""All requests arrive within this time, and the power fails as soon as all are answered."""
+"""Seconds over which the requests arrive. The power fails as soon as the last one has its response."""
 STEP_S = 0.001
 READY_S_MAX = 60.0
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Measure durable allocations, which outlive their hosts, and those of pods, which do not."""
+    """Compares durable allocations, which must survive, with pod allocations, which need not."""
     count = bench.rounds(ALLOCATIONS)
     outcomes = [outage(count, durable=True), outage(count, durable=False)]
     rows = [
@@ -45,7 +46,12 @@ def measure(bench: Bench) -> list[Table]:
 
 
 def outage(count: int, *, durable: bool) -> tuple[int, float]:
-    """How many of this many allocations are lost; and seconds until all daemons can allocate again."""
+    """
+    Makes `count` allocations, and then power-cycles all hosts.
+
+    Returns:
+        The number of lost allocations, and the seconds until all daemons could allocate again.
+    """
     layout = Layout(pools=(parse_pool({"name": "pods", "ranges": ["10.0.0.0/16"]}),), preset="lan")
     world = World("outage", layout, lambda _fact: None)
     machines = world.found([f"n{number}" for number in range(1, DAEMONS + 1)])
@@ -66,7 +72,7 @@ def outage(count: int, *, durable: bool) -> tuple[int, float]:
 
 
 def _allocate(world: World, machines: Sequence[Machine], count: int, *, durable: bool) -> list[Allocation]:
-    """Allocate this many, spread over the machines; returns when the last request is answered."""
+    """Spreads `count` requests over the machines, and returns the allocations once all have been made."""
     given: list[Allocation] = []
 
     def heard(answered: Answered | None) -> None:

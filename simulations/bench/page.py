@@ -1,4 +1,9 @@
-"""Tables of results as Markdown, and pages that show some of their rows."""
+"""
+Renders benchmark results as Markdown.
+
+`section` renders one table of results in full. A `Page` describes a page of the manual, which shows only
+selected rows and can give them better labels. `published` defines the actual pages.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +17,7 @@ from simulations.report.formatting import reading
 
 
 class Cell(NamedTuple):
-    """One value, by the title of its table, the text of its row, and its column."""
+    """A reference to one measured value, by table title, row text and column heading."""
 
     table: str
     row: str
@@ -21,23 +26,29 @@ class Cell(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Excerpt:
-    """One table of a page, made of measured rows."""
+    """A table on a page, which shows selected rows of the recorded results."""
 
     title: str
     rows: Mapping[tuple[str, str], str]
-    """The text to show, by the title of a table and the text of its row. These tables have equal columns."""
+    """
+    The label to show for each row, keyed by the recorded table title and row text.
+
+    If the rows come from several tables, those tables must have the same columns.
+    """
     text: str = ""
     """
-    The method. `{0}`, `{1}` and so on stand for the numbers in the method that was recorded with the first
-    table, for sizes that depend on the run. If it is empty, the recorded method is shown.
+    A description of the method. If it is empty, the recorded description is shown.
+
+    For sizes that depend on the run, use the placeholders `{0}`, `{1}` and so on. They stand for the numbers
+    in the recorded description of the first table.
     """
     columns: Mapping[Column, str] = field(default_factory=dict)
-    """The headings to show instead of the recorded ones."""
+    """The column headings to show, keyed by the recorded headings that they replace."""
     across: str = ""
     """The heading of the first column. If it is empty, the recorded heading is shown."""
 
     def display(self, recorded: Table, rows: Sequence[Row]) -> Table:
-        """Return a recorded table with these rows, and with the excerpt's title, method and headings."""
+        """Returns a table with these rows, and with the excerpt's title, description and headings."""
         numbers = re.findall(r"\d+(?:[,.]\d+)*", recorded.text)
         return Table(
             title=self.title,
@@ -50,21 +61,21 @@ class Excerpt:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Page:
-    """What a page shows. Sentences and rows that were not measured are left out."""
+    """The layout of a generated page. Headlines and rows whose values were not measured are omitted."""
 
     introduction: str
     headlines: Mapping[str, Sequence[Cell]]
-    """Sentences, and the values in them."""
+    """The summary at the top of the page. Each key is a sentence, and its cells fill the placeholders."""
     excerpts: Sequence[Excerpt]
 
     def write(self, tables: Iterable[Table], origins: Mapping[str, str]) -> str:
         """
-        Return the page as Markdown.
+        Returns the page as Markdown.
 
         Args:
             tables: The recorded results.
-            origins: For each table's title, a sentence that says where the table was measured. The page
-                shows it below each excerpt of that table.
+            origins: For each table's title, a sentence that says where the table was measured. The page shows
+                it below each excerpt of that table.
         """
         rows = {(table.title, row.text): (table, row) for table in tables for row in table.rows}
         parts = [self.introduction]
@@ -90,7 +101,7 @@ class Page:
 
 
 def section(table: Table) -> str:
-    """A table with its title and text, without the rows and columns that have no value."""
+    """Returns a table as a Markdown section with its title and text, omitting empty rows and columns."""
     rows = [row for row in table.rows if any(value is not None for value in row.values)]
     filled = [
         index for index in range(len(table.columns)) if any(row.values[index] is not None for row in rows)
@@ -104,7 +115,7 @@ def section(table: Table) -> str:
 
 
 def missed(table: Table) -> list[str]:
-    """A line for each value beyond its limit. The limits are for developers, and not on the page."""
+    """Returns a line for each value that misses its target. Targets are for developers, and not published."""
     return [
         f"{table.title}: {row.text}, {_head(column)}: {reading(value, row.unit)},"
         f" bar {reading(bar, row.unit)}"

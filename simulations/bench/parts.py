@@ -1,7 +1,7 @@
 """
-The parts of `make bench`, in the order in which they run.
+The registry of the benchmarks, or *parts*, that `make bench` runs.
 
-A part is a module with a function `measure`; to add one, write it and name it here.
+To add a benchmark, write a module with a `measure` function, and list it in `PARTS`.
 """
 
 from __future__ import annotations
@@ -41,15 +41,15 @@ from simulations.bench.bench import Bench
 from simulations.bench.results import Table
 
 Measure: TypeAlias = Callable[[Bench], Sequence[Table]]
-"""Measures for a minute or two, and returns its tables."""
+"""A function that runs a benchmark, typically for a minute or two, and returns its tables."""
 
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """One part."""
+    """One benchmark."""
 
     title: str
-    """What it measures."""
+    """A few words that describe what the benchmark measures."""
     measure: Measure
 
 
@@ -82,4 +82,4 @@ PARTS: Mapping[str, Part] = {
     "sealing": Part("Encryption", encryption.measure),
     "footprint": Part("Memory, processor and files", footprint.measure),
 }
-"""By the name that `--only` takes."""
+"""All benchmarks in running order, keyed by the name that `--only` accepts."""

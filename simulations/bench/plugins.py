@@ -1,4 +1,4 @@
-"""Our CNI program and the programs to compare it with, each with a given number of addresses in use."""
+"""Sets up weaveipam's CNI plugin and the plugins that it is compared with, with addresses already in use."""
 
 from __future__ import annotations
 
@@ -18,20 +18,22 @@ from simulations.testbeds.hosts.conflist import DEBIAN_PLUGINS, find_plugin
 OURS = "weaveipam"
 HOST_LOCAL = "host-local"
 ECHO = "an echo server"
-"""Our program, with a server that answers at once."""
+"""The name of a baseline: weaveipam's plugin, connected to a stub server that responds immediately."""
 NOTHING = "a program that does nothing"
 
 PLUGIN_DIRECTORIES = (Path("/opt/cni/bin"), DEBIAN_PLUGINS)
-"""Directories with the standard plugins: first the one that runtimes use."""
+"""The directories that are searched for the standard plugins, starting with the one that runtimes use."""
 
 Peers: TypeAlias = Mapping[tuple[str, int], Program]
-"""By name and number of addresses in use, which is 0 for programs that only show a minimum."""
+"""Plugins, keyed by name and by the number of addresses in use. That number is 0 for the baselines."""
 
 
 @contextmanager
 def peers(bench: Bench, held: Sequence[int]) -> Iterator[Peers]:
     """
-    All programs, ready to be called.
+    Yields all plugins, ready to be called, and stops their daemons afterwards.
+
+    weaveipam and host-local are set up once for each number of addresses in use in `held`.
 
     Raises:
         PluginError: host-local is not installed.
@@ -68,7 +70,7 @@ def peers(bench: Bench, held: Sequence[int]) -> Iterator[Peers]:
 
 
 def install(directory: Path) -> Path:
-    """Our program, as installed by `weaveipam cni install`."""
+    """Installs weaveipam's CNI plugin with `weaveipam cni install`, and returns the path of the binary."""
     where = [f"--bin-dir={directory / 'bin'}", f"--conf-dir={directory / 'net.d'}"]
     command = [sys.executable, "-m", "weaveipam", "cni", "install", *where]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
@@ -76,14 +78,18 @@ def install(directory: Path) -> Path:
 
 
 def version(program: Path) -> str:
-    """The version that a standard plugin prints, as in `v1.9.1`; Debian's print none."""
+    """
+    Returns the version that a standard plugin prints, such as `v1.9.1`.
+
+    Debian's plugins print no version, so they are described by their directory instead.
+    """
     said = subprocess.run([program], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
     words = said.stderr.partition("\n")[0].split()
     return words[-1] if words and words[-1] != "unknown" else f"of {program.parent}"
 
 
 def _host_local(directory: Path, count: int) -> Mapping[str, object]:
-    """Its configuration, and its files for this many addresses in use."""
+    """Writes host-local's state files for `count` addresses in use, and returns its IPAM configuration."""
     network = directory / "bench"
     network.mkdir(parents=True)
     first = IPv4Address(RANGE.partition("/")[0]) + 2  # after the gateway
@@ -99,7 +105,7 @@ def _echo(socket: Path) -> Iterator[None]:
     command = [sys.executable, "-m", "simulations.bench.echo", str(socket)]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as server:
         assert server.stdout is not None
-        server.stdout.readline()  # it is ready
+        server.stdout.readline()  # wait until the server is listening
         try:
             yield
         finally:

@@ -1,7 +1,7 @@
 """
-Many pods that start at once, at one daemon or at several.
+Simulates a burst of pods that start at the same time, on one or several daemons.
 
-They call the CNI sockets directly, without any program.
+The requests go directly to the daemons' CNI sockets, without running the CNI plugin.
 """
 
 from __future__ import annotations
@@ -16,25 +16,25 @@ from simulations.bench.daemons import call
 from simulations.testbeds.hosts.processes import Daemon, DaemonError
 
 CALLERS_MAX = 100
-"""Maximum number of waiting pods; each answer lets the next one ask."""
+"""The most requests that are in progress concurrently. Each response lets the next pod send its request."""
 
 
 @dataclass(frozen=True, slots=True)
 class BurstResult:
-    """The result of one crowd."""
+    """The outcome of one burst of requests."""
 
     seconds: tuple[float, ...]
-    """Seconds from the common start until each served pod had its answer, sorted."""
+    """For each successful request, the seconds from the start of the burst until its response, sorted."""
     refused: tuple[str, ...]
-    """The errors of the others."""
+    """The error messages of the rejected requests."""
 
     def served_s(self, count: int) -> float:
-        """When this many pods were served; infinity if they never were."""
+        """Returns the seconds until `count` pods had been served, or infinity if fewer were served."""
         return self.seconds[count - 1] if len(self.seconds) >= count else inf
 
 
 def rush(daemons: Sequence[Daemon], verb: str, count: int, name: str = "pod") -> BurstResult:
-    """Call for this many pods, which are spread over the daemons in turn; no pod asks twice."""
+    """Sends one CNI request for each of `count` pods, round-robin across the daemons and without retries."""
     began = time.perf_counter()
 
     def one(number: int) -> float | str:

@@ -1,4 +1,9 @@
-"""What a pod's whole network costs, and how much of that is its address."""
+"""
+Measures how long it takes to set up a pod's whole network, and how much of that is address allocation.
+
+One table compares weaveipam as the main plugin with a chain of standard plugins. The other uses the standard
+`bridge` plugin, and compares weaveipam with host-local as its IPAM plugin.
+"""
 
 from __future__ import annotations
 
@@ -26,26 +31,26 @@ from weaveipam.core.decisions.pool_change import POOLS_MAX
 BRIDGE = "bridge"
 ROUNDS = 10
 PODS = 10
-"""Pods in a round, for each program; their interfaces are in one namespace."""
+"""The number of pods per round and plugin in the `bridge` measurement. They share one network namespace."""
 SHARE_MAX = 0.05
-"""Maximum share of our program in the time of a whole ADD."""
+"""The maximum fraction of a whole ADD that weaveipam's IPAM plugin may take."""
 VERBS = ("ADD", "DEL")
 
 STANDARD = "standard plugins"
 PRESENT = (0, 250)
-"""Numbers of pods on the node during the measurement."""
+"""The numbers of pods that already run on the node during the measurements."""
 CHAIN_ROUNDS = 50
 PAUSE_S = 1.0
-"""Between two pods of a node. In a tight loop, all caches would be warm."""
+"""Seconds between two pods on the same node. A tight loop would keep all caches unrealistically warm."""
 FLOOR, CROWDED = "only the kernel's work", f"weaveipam with {POOLS_MAX:,} pools"
 ABOVE_FLOOR_MAX = 1.6
 TIMES_MIN = 3.0
-"""How many times as long as ours the ADD of the standard plugins must take."""
+"""The minimum speedup of ADD over the standard plugins."""
 MTU = 1450
 
 
 class Node:
-    """A host whose runtime calls the plugins of a network configuration."""
+    """A host in its own network namespace, which calls a chain of plugins as a container runtime does."""
 
     def __init__(self, lab: Lab, programs: Path, callers: Path, document: Mapping[str, Any]) -> None:
         self._lab, self._programs, self._callers, self._document = lab, programs, callers, document
@@ -53,16 +58,16 @@ class Node:
         self.pods = 0
 
     def keep_pod(self) -> None:
-        """Starts a pod that stays."""
+        """Adds a pod that keeps running until the end of the benchmark."""
         self._call("ADD", self._lab.add_pod())
         self.pods += 1
 
     def try_pod(self, netns: str) -> dict[str, float]:
-        """Connects one more pod, and deletes it. Returns the seconds of each verb."""
+        """Adds one more pod and deletes it again. Returns the seconds that each verb took."""
         return {verb: self._call(verb, netns) for verb in VERBS}
 
     def _call(self, verb: str, netns: str) -> float:
-        """The seconds of all plugins together, without the time that the runtime needs between them."""
+        """Calls every plugin of the chain, and returns their total seconds without the runtime's overhead."""
         config, plugins = self._programs.with_name("plugin"), self._document["plugins"]
         shared = {key: self._document[key] for key in ("cniVersion", "name")}
         took_s = 0.0
@@ -77,10 +82,10 @@ class Node:
 
 def measure(bench: Bench) -> list[Table]:
     """
-    Measure whole network configurations, and the share of the address in the time of `bridge`.
+    Measures whole plugin chains, and the fraction of a `bridge` call that is spent on IPAM.
 
     Raises:
-        PluginError: a plugin is not installed, or namespaces are not available.
+        PluginError: a plugin is not installed, or network namespaces are unavailable.
     """
     why = why_unavailable()
     if why is not None:
@@ -99,7 +104,7 @@ def measure(bench: Bench) -> list[Table]:
 
 
 def _crowded(bench: Bench) -> Daemon:
-    """A daemon with the most pools, each of which may serve a pod."""
+    """Returns a daemon with the maximum number of pools, all of which are eligible for pods."""
     config = bench.directory / "pools.json"
     numbers = range(min(POOLS_MAX, bench.rounds(POOLS_MAX)))
     pools = [{"name": f"p{n}", "ranges": [f"10.{n >> 6}.{n % 64 * 4}.0/23"]} for n in numbers]
@@ -108,7 +113,7 @@ def _crowded(bench: Bench) -> Daemon:
 
 
 def _standard(directory: Path) -> dict[str, Any]:
-    """The network of the default install, made of standard plugins."""
+    """Returns a configuration of standard plugins that is equivalent to weaveipam's default install."""
     ranges, routes = [[{"subnet": RANGE}]], [{"dst": "0.0.0.0/0"}]
     ipam = {"type": HOST_LOCAL, "ranges": ranges, "routes": routes, "dataDir": str(directory)}
     plugins = [{"type": "ptp", "mtu": MTU, "ipam": ipam}, {"type": "portmap", "snat": True}]
@@ -130,7 +135,8 @@ def _chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path, callers
             for node in nodes.values():
                 while node.pods < present:
                     node.keep_pod()
-            # Namespaces stay until the end: the kernel removes them in the background, and delays others.
+            # Keep the namespaces until the end, because the kernel deletes them in the background, which
+            # would delay other calls.
             for _ in range(bench.rounds(CHAIN_ROUNDS)):
                 for name, node in nodes.items():
                     time.sleep(PAUSE_S / len(nodes))
@@ -170,7 +176,7 @@ def _chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path, callers
 
 
 def _bridge(bench: Bench, daemon: Daemon, programs: Path, callers: Path) -> Table:
-    """Pods one after the other, each with both, and either IPAM program by itself."""
+    """Times `bridge` with each IPAM plugin, and each IPAM plugin on its own, one pod at a time."""
     taken: dict[tuple[str, str, str], list[float]] = {}
     with Lab() as lab:
         host, pod = lab.add_pod(), lab.add_pod()

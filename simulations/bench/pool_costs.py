@@ -1,4 +1,13 @@
-"""What pools cost real daemons: the last beside the first, `fill`, and the pause of a large change."""
+"""
+Measures how the number and size of pools affect real daemons.
+
+There are three measurements:
+
+- `growth` compares the cost of pool operations in a new cluster and in one with nearly the most pools
+  allowed.
+- `filling` measures the cost per prefix of `weaveipam fill`.
+- `pauses` measures how long a change to a very large pool delays unrelated allocations.
+"""
 
 from __future__ import annotations
 
@@ -34,38 +43,39 @@ from weaveipam.daemon.store import STORE_NAME, Store
 
 MEMBERS = (1, 3)
 BATCH = 20
-"""Requests of one kind that are measured together."""
+"""The number of operations of one kind that are measured together."""
 ROUNDS = 3
 IDLE_S = 10
 CALM_S = 12
-"""Seconds until the daemons have finished the work of their start."""
+"""Seconds to wait until restarted daemons have finished their startup work."""
 GROWTH_MAX = 2.0
 PREFIXES = (30, 300, 1_500)
 RANGES = (100, 300, 1_000, 10_000)
 PAUSE_S_MAX = 0.1
 AFTER_S = 1.5
-"""Seconds after a change in which a daemon joins its new ranges."""
+"""Seconds for which the measurement continues after a change, while the daemon merges its new ranges."""
 _PLAIN, _NESTED = 0x2000_0000, 0x4000_0000
-"""The first addresses of plain pools, and of the aggregate."""
+"""The first address used for top-level pools, and the first address of the aggregate."""
 _SENT = re.compile(r'^weaveipam_gossip_bytes_total\{(?=[^}]*dir="out")[^}]*\} (\S+)$', re.MULTILINE)
 
 
 class Cost(NamedTuple):
-    """What all daemons of a cluster have used."""
+    """The resources that all daemons of a cluster have used together."""
 
     cpu_s: float
     written_bytes: float
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Measure clusters of each size, then `fill`, then large changes."""
+    """Measures pool operations for each cluster size, then `fill`, and then changes to large pools."""
     return [*(growth(bench, members) for members in MEMBERS), filling(bench), pauses(bench)]
 
 
-# The last pool beside the first
+# Pool operations in a new cluster and in a full one
 
 
 def _block(first: int, number: int) -> str:
+    """Returns the /24 with this number, counting from the address `first`."""
     return format_range(Family.V4, Range(first + (number << 8), first + (number + 1 << 8)))
 
 
@@ -79,7 +89,7 @@ def _nested(number: int) -> dict[str, Any]:
 
 
 def _of_instance(number: int) -> Iterator[dict[str, Any]]:
-    """The three pools of a network instance with one aggregate."""
+    """Yields the definitions of the three pools that a network instance with one aggregate needs."""
     for index, ranges in enumerate(("100::/64", "100:0:0:1::/64", "10.0.0.0/8")):
         table = {"name": f"i{number}-{index}", "network": f"i{number}", "ranges": ranges, "gateway": "none"}
         yield (
@@ -126,7 +136,7 @@ WORK: Mapping[str, Callable[[Daemon, int], None]] = {
 
 @contextmanager
 def running_cluster(directory: Path, members: int) -> Iterator[list[Daemon]]:
-    """Daemons that are ready, with a pool for pods and an aggregate."""
+    """Runs a cluster that has a pod pool and an aggregate, and yields its daemons once they are ready."""
     with ExitStack() as stack:
         daemons = [stack.enter_context(daemon) for daemon in together(directory, members, RANGE)]
         start_all(daemons)
@@ -140,9 +150,11 @@ def running_cluster(directory: Path, members: int) -> Iterator[list[Daemon]]:
 
 def with_many_pools(daemons: Sequence[Daemon], share: float) -> float:
     """
-    Restart a cluster with a share of the most pools and networks, less those of a round. Returns its seconds.
+    Restarts a cluster with many additional pools and networks, and returns the seconds until it is ready.
 
-    The pools are written into the stores, as 11,000 decisions take minutes. Each member owns a share of each.
+    With a `share` of 1, the cluster reaches the limits on pools and networks, except for the room that one
+    round of `growth` needs. The pools are written directly into the stores, because 11,000 decisions would
+    take minutes. Each member owns a part of each pool.
     """
     networks = range(BATCH, BATCH + round((NETWORKS_MAX - BATCH) * share))
     others = range(BATCH, BATCH + round((POOLS_MAX - 3 * NETWORKS_MAX - 2 * BATCH - 2) * share) // 2)
@@ -157,7 +169,8 @@ def with_many_pools(daemons: Sequence[Daemon], share: float) -> float:
     config = max((it.config for it in records if isinstance(it, ConfigRecord)), key=lambda it: it.number)
     config = replace(config, pools=with_changes(config.pools, pools, ()))
     put: list[Record] = [ConfigRecord(replace(config, networks=tuple(sorted(f"i{n}" for n in networks))))]
-    # One by one, or touching pools would be divided as one, and members would fetch their shares for minutes.
+    # Divide the pools one by one. Otherwise adjacent pools would be divided as a single range, and the
+    # members would spend minutes requesting their shares.
     for span in (span for pool in apart for span in added_ranges((), [pool])):
         put += [Owned(span.ring, run) for addresses in span.ranges for run in divide(addresses, members)]
     for each in opened:
@@ -167,7 +180,11 @@ def with_many_pools(daemons: Sequence[Daemon], share: float) -> float:
 
 
 def _cpu_s(daemon: Daemon) -> float:
-    """As `Daemon.cpu_s`, but exact. Source: MAKE_PROCESS_CPUCLOCK in Linux, as in clock_getcpuclockid(3)."""
+    """
+    Returns the daemon's CPU time in seconds, like `Daemon.cpu_s` but with full precision.
+
+    The clock ID follows Linux's MAKE_PROCESS_CPUCLOCK, as in clock_getcpuclockid(3).
+    """
     assert daemon.pid is not None
     return time.clock_gettime(~daemon.pid << 3 | 2)
 
@@ -183,7 +200,7 @@ def _sent_bytes(daemons: Sequence[Daemon]) -> float:
 
 
 def _cost(daemons: Sequence[Daemon], work: Callable[[], object], count: float) -> Cost:
-    """The cost of a function, divided by a count."""
+    """Calls `work`, and returns the resources that the daemons used meanwhile, divided by `count`."""
     cpu_s, written = sum(map(_cpu_s, daemons)), sum(map(_written_bytes, daemons))
     work()
     cpu_s, written = sum(map(_cpu_s, daemons)) - cpu_s, sum(map(_written_bytes, daemons)) - written
@@ -196,7 +213,7 @@ def _batch(daemon: Daemon, work: Callable[[Daemon, int], None], first: int) -> N
 
 
 def _undo(daemon: Daemon, first: int) -> None:
-    """Delete what a round has left, so that the next one has as many pools."""
+    """Deletes the pools and networks that a round has left, so that all rounds start alike."""
     for number in range(first, first + BATCH):
         for name in (f"n{number}", *(f"i{number}-{index}" for index in range(3))):
             daemon.ask("DELETE", f"/v1/pools/{name}")
@@ -204,7 +221,7 @@ def _undo(daemon: Daemon, first: int) -> None:
 
 
 def growth(bench: Bench, members: int) -> Table:
-    """Measure the same requests in a new cluster and in a full one, in turn."""
+    """Measures the same operations in a new cluster and in a full one, alternating between the two."""
     rounds = bench.rounds(ROUNDS)
     with (
         running_cluster(bench.directory / f"new{members}", members) as new,
@@ -248,6 +265,7 @@ def _rows(text: str, new: Sequence[Cost], full: Sequence[Cost]) -> list[Row]:
 
 
 def _beside(text: str, reading: str, unit: str, new: float, full: float) -> list[Row]:
+    """Returns a row with the values of both clusters, and a row with their ratio."""
     ratio = [1.0, full / new] if new else [None, None]
     return [
         Row(text=f"{text}: {reading}", unit=unit, values=[new, full]),
@@ -255,11 +273,11 @@ def _beside(text: str, reading: str, unit: str, new: float, full: float) -> list
     ]
 
 
-# fill
+# The `fill` command
 
 
 def _package(count: int) -> str:
-    """A network instance with some prefixes: every second one is static, and the others are claimed."""
+    """Returns the YAML for a network instance with `count` prefixes, alternately static and claimed."""
     head = "apiVersion: ipam.resource.nephio.org/v1alpha1\nkind: {}\nmetadata: {{name: {}}}\nspec: {}\n"
     documents = [head.format("NetworkInstance", "vpc", "{prefixes: [{prefix: 64.0.0.0/8}]}")]
     for number in range(count):
@@ -276,7 +294,7 @@ def _children_cpu_s() -> float:
 
 
 def filling(bench: Bench, counts: Sequence[int] = PREFIXES) -> Table:
-    """Measure `weaveipam fill` with few and many prefixes, each time with a new daemon."""
+    """Measures `weaveipam fill` for each number of prefixes in `counts`, each time with a new daemon."""
     daemon_s, own_s = [], []
     for count in (0, *counts):
         file = bench.directory / f"plan{count}.yaml"
@@ -302,11 +320,11 @@ def filling(bench: Bench, counts: Sequence[int] = PREFIXES) -> Table:
     return Table(title="fill", text=text, columns=counts, across="prefixes", rows=rows)
 
 
-# Large changes
+# Changes to large pools
 
 
 def _pause_s(daemon: Daemon, method: str, target: str, body: Mapping[str, Any] | None = None) -> float:
-    """The longest time that an allocation takes during a request, and for some time after it."""
+    """Sends a request, and returns the longest allocation latency during it and for `AFTER_S` afterwards."""
     allocate = partial(daemon.ask, "POST", "/v1/allocations", {"key": "waiting", "pool": daemon.name})
     longest_s, until = 0.0, math.inf
     with ThreadPoolExecutor(1) as executor:
@@ -320,7 +338,7 @@ def _pause_s(daemon: Daemon, method: str, target: str, body: Mapping[str, Any] |
 
 
 def pauses(bench: Bench, counts: Sequence[int] = RANGES) -> Table:
-    """Measure how long allocations of another pool wait while a large pool changes."""
+    """Measures how long allocations from another pool are delayed while a large pool changes."""
     taken: dict[str, list[float]] = {}
     with alone(bench.directory, "pauses") as daemon:
         start(daemon)

@@ -1,4 +1,9 @@
-"""The results that the manual shows: those that help to choose weaveipam, or to plan a cluster."""
+"""
+Defines the manual's benchmark and scale pages.
+
+The pages show only the results that help readers to choose weaveipam or to plan a cluster. They refer to
+stored results by table title and row text, so those strings must match what the benchmarks record.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +20,11 @@ PART_ALIASES = {
     "mass-start": "rushing",
     "api-load": "watching",
 }
-"""Clearer names for parts that the page shows. `--only` accepts both, and the JSON file keeps the second."""
+"""
+Clearer names for published benchmarks, mapped to their original names.
+
+`--only` accepts both names, and the JSON file keeps the original one.
+"""
 
 
 def _rows(table: str, *texts: str) -> dict[tuple[str, str], str]:
@@ -255,7 +264,7 @@ It can also measure larger clusters, network partitions and false failure detect
 
 
 def benchmarks_page(parts: Sequence[Taken]) -> str:
-    """Return the page, which says for each table when, at which commit and on which machine it was taken."""
+    """Returns the benchmarks page, which states the date, commit and machine of each table."""
     origins = {table.title: _origin(part) for part in parts for table in part.tables}
     return BENCHMARKS.write((table for part in parts for table in part.tables), origins)
 
@@ -270,7 +279,7 @@ def _origin(part: Taken) -> str:
 
 
 def scale_page(tables: Sequence[Table], commits: Collection[str]) -> str:
-    """Return the page, which names the commits of the runs."""
+    """Returns the scale page, which states the commits at which the runs were measured."""
     known = ", ".join(sorted(filter(None, commits)))
     if not known:
         return SCALE.write(tables, {})

@@ -1,4 +1,9 @@
-"""Results of `bench` and `scale`, kept in a file, so that a page can be written again without measuring."""
+"""
+The data model for the results of `bench` and `scale`, and the JSON file that stores them.
+
+Because the results are stored, a page can be regenerated without repeating the measurements. A *bar* is the
+target that a measured value should meet.
+"""
 
 from __future__ import annotations
 
@@ -9,33 +14,33 @@ from pathlib import Path
 from typing import Any, ClassVar, Generic, Self, TypeAlias, TypeVar
 
 Column: TypeAlias = int | str
-"""Its heading: a number, or text."""
+"""A column heading, which is a number or text."""
 Key: TypeAlias = tuple[str, int, int]
-"""Name, number of nodes, and seed of a run."""
+"""The identity of a run: its name, number of nodes and seed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """One reading in all columns."""
+    """One measured quantity, with a value for each column of its table."""
 
     text: str
     unit: str
-    """As `simulations.report.formatting.reading` knows them; `x` for a ratio."""
+    """A unit that `simulations.report.formatting.reading` accepts, such as `s`, `B`, or `x` for a ratio."""
     values: Sequence[float | None]
-    """By column; None: not measured."""
+    """The value for each column, or None where it was not measured."""
     bar: float | Sequence[float | None] | None = None
-    """The limit, for all columns or for each."""
+    """The target, either one for all columns or one per column. None means that there is no target."""
     more_is_better: bool = False
-    """Whether the limit is a minimum, and not a maximum."""
+    """Whether the target is a minimum rather than a maximum."""
 
     def bars(self) -> list[float | None]:
-        """The limit of each column."""
+        """Returns the target of each column."""
         if isinstance(self.bar, Sequence):
             return [*self.bar]
         return [self.bar] * len(self.values)
 
     def missed(self) -> list[bool]:
-        """For each column, whether the value is beyond its limit."""
+        """Returns, for each column, whether the value misses its target."""
         return [
             value is not None and bar is not None and (value < bar if self.more_is_better else value > bar)
             for value, bar in zip(self.values, self.bars(), strict=True)
@@ -44,7 +49,7 @@ class Row:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Table:
-    """Readings that belong together."""
+    """A table of related measurements."""
 
     title: str
     text: str
@@ -52,38 +57,38 @@ class Table:
     columns: Sequence[Column]
     rows: Sequence[Row]
     across: str = ""
-    """What the numbers in the headings count."""
+    """The heading of the first column, which says what the numbers in the other headings count."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Taken:
-    """One run of one part."""
+    """The result of one run of a benchmark."""
 
     name: str
-    """Name of the part."""
+    """The benchmark's key in `PARTS`."""
     commit: str
-    """Commit of the sources."""
+    """The Git commit that was measured."""
     date: str
     wall_s: float
-    """Duration of the run."""
+    """The wall-clock duration of the run, in seconds."""
     machine: str
     pace_s: float
-    """Seconds that the machine took for a fixed piece of work at that time; as of `hardware.pace_s`."""
+    """The machine's speed at the time of the run, as measured by `hardware.pace_s`."""
     share: float
-    """As of `Bench.share`."""
+    """The fraction of the full workload that was run. See `Bench.share`."""
     tables: Sequence[Table] = field(default_factory=tuple)
 
     LIST: ClassVar[str] = "parts"
-    """The name of their list in the file."""
+    """The JSON key under which the file lists these entries."""
 
     @property
     def key(self) -> Key:
-        """A later run with this key replaces it."""
+        """The identity of the run. A later run with the same key replaces this one."""
         return (self.name, 0, 0)
 
     @classmethod
     def from_json(cls, document: dict[str, Any]) -> Self:
-        """Read an entry of a file. Older files also name the rows of plots, which are ignored."""
+        """Parses an entry of the results file. Older files also list the rows to plot, which are ignored."""
         tables = [
             Table(
                 title=table["title"],
@@ -99,29 +104,31 @@ class Taken:
 
 @dataclass(frozen=True, slots=True)
 class FleetRun:
-    """One run of one measurement of `scale`."""
+    """The result of one run of a `scale` measurement."""
 
     name: str
     nodes: int
     seed: int
     commit: str
-    """Commit of the sources."""
+    """The Git commit that was measured."""
     wall_s: float
-    """Duration of the run in real seconds."""
+    """The wall-clock duration of the run, in seconds."""
     readings: dict[str, float | list[float] | None]
-    """By name: numbers, samples, or None for what never came."""
+    """
+    The measured values by name. Each is a number, a list of samples, or None if the event never happened.
+    """
 
     LIST: ClassVar[str] = "runs"
-    """The name of their list in the file."""
+    """The JSON key under which the file lists these entries."""
 
     @property
     def key(self) -> Key:
-        """A later run with this key replaces it."""
+        """The identity of the run. A later run with the same key replaces this one."""
         return (self.name, self.nodes, self.seed)
 
     @classmethod
     def from_json(cls, document: dict[str, Any]) -> Self:
-        """Read an entry of a file."""
+        """Parses an entry of the results file."""
         return cls(**document)
 
 
@@ -129,29 +136,29 @@ Entry = TypeVar("Entry", Taken, FleetRun)
 
 
 class Results(Generic[Entry]):
-    """The latest run for each key, in one file."""
+    """A JSON file that stores the latest run for each key."""
 
     def __init__(self, path: Path, kind: type[Entry]) -> None:
         """
-        Read the file, which may not exist yet.
+        Loads the file, or starts empty if it does not exist yet.
 
         Raises:
-            OSError, ValueError, LookupError, TypeError: the file has other contents.
+            OSError, ValueError, LookupError, TypeError: the file is unreadable, or is not a results file.
         """
         self._path = path
         documents = json.loads(path.read_text())[kind.LIST] if path.exists() else []
         self._entries: dict[Key, Entry] = {entry.key: entry for entry in map(kind.from_json, documents)}
 
     def __iter__(self) -> Iterator[Entry]:
-        """Sorted by key."""
+        """Iterates over the runs in the order of their keys."""
         return (self._entries[key] for key in sorted(self._entries))
 
     def get(self, key: Key) -> Entry | None:
-        """The latest run with this key; None if there was none."""
+        """Returns the latest run with this key, or None if there is none."""
         return self._entries.get(key)
 
     def put(self, entry: Entry) -> None:
-        """Add a run, and write the file."""
+        """Adds or replaces a run, and rewrites the file atomically."""
         self._entries[entry.key] = entry
         lines = [json.dumps(_rounded(asdict(each)), ensure_ascii=False) for each in self]
         written = self._path.with_suffix(".tmp")
@@ -160,7 +167,7 @@ class Results(Generic[Entry]):
 
 
 def _rounded(value: Any) -> Any:
-    """The same with five digits in each number: no measurement is more precise."""
+    """Returns a copy with every float rounded to five significant digits. No measurement is more precise."""
     if isinstance(value, dict):
         return {name: _rounded(item) for name, item in value.items()}
     if isinstance(value, list | tuple):

@@ -1,7 +1,9 @@
 """
-What a change of the ring costs as the ring grows.
+Measures how the cost of ring operations grows with the size of the ring.
 
-The rings are plain values; no node is involved.
+The benchmark uses only the `Ring` data structure, without a node. A *run* is an entry of the ring: a range of
+consecutive addresses with one owner. Each function in `WORK` prepares an operation and returns it as a
+callable, so that the preparation is not timed.
 """
 
 from __future__ import annotations
@@ -20,18 +22,18 @@ from simulations.bench.results import Row, Table
 from simulations.bench.timing import in_turn, seconds_of
 
 RUNS = (1_000, 10_000, 100_000)
-"""Numbers of runs in the ring."""
+"""The ring sizes to measure, in runs."""
 EQUAL_RUNS = (1, 100, 1_000, 3_000)
-"""Numbers of runs in two equal rings."""
+"""The ring sizes, in runs, for merging two equal rings."""
 RUN_ADDRESSES = 64
 ROUNDS = 300
 GROWTH_MAX = 3.0
-"""Maximum ratio between the costs of a change in the largest and in the smallest ring."""
+"""The maximum cost of an operation in a larger ring, as a multiple of its cost in the smallest ring."""
 PEERS = [Peer(f"node-{index}", 1) for index in range(100)]
 
 
 def ring_of(runs_count: int) -> Ring:
-    """A ring of this many runs, whose owners take turns."""
+    """Returns a ring with `runs_count` runs, which are assigned to the owners round-robin."""
     return Ring.of(
         Run(at * RUN_ADDRESSES, (at + 1) * RUN_ADDRESSES, Token(0, 0), peer, peer)
         for at, peer in ((at, PEERS[at % len(PEERS)]) for at in range(runs_count))
@@ -39,7 +41,7 @@ def ring_of(runs_count: int) -> Ring:
 
 
 def granted(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
-    """Granting half of a random run and merging the grant."""
+    """Returns an operation that grants half of a random run to another peer, and merges the grant."""
     at = rng.randrange(runs_count)
     what = Range(at * RUN_ADDRESSES, at * RUN_ADDRESSES + RUN_ADDRESSES // 2)
     owner = PEERS[at % len(PEERS)]
@@ -47,20 +49,24 @@ def granted(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
 
 
 def looked_up(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
-    """Finding the owners of a hundred random addresses, whose runs are in the processor's cache."""
+    """Returns an operation that looks up the owners of 100 random addresses, with a warm CPU cache."""
     cold = looked_up_cold(ring, runs_count, rng)
     cold()
     return cold
 
 
 def looked_up_cold(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
-    """Finding the owners of a hundred random addresses; in a large ring each waits for memory."""
+    """
+    Returns an operation that looks up the owners of 100 random addresses, with a cold CPU cache.
+
+    In a large ring, each lookup has to wait for main memory.
+    """
     addresses = [rng.randrange(runs_count * RUN_ADDRESSES) for _ in range(100)]
     return lambda: [ring.at(address) for address in addresses]
 
 
 def merged(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
-    """Merging the statements of ten random owners about ten random runs."""
+    """Returns an operation that merges ownership changes for ten random runs."""
     delta = Ring.of(
         Run(at * RUN_ADDRESSES, (at + 1) * RUN_ADDRESSES, Token(0, 1), PEERS[at % 7], PEERS[at % 100])
         for at in sorted(rng.sample(range(runs_count), 10))
@@ -75,11 +81,11 @@ WORK = {
     "a merge of 10 runs": merged,
 }
 UNBARRED = "the same in cold memory"
-"""Shown without a limit: it measures the machine's memory more than the search."""
+"""The operation that has no target, because it measures the machine's memory more than the search."""
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Measure each change in rings of different sizes."""
+    """Times each operation in rings of different sizes."""
     rng = Random(1)
     rings = {runs_count: ring_of(runs_count) for runs_count in RUNS}
 
@@ -103,7 +109,7 @@ def measure(bench: Bench) -> list[Table]:
 
 
 def equal(bench: Bench) -> Table:
-    """Measure merging a ring with an equal one that shares no objects with it."""
+    """Times merging a ring with an equal ring that shares no objects with it."""
     pairs = {count: (ring_of(count), ring_of(count)) for count in EQUAL_RUNS}
     jobs = {count: partial(seconds_of, partial(merge, *pair)) for count, pair in pairs.items()}
     values = [median(times) for times in in_turn(jobs, bench.rounds(ROUNDS)).values()]

@@ -1,4 +1,4 @@
-"""Run one part in a directory of its own, and record the machine with the results."""
+"""Runs one benchmark in a temporary directory, and records the commit and machine with its results."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from simulations.testbeds.hosts.processes import DaemonError
 
 def take(name: str, part: Part, share: float, tell: Callable[[str], None]) -> Taken:
     """
-    Measure one part.
+    Runs one benchmark, and returns its results.
 
     Raises:
-        FailedError: it lacks a program, or a program or daemon failed.
+        FailedError: a required binary is missing, or a plugin, command or daemon failed.
     """
     tell(f"{name}: {part.title}")
     began = time.monotonic()

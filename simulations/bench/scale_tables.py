@@ -1,4 +1,4 @@
-"""The runs of `scale` as tables with a column for each size, and the limits for their values."""
+"""Summarizes the runs of `scale` as tables with one column per cluster size, and defines their targets."""
 
 from __future__ import annotations
 
@@ -13,29 +13,33 @@ from simulations.bench.timing import percentile
 from simulations.scale.dissemination import LARGE, STATEMENTS, STATEMENTS_LARGE, statements
 
 Fold: TypeAlias = Callable[[Sequence[float]], float]
-"""Reduces many numbers to one."""
+"""A function that reduces many values to one, such as `median` or `max`."""
 
 
 def percentile_95(values: Sequence[float]) -> float:
-    """The smallest value that at most one in twenty exceeds."""
+    """Returns the 95th percentile, using the nearest-rank method."""
     return percentile(values, 0.95)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Summary:
-    """How a row follows from one reading of one measurement."""
+    """The definition of a table row, which aggregates one reading over all runs of a measurement."""
 
     text: str
     name: str
-    """Name of the measurement."""
+    """The name of the measurement."""
     reading: str
     fold: Fold
     unit: str
     bar: float | None = None
-    """The maximum, in the row's unit."""
+    """The highest acceptable value in the row's unit, or None if there is no target."""
 
     def value(self, runs: Sequence[FleetRun], nodes: int) -> float | None:
-        """The value for one size; infinite if the event never came; None without runs."""
+        """
+        Returns the aggregated value for one cluster size, or None if that size has no runs.
+
+        An event that never happened, and a missing sample, count as infinity.
+        """
         values: list[float] = []
         for read in (
             run.readings[self.reading] for run in runs if (run.name, run.nodes) == (self.name, nodes)
@@ -55,7 +59,7 @@ def _rows(name: str, *rows: tuple[str, str, Fold, str, float | None]) -> list[Su
 
 
 _LOSSES = {"0": (0.25, 0.5), "5": (0.25, 0.5), "25": (None, 0.8)}
-"""Percentages of lost datagrams, and the limits for 99 % and for the last node, in seconds."""
+"""The targets in seconds for reaching 99 % of the nodes and the last node, keyed by percent packet loss."""
 
 
 def _spread_rows(prefix: str, *, barred: bool) -> Iterator[Summary]:
@@ -255,11 +259,11 @@ TABLES: Mapping[str, tuple[str, Sequence[Summary]]] = {
         ),
     ),
 }
-"""By title: a paragraph, and the rows of the table."""
+"""The description and the row definitions of each table, keyed by its title."""
 
 
 def scale_tables(runs: Sequence[FleetRun]) -> Iterator[Table]:
-    """The tables that have at least one of these runs."""
+    """Yields the tables for which at least one of these runs has results."""
     sizes, names = sorted({run.nodes for run in runs}), {run.name for run in runs}
     for title, (text, summaries) in TABLES.items():
         rows = [

@@ -1,4 +1,4 @@
-"""The time from creating a Service of type LoadBalancer to its address, beside few and many Services."""
+"""Measures how long a new LoadBalancer Service waits for its address, when few or many Services exist."""
 
 from __future__ import annotations
 
@@ -25,20 +25,22 @@ from weaveipam.kube.watch import follow
 
 MANIFEST = Path("deploy/services/controller-rights.yaml")
 IN_USE = (10, 2_000)
-"""Each Service takes one of the 2,768 node ports."""
+"""The numbers of existing Services. Each Service uses one of the 2,768 available node ports."""
 ROUNDS = 100
 LONGEST_S = 1.0
 SLOWER_MAX = 1.5
-"""Maximum time beside many Services, as a multiple of that beside few."""
+"""The maximum median latency with many Services, as a multiple of the latency with few."""
 SPACE = "default"
 
 
 def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
     """
-    Measure one controller with its daemon and API server for each column. They take turns.
+    Measures a separate API server, controller and daemon for each entry of `in_use`.
+
+    The rounds alternate between these clusters, so that noise affects all of them equally.
 
     Raises:
-        FileNotFoundError: the programs of Kubernetes are not installed.
+        FileNotFoundError: the Kubernetes binaries are not installed.
     """
     missing = {*PROGRAMS} - find_programs(os.environ).keys()
     if missing:
@@ -63,7 +65,7 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
 
 
 async def _measure(bench: Bench, in_use: Sequence[int]) -> list[list[float]]:
-    """The seconds of each round, by the number of other Services."""
+    """Returns the seconds that every round took, as one list for each entry of `in_use`."""
     async with AsyncExitStack() as stack:
         clients = [await _cluster(bench, stack, count) for count in in_use]
         bench.tell("creating one Service at a time")
@@ -75,7 +77,7 @@ async def _measure(bench: Bench, in_use: Sequence[int]) -> list[list[float]]:
 
 
 async def _cluster(bench: Bench, stack: AsyncExitStack, count: int) -> Client:
-    """Starts a cluster, and returns when this many Services have addresses."""
+    """Starts a cluster with `count` Services, and returns its client once all of them have addresses."""
     folder = bench.directory / f"services-{count}"
     (folder / "kubernetes").mkdir(parents=True)
     server = stack.enter_context(ApiServer(folder / "kubernetes"))
@@ -92,7 +94,7 @@ async def _cluster(bench: Bench, stack: AsyncExitStack, count: int) -> Client:
         served.update(item["metadata"]["name"] for item in changes.items)
         if len(served) == count:
             break
-    await _round(client, "first")  # the controller has nothing else to do
+    await _round(client, "first")  # wait until the controller has worked off its queue
     return client
 
 
@@ -101,9 +103,9 @@ def _service(name: str) -> Object:
 
 
 async def _round(client: Client, name: str) -> float:
-    """Seconds until a new Service has an address. Deletes it afterwards."""
+    """Creates a Service, and returns the seconds until it has an address. Deletes it afterwards."""
     changes = follow(client, SERVICES, SPACE, fields=f"metadata.name={name}")
-    await anext(changes)  # the list, whose time grows with the number of Services
+    await anext(changes)  # skip the initial list, whose duration grows with the number of Services
     began = time.perf_counter()
     await client.create(SERVICES, _service(name), SPACE)
     async for change in changes:

@@ -1,4 +1,10 @@
-"""How long a plain allocation waits while the daemons do something large."""
+"""
+Measures how long ordinary allocations stall while the daemons perform an expensive operation.
+
+Each daemon has a client that keeps allocating and releasing an address. Meanwhile the benchmark runs an
+operation, such as adding a member or listing all allocations, and records the clients' longest wait. A *name*
+is the cluster-wide name of a sticky allocation.
+"""
 
 from __future__ import annotations
 
@@ -27,18 +33,18 @@ from weaveipam.daemon.store import STORE_NAME, Store
 
 NAMES, ALLOCATIONS, RANGES = 10_000, 100_000, 10_000
 BETWEEN_S = 0.01
-"""Between two allocations at one daemon."""
+"""Seconds that each client waits between allocations."""
 AFTER_S = 1.5
-"""Seconds for which allocations go on after the work, as other daemons finish later."""
+"""Seconds for which the clients continue after the operation, because other daemons finish it later."""
 PATIENCE_S = 600.0
 LOSS_PAUSE_S_MAX = 0.25
-"""The longest acceptable pause when a daemon with many names is lost."""
+"""The longest acceptable stall, in seconds, when a daemon with many names is lost."""
 CALM = 0.1
-"""The share of a processor that daemons use at most when their start is over."""
+"""The CPU usage of all daemons, as a fraction of one core, below which their startup counts as finished."""
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Measure a cluster with many names, one with many pools, and one with many allocations."""
+    """Measures three clusters: one with many names, one with many pools, and one with many allocations."""
     text = (
         f"Three daemons. A client of each allocates and releases an address every {BETWEEN_S * 1000:g} ms. "
         "*Busy* is the most processor time that a daemon used during one such request. Unlike the wait, it "
@@ -49,7 +55,12 @@ def measure(bench: Bench) -> list[Table]:
 
 
 def with_names(bench: Bench) -> Iterator[Row]:
-    """A member joins, and takes the place of an elector. Then another elector is lost, with its names."""
+    """
+    Yields the rows for a cluster with many names.
+
+    A member joins and replaces an elector. Then another elector, which holds all the names, is killed and
+    removed.
+    """
     count = bench.rounds(NAMES)
     bench.tell(f"{count:,} names")
     with running_cluster(bench.directory / "names", 3) as daemons, _newcomer(daemons[0]) as newcomer:
@@ -80,7 +91,7 @@ def with_names(bench: Bench) -> Iterator[Row]:
 
 
 def with_pools(bench: Bench) -> Iterator[Row]:
-    """Each daemon owns a part of each pool."""
+    """Yields the rows for a cluster with many pools, in which each daemon owns a part of each pool."""
     bench.tell("many pools")
     with running_cluster(bench.directory / "pools", 3) as daemons, _newcomer(daemons[0]) as newcomer:
         with_many_pools(daemons, min(bench.share, 1))
@@ -95,7 +106,7 @@ def with_pools(bench: Bench) -> Iterator[Row]:
 
 
 def with_allocations(bench: Bench) -> Iterator[Row]:
-    """One daemon has all allocations. At last, the cluster gets a large pool."""
+    """Yields the rows for a cluster in which one daemon has many allocations, and for a large new pool."""
     count = bench.rounds(ALLOCATIONS)
     bench.tell(held := f"{count:,} allocations")
     with running_cluster(bench.directory / "held", 3) as daemons, _newcomer(daemons[0]) as newcomer:
@@ -112,10 +123,12 @@ def with_allocations(bench: Bench) -> Iterator[Row]:
         yield replace(_row(f"a pool of {len(ranges):,} ranges is created", daemons, create), bar=None)
 
 
-# The work
+# The expensive operations
 
 
 def _get(daemon: Daemon, target: str) -> Callable[[], None]:
+    """Returns a function that sends a GET request to the daemon, and fails if any member did not respond."""
+
     def get() -> None:
         response = http_request(daemon.socket, "GET", target, timeout_s=PATIENCE_S)
         if isinstance(response, dict) and response.get("unanswered"):
@@ -125,6 +138,7 @@ def _get(daemon: Daemon, target: str) -> Callable[[], None]:
 
 
 def _newcomer(member: Daemon) -> Daemon:
+    """Returns a fourth daemon that will join the cluster of `member`, without starting it."""
     plan = member.plan
     endpoint = f"127.0.1.4:{plan.place.bind.rpartition(':')[2]}"
     place, directory = Place(endpoint, endpoint, None), plan.directory.with_name("n4")
@@ -145,14 +159,22 @@ def _allocate_name(daemon: Daemon, name: str) -> None:
     daemon.wait(lambda: bool(daemon.ask("POST", "/v1/allocations", body)), f"serving {name}", PATIENCE_S)
 
 
-# The state before
+# Preparing the daemons' state
 
 
 def _restart_with(
     daemons: Sequence[Daemon], more: Callable[[Peer, Sequence[Run], Allocation], Iterator[Allocation]]
 ) -> None:
-    """Write allocations into the stores. `more` gets a member, its runs, and an example with a name."""
-    _allocate_name(daemons[0], "first")  # so this daemon owns the addresses of all names
+    """
+    Stops the daemons, writes additional allocations into their stores, and restarts them.
+
+    Args:
+        daemons: The members of the cluster.
+        more: Generates one member's allocations. It receives the member's identity, the ranges that the
+            member owns, and a sticky allocation to use as a template.
+    """
+    # The daemon that serves the first name becomes the owner of the addresses of all names.
+    _allocate_name(daemons[0], "first")
     for daemon in daemons:
         daemon.terminate()
     opened = [Store.open(daemon.plan.directory / "data" / STORE_NAME) for daemon in daemons]
@@ -171,6 +193,7 @@ def _restart_with(
 
 
 def _pods(count: int, runs: Sequence[Run], like: Allocation) -> Iterator[Allocation]:
+    """Yields `count` allocations without names, using consecutive addresses from the first of `runs`."""
     given = like.addresses[0]
     free = (address for address in itertools.count(runs[0].start + 2) if address not in given.range)
     for address in itertools.islice(free, count):
@@ -179,7 +202,11 @@ def _pods(count: int, runs: Sequence[Run], like: Allocation) -> Iterator[Allocat
 
 
 def _names(count: int, _me: Peer, runs: Sequence[Run], like: Allocation) -> Iterator[Allocation]:
-    """The names whose own addresses are in these runs. Their daemon tells the electors when it starts."""
+    """
+    Yields a sticky allocation for each of `count` names whose `name_address` is in one of `runs`.
+
+    The daemon reports these names to the electors when it starts.
+    """
     pods = _pods(count, runs, like)
     for name in (f"production/database-{number}" for number in range(count)):
         address = name_address(name)
@@ -197,11 +224,16 @@ def _wait_until_calm(daemons: Sequence[Daemon]) -> None:
     daemons[0].wait(is_calm, "calm", PATIENCE_S)
 
 
-# The clients
+# The clients that measure the stalls
 
 
 def _row(text: str, daemons: Sequence[Daemon], work: Callable[[], object]) -> Row:
-    """Do some work. The clients have their own process, so that reading a long answer does not delay them."""
+    """
+    Calls `work` while clients allocate from the daemons, and returns a row with the longest stall.
+
+    The clients run in a separate process, so that parsing a large response in this process does not delay
+    them.
+    """
     context = multiprocessing.get_context("spawn")
     here, there = context.Pipe()
     clients = context.Process(target=_clients, args=(there, [(each.socket, each.pid) for each in daemons]))
@@ -222,7 +254,11 @@ def _row(text: str, daemons: Sequence[Daemon], work: Callable[[], object]) -> Ro
 
 
 def _clients(parent: Connection, daemons: Sequence[tuple[Path, int]]) -> None:
-    """Allocate until the parent sends something. Then send the longest wait, and the most processor time."""
+    """
+    Allocates from every daemon until the parent sends a message.
+
+    It then replies with the longest latency, and the most CPU time that a daemon used during one request.
+    """
 
     def steadily(daemon: tuple[Path, int]) -> list[tuple[float, float]]:
         taken = []
@@ -238,7 +274,8 @@ def _clients(parent: Connection, daemons: Sequence[tuple[Path, int]]) -> None:
 
 
 def _allocate_and_release(socket: Path, pid: int) -> list[tuple[float, float]]:
-    taken, clock = [], ~pid << 3 | 2  # the processor time of a process, as in clock_getcpuclockid(3)
+    """Returns the latency and the daemon's CPU time, in seconds, for one allocation and for its release."""
+    taken, clock = [], ~pid << 3 | 2  # the daemon's CPU clock, as in clock_getcpuclockid(3)
     for method, target, body in (
         ("POST", "/v1/allocations", {"key": "steady", "pool": "pods", "durable": False}),
         ("DELETE", "/v1/allocations/steady", None),

@@ -1,4 +1,4 @@
-"""Time several functions in turn, so that a noisy machine disturbs all of them alike."""
+"""Helpers for timing functions and summarizing the results."""
 
 from __future__ import annotations
 
@@ -11,20 +11,24 @@ K = TypeVar("K")
 
 
 def percentile(values: Sequence[float], share: float) -> float:
-    """The smallest value that at least this share of values does not exceed."""
+    """Returns the nearest-rank percentile of the values, where `share` is a fraction such as 0.99."""
     ordered = sorted(values)
     return ordered[ceil(share * len(ordered)) - 1]
 
 
 def seconds_of(job: Callable[[], object]) -> float:
-    """Seconds that one call takes."""
+    """Calls `job` once, and returns the seconds that it took."""
     began = perf_counter()
     job()
     return perf_counter() - began
 
 
 def in_turn(jobs: Mapping[K, Callable[[], float]], rounds: int) -> dict[K, list[float]]:
-    """The results of each function in each round, by name; every round calls all of them once."""
+    """
+    Calls every job once per round, and returns each job's results under its key.
+
+    Interleaving the jobs ensures that a noisy machine affects all of them equally.
+    """
     taken: dict[K, list[float]] = {name: [] for name in jobs}
     for _ in range(rounds):
         for name, job in jobs.items():

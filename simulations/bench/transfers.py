@@ -1,8 +1,8 @@
 """
-How long a client waits if its daemon is out of addresses, with other daemons near or far.
+Measures how long clients wait when their daemon has to request addresses from other daemons.
 
-Virtual time shows exactly which client waits and for how long: daemons are the real ones, network and disk
-are simulated.
+The benchmark runs the real daemon logic on a simulated network and disk. Virtual time shows exactly which
+clients wait, and for how long.
 """
 
 from __future__ import annotations
@@ -21,33 +21,33 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 
 ROUND_TRIPS_S = (0.001, 0.05)
-"""Round-trip time to every other daemon."""
+"""The round-trip times between daemons, in seconds."""
 RATES = (20, 2000)
-"""ADDs per second, with random arrivals."""
+"""The average ADDs per second. The requests arrive at random times."""
 ADDS = 2000
-"""Number of ADDs, all at one daemon, which needs the addresses of others for nearly all of them."""
+"""The number of ADDs. All go to one daemon, which needs transferred addresses for nearly all of them."""
 DAEMONS = 10
 NEEDY = "n4"
-"""The daemon that gets them: the first one that joined the founders."""
+"""The daemon that receives the ADDs. It is the first daemon to join after the seeds."""
 RANGE = "10.0.0.0/20"
 WAITING_MAX = 0.01
-"""Maximum share of ADDs that may wait for another daemon at the lowest rate."""
+"""The maximum fraction of ADDs that may wait for a transfer, at the lowest rate."""
 SETTLE_S = 10.0
 
 
 @dataclass(slots=True)
 class Clients:
-    """The clients of one daemon, and their waiting times."""
+    """The clients of one daemon, and statistics about their requests."""
 
     world: World
     machine: Machine
     refused: int = 0
     at_once: int = 0
     waited_s: list[float] = field(default_factory=list)
-    """Waiting times of ADDs for which the daemon had to ask another one."""
+    """The latency in seconds of each ADD that had to wait for another daemon."""
 
     def add(self) -> None:
-        """Send one more ADD, now."""
+        """Sends one ADD, and records the outcome when its response arrives."""
         began, number = self.world.now, self.world.next_request()
 
         def heard(answered: Answered | None) -> None:
@@ -62,12 +62,16 @@ class Clients:
 
     @property
     def waiting(self) -> float:
-        """The share of ADDs that waited."""
+        """The fraction of successful ADDs that had to wait."""
         return len(self.waited_s) / max(1, self.at_once + len(self.waited_s))
 
 
 def served(round_trip_s: float, rate: float, count: int, *, ahead: bool = True) -> Clients:
-    """Serve this many clients; `ahead`: whether daemons request space before they run out of it."""
+    """
+    Simulates `count` ADDs on one daemon, and returns their statistics.
+
+    If `ahead` is false, daemons request addresses only after they have run out, instead of in advance.
+    """
     layout = Layout(pools=(parse_pool({"name": "pods", "ranges": [RANGE]}),), preset="lan")
     world = World("moving", layout, lambda _fact: None)
     world.network.quality = Quality(delay_s=round_trip_s / 2, jitter_s=round_trip_s / 20)
@@ -85,7 +89,7 @@ def served(round_trip_s: float, rate: float, count: int, *, ahead: bool = True) 
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Measure few and many clients, near and far donors, and the same without requesting ahead."""
+    """Measures each request rate and round-trip time, with and without requesting addresses in advance."""
     count = bench.rounds(ADDS)
     weathers = [(trip_s, rate) for rate in RATES for trip_s in ROUND_TRIPS_S]
     ahead = [served(trip_s, rate, count) for trip_s, rate in weathers]
@@ -110,5 +114,5 @@ def measure(bench: Bench) -> list[Table]:
 
 
 def _of_waits(of: Callable[[Sequence[float]], float], crowds: Sequence[Clients]) -> list[float | None]:
-    """A statistic of the waiting times; None if no client waited."""
+    """Returns a statistic of the waiting times for each simulation, or None where no client waited."""
     return [of(crowd.waited_s) if crowd.waited_s else None for crowd in crowds]

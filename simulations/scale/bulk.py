@@ -1,4 +1,4 @@
-"""Measure large differences: after a split, for a new node in a large ring, and for many new nodes."""
+"""Measures bulk synchronization: after a partition, for a new node in a large ring, and in a mass join."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from simulations.scale.fleet import Fleet, Host
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 
 CHANGED = 0.1
-"""Share of the authors on each side that make a new statement during a split."""
+"""The fraction of the nodes on each side that publish an ownership change during the partition."""
 EQUAL_WITHIN_S = 120.0
-"""Maximum time until all states are equal."""
+"""The most virtual seconds to wait for the nodes to converge."""
 SERVED_WITHIN_S = 30.0
-"""Maximum time until clients get addresses."""
+"""The most virtual seconds to wait until all clients have a response."""
 
 
 def split(fleet: Fleet, rng: Random, seconds: float) -> Readings:
-    """Split the cluster in halves, change both sides, and measure until all nodes have all changes."""
+    """Partitions the cluster into halves, changes ownership on both sides, and measures the recovery."""
     hosts = list(fleet.hosts.values())
     names = [host.name for host in hosts]
     sides = [names[::2], names[1::2]]
@@ -28,7 +28,7 @@ def split(fleet: Fleet, rng: Random, seconds: float) -> Readings:
         for name in rng.sample(side, ceil(CHANGED * len(side))):
             fleet.timeline.after(rng.uniform(0.0, seconds), _state, fleet, fleet.hosts[name])
     fleet.run(seconds)
-    fleet.run(1.0)  # the last statements spread on their side
+    fleet.run(1.0)  # let the last changes spread within their side
     differing = len({host.fingerprint for host in hosts})
     before, began = fleet.network.total.copy(), fleet.now
     accounts = {name: fleet.network.accounts[name].sent.copy() for name in names}
@@ -58,7 +58,7 @@ def _state(fleet: Fleet, host: Host) -> None:
 
 
 def newcomer(fleet: Fleet, _rng: Random) -> Readings:
-    """Add a node, which joins by three others; measure until it knows all owners, and until it serves."""
+    """Adds a node, and measures how long it takes to learn all owners and to become ready."""
     pattern = next(iter(fleet.hosts.values()))
     fresh = fleet.newcomer()
     began = fleet.now
@@ -79,7 +79,11 @@ def newcomer(fleet: Fleet, _rng: Random) -> Readings:
 
 
 def mass_join(fleet: Fleet, _rng: Random, seconds: float) -> Readings:
-    """Start many nodes at once, each with a waiting client; then let this many quiet seconds pass."""
+    """
+    Starts many nodes at once, each with a waiting client, and measures until all have addresses.
+
+    It then lets the cluster idle for `seconds`, and measures the transfers and traffic during that time.
+    """
     fresh = [fleet.newcomer() for _ in range(fleet.shape.joiners)]
     pattern = next(iter(fleet.hosts.values()))
     before, began = fleet.network.total.copy(), fleet.now
@@ -115,5 +119,5 @@ def mass_join(fleet: Fleet, _rng: Random, seconds: float) -> Readings:
 
 
 def _grants(fleet: Fleet) -> int:
-    """How many grants there were between nodes so far."""
+    """Returns the number of transfers between nodes so far, whether requested or unsolicited."""
     return sum(host.reports["space-granted"] + host.reports["space-drifted"] for host in fleet.hosts.values())

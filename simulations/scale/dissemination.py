@@ -1,4 +1,9 @@
-"""Measure how fast a new statement reaches all nodes, and its cost, also if one node has missed it."""
+"""
+Measures how fast an ownership change reaches all nodes, and how much traffic it causes.
+
+A *statement* is an entry of the ring that assigns a range to an owner. Nodes push new statements by gossip,
+and anti-entropy repairs a node that has missed one.
+"""
 
 from __future__ import annotations
 
@@ -13,35 +18,37 @@ from simulations.scale.policies import SelectiveGossip
 from weaveipam.core.protocol.records import Owned
 
 Readings: TypeAlias = dict[str, float | list[float] | None]
-"""What one run measured, by name: numbers, samples, or None for what never came."""
+"""
+The results of one run by name. Each is a number, a list of samples, or None if the event never happened.
+"""
 
 STATEMENTS = 20
-"""Statements in each run, one after the other."""
+"""The number of statements per run. They are spread one after the other."""
 STATEMENTS_LARGE = 5
-"""The same with `LARGE` nodes and more, where each takes minutes to simulate."""
+"""The number of statements per run with `LARGE` or more nodes, where each takes minutes to simulate."""
 LARGE = 2500
 WITHIN_S = 60.0
-"""Maximum time until the last node has a statement."""
+"""The most virtual seconds to wait until the last node has a statement."""
 PAUSE_S = 1.0
-"""Seconds between two statements; at least as long as copies are sent."""
+"""The minimum seconds between two statements. This must cover the time during which nodes retransmit one."""
 BASELINE_S = 10.0
-"""How long the idle cluster is measured before."""
+"""Seconds for which the idle traffic is measured beforehand, so that it can be subtracted."""
 
 
 def statements(nodes: int) -> int:
-    """Number of statements in a run with this many nodes."""
+    """Returns the number of statements per run for a cluster of this size."""
     return STATEMENTS if nodes < LARGE else STATEMENTS_LARGE
 
 
 class Wave:
-    """When each node had one statement on its disk."""
+    """Publishes one statement from `author`, and records when each node persists it."""
 
     def __init__(self, fleet: Fleet, author: Host) -> None:
         self._fleet = fleet
         self._began = fleet.now
         self._had: set[str] = set()
         self.times_s: list[float] = []
-        """Seconds since the statement was made, ascending."""
+        """The seconds from publication until each node had the statement, in ascending order."""
         for host in fleet.hosts.values():
             host.on_owned = self._owned
         self._statement = fleet.state(author)
@@ -52,17 +59,17 @@ class Wave:
             self.times_s.append(self._fleet.now - self._began)
 
     def has(self, host: Host) -> bool:
-        """Whether a host has the statement."""
+        """Returns whether the host has persisted the statement."""
         return host.name in self._had
 
     def at(self, share: float) -> float | None:
-        """When that share of all running nodes had it; None if never."""
+        """Returns the seconds until this fraction of the running nodes had the statement, or None."""
         count = ceil(share * len(self._fleet.running()))
         return self.times_s[count - 1] if len(self.times_s) >= count else None
 
 
 def spread(fleet: Fleet, rng: Random, loss: float) -> Readings:
-    """Spread statements of random authors, one after the other, while that share of datagrams is lost."""
+    """Spreads statements from random nodes, one at a time, while the fraction `loss` of datagrams is lost."""
     count = len(fleet.hosts)
     hosts = list(fleet.hosts.values())
     fleet.network.quality = replace(fleet.network.quality, loss=loss)
@@ -73,7 +80,7 @@ def spread(fleet: Fleet, rng: Random, loss: float) -> Readings:
     waves: list[Wave] = []
     for _ in range(statements(count)):
         wave = Wave(fleet, rng.choice(hosts))
-        fleet.run_until(lambda wave=wave: wave.at(1.0) is not None, WITHIN_S)  # type: ignore[misc]  # bound now
+        fleet.run_until(lambda wave=wave: wave.at(1.0) is not None, WITHIN_S)  # type: ignore[misc]  # binds this wave
         fleet.run(PAUSE_S + rng.random())
         waves.append(wave)
     sent, passed = fleet.network.total.since(before), (fleet.now - began) / BASELINE_S
@@ -94,7 +101,7 @@ def _samples(waves: list[Wave], share: float) -> list[float]:
 
 
 def missed(fleet: Fleet, rng: Random) -> Readings:
-    """Keep the pushes of one statement from one node; measure when the node has it anyway, and the cost."""
+    """Withholds the pushes of a statement from one node, and measures the time and traffic of the repair."""
     hosts = list(fleet.hosts.values())
     author, deaf = rng.sample(hosts, 2)
     for host in hosts:
@@ -118,7 +125,7 @@ def missed(fleet: Fleet, rng: Random) -> Readings:
 
 
 class _Both:
-    """Bytes from and to one host."""
+    """A counter of the bytes that one host sends and receives."""
 
     def __init__(self, fleet: Fleet, host: Host) -> None:
         self._account = fleet.network.accounts[host.name]
@@ -128,9 +135,9 @@ class _Both:
         return self._account.sent.all_bytes + self._account.received.all_bytes
 
     def bytes(self) -> int:
-        """The number since the beginning."""
+        """Returns the bytes sent and received since the counter was created."""
         return self._sum() - self._before
 
 
 Measure: TypeAlias = Callable[[Fleet, Random], Readings]
-"""One run on a settled cluster of its own."""
+"""A function that performs one run on its own copy of a settled cluster."""

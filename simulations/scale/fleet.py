@@ -1,8 +1,11 @@
 """
-A large cluster that looks as if it was formed long ago, observed only by its measurements.
+Builds a large simulated cluster that behaves as if it had formed long ago.
 
-It is made for thousands of nodes. Each starts with all members in its table, without announcing them, and all
-disks share one copy of the rings. There are no checkers, and no trace.
+A `Fleet` takes shortcuts to reach thousands of nodes. Each node starts with all members already in its table,
+without announcing them, and all disks share one copy of the rings. Unlike in a normal simulation, there are
+no invariant checkers and no trace.
+
+A *run* is an entry of the ring: a range of consecutive addresses with one owner.
 """
 
 from __future__ import annotations
@@ -48,80 +51,81 @@ FIRST_HOST = int(IPv4Address("172.16.0.1"))
 FIRST_LOOPBACK_HOST = int(IPv4Address("127.1.0.1"))
 PORT = 6783
 FORMED_MS = 1_700_000_000_000
-"""Incarnation time of the first node, in milliseconds since 1970; a second before the next one."""
+"""When the first node was created, in Unix milliseconds. Each further node was created one second later."""
 KEYRING = KeyRing((Key(b"sixteen bytes..."),))
 FOREIGN_RUN_ADDRESSES = 64
 FOREIGN_OWNERS = 1000
-"""Lost identities that own the additional runs, beyond one run for each node."""
+"""The number of former members that own the additional runs, beyond the one run of each node."""
 SETTLE_S = 12.0
 """Virtual seconds from the start until every node has sent its initial messages."""
 
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """The parameters of a cluster."""
+    """The parameters of a simulated cluster."""
 
     nodes: int
     runs_count: int = 0
-    """Number of runs in the ring, at least one for each node."""
+    """The number of runs in the ring. Each node has one run even if this number is smaller."""
     policy: str = "ours"
-    """How its nodes gossip: a name in `simulations.scale.policies`."""
+    """The gossip variant of the nodes, as a key of `simulations.scale.policies.POLICIES`."""
     loopback: bool = False
-    """Whether its endpoints are addresses that every Linux machine has; packets are not sealed then."""
+    """
+    Whether the nodes use loopback addresses, so that they can open real sockets. This disables encryption.
+    """
     joiners: int = 0
-    """How many more nodes a measurement starts."""
+    """The number of additional nodes that the measurement starts."""
 
 
 class _Silence(Trace):
     """A trace that records nothing."""
 
     def note(self, machine: str, event: str, detail: object = "") -> None:
-        """Do nothing."""
+        """Discards the event."""
 
 
 class _ThinDisk(Disk):
     """
-    A disk on which commits take the usual time, and store nothing.
+    A disk whose commits take the usual time but store nothing.
 
-    Every start finds the same records. This is enough for measurements that do not need earlier statements
-    after a restart.
+    Every start therefore finds the same records. This is sufficient for measurements in which a restarted
+    node does not need its earlier ownership changes.
     """
 
     def __init__(self, rng: Random, common: Sequence[Record], own: Sequence[Record]) -> None:
         super().__init__(rng)
         self.common = common
-        """Records that all disks share."""
+        """The records that all disks share."""
         self.own = own
-        """Further records of this disk."""
+        """The records that only this disk has."""
 
     def open(self) -> Opened:
-        """Open the store for one process."""
+        """Opens the store, and returns the fixed records."""
         self._open = True
         return Opened((*self.common, *self.own), "", torn=False)
 
     def begin(self, persists: Sequence[Persist]) -> float:
-        """Seconds that the commit takes."""
+        """Starts a commit, and returns the seconds that it will take."""
         durability = max((persist.durability for persist in persists), default=Durability.PROCESS)
         self._begun = ((), durability)
         return commit_s(durability, self._rng, self.slowness)
 
     def finish(self) -> None:
-        """Finish the commit."""
         self._begun = None
 
 
 class Host(Machine):
-    """A machine whose node's statements and members can be observed."""
+    """A simulated machine that lets measurements observe its node's membership view and ring."""
 
     gossip: Gossip
-    """The gossip of the latest start."""
+    """The gossip component of the most recently started node."""
     on_owned: Callable[[Host, Owned], None] = staticmethod(lambda _host, _owned: None)
-    """Called when a commit with that record is done."""
+    """Called for each ownership record after the host has committed it."""
     delayed: Callable[[], float] = staticmethod(float)
-    """Called for each packet: returns the seconds until the node receives it; 0 for at once."""
+    """Called for each incoming packet. Returns the seconds by which to delay it, or 0 for no delay."""
 
     def deliver(self, packet: bytes, source: Endpoint) -> None:
-        """As of `Machine`, or later."""
+        """Passes a packet to the node, after the delay that `delayed` returns."""
         delay_s = self.delayed()
         if delay_s > 0:
             self._timeline.after(delay_s, self._late, packet, source)
@@ -129,9 +133,9 @@ class Host(Machine):
             super().deliver(packet, source)
 
     def know(self, policy: Policy, roster: Sequence[Rumour]) -> None:
-        """Let nodes that start here from now on use this policy, and know these members from the start."""
+        """Sets the gossip policy and the initially known members for future starts of this host's node."""
 
-        def made(  # arguments as of `Gossip`
+        def made(  # takes the same arguments as `Gossip`
             me: Peer,
             endpoint: Endpoint,
             settings: GossipSettings,
@@ -159,32 +163,33 @@ class Host(Machine):
 
     @property
     def ballots(self) -> int:
-        """Number of ballots that its node has started, as far as its records go."""
+        """The number of ballots that the node has started, according to its proposer's round counter."""
         assert isinstance(self.node, Node)
-        return self.node._decisions.proposer._round  # noqa: SLF001 - no operator asks for it
+        return self.node._decisions.proposer._round  # noqa: SLF001 - no request exposes it
 
     @property
     def fingerprint(self) -> int:
-        """A fingerprint of all ownership that its node knows; equal where that is equal."""
+        """A hash of the node's rings. Nodes that agree on all ownership have the same fingerprint."""
         assert isinstance(self.node, Node)
-        return self.node._local.rings.fingerprint  # noqa: SLF001 - asked a thousand times; any question to a node builds a ring
+        return self.node._local.rings.fingerprint  # noqa: SLF001 - polled often, and a request would build a whole ring
 
     @property
     def runs_count(self) -> int:
-        """Number of runs in all rings that its node knows."""
+        """The total number of runs in the node's rings."""
         assert isinstance(self.node, Node)
         return sum(len(table.ring) for _, table in self.node._local.rings.tables())  # noqa: SLF001 - as above
 
 
 class Fleet:
     """
-    Many hosts on one network in virtual time, each with a node that serves and knows all others.
+    A cluster of simulated hosts in virtual time, whose nodes are all ready and know each other.
 
     Args:
         shape: The cluster's parameters.
-        policy: How its nodes gossip.
-        seed: Of all random numbers.
-        timeline: Its virtual time; events planned there already happen during the construction.
+        policy: The gossip variant that the nodes use.
+        seed: The seed of all random number generators.
+        timeline: The virtual clock to use. Events that are already scheduled on it run while the cluster is
+            built.
     """
 
     def __init__(self, shape: Shape, policy: Policy, seed: str, timeline: Timeline | None = None) -> None:
@@ -206,7 +211,7 @@ class Fleet:
         self._season()
 
     def _season(self) -> None:
-        """Start all hosts, and let them settle."""
+        """Starts all hosts from prepared disks, and lets the cluster settle."""
         members = [(identity, self._endpoint(number)) for number, identity in enumerate(self._lives)]
         settled = Settled(self._genesis, members, (Owned(self.ring, run) for run in self._runs()))
         rng = Random(f"{self._seed}/fleet")
@@ -238,7 +243,7 @@ class Fleet:
         return Endpoint(str(IPv4Address(first + number)), PORT)
 
     def _runs(self) -> Iterator[Run]:
-        """A share for each node; from the middle on, small runs of lost owners."""
+        """Yields one run per node in the pool's lower half, and small runs of former members in the rest."""
         (one,) = self._genesis.pools[0].ranges
         whole, count = one.range, len(self._lives)
         foreign = max(0, self.shape.runs_count - count)
@@ -264,11 +269,11 @@ class Fleet:
         return self.timeline.now
 
     def run(self, seconds: float) -> None:
-        """Let this much virtual time pass."""
+        """Advances virtual time by `seconds`."""
         self.timeline.run(self.timeline.now + seconds)
 
     def run_until(self, done: Callable[[], bool], within_s: float, step_s: float = 0.01) -> bool:
-        """Let time pass until `done` is true, checked at every step; False if it never was."""
+        """Advances virtual time until `done` returns true, or returns False after `within_s` seconds."""
         until = self.now + within_s
         while not done():
             if self.now >= until:
@@ -277,30 +282,31 @@ class Fleet:
         return True
 
     def reseed(self, seed: str) -> None:
-        """Change all random numbers from now on, beginning with the network's."""
+        """Reseeds the network's random number generator, so that the run diverges from here on."""
         self._rng.seed(seed)
 
     def runs(self, host: Host) -> tuple[Run, ...]:
-        """The runs of the ring that a node knows."""
+        """Returns the runs in the host's copy of the ring."""
         response = host.show(GetRing(self.ring))
         assert isinstance(response, RingView)
         return response.runs
 
     def running(self) -> list[Host]:
-        """Hosts whose node runs, in order."""
+        """Returns the hosts whose node is running, in the order of their creation."""
         return [host for host in self.hosts.values() if host.running]
 
     def packet(self, peer: Peer, endpoint: Endpoint, messages: Sequence[Message]) -> bytes:
-        """A packet of a member of the cluster."""
+        """Returns a packet with these messages, as the member `peer` would send it."""
         header = Header(codec.cluster_id(self._genesis), peer, endpoint, codec.WIRE_VERSION)
         return self._seal.seal(codec.encode_content(header, messages), stream=False)
 
     def state(self, host: Host) -> tuple[int, int]:
         """
-        Let a node spread a new statement, now; returns the start of its run, and its epoch.
+        Makes a node spread a new ownership change. Returns the first address and the epoch of the run.
 
-        The statement is about a lost owner, because a node rejects unknown statements about itself.  Another
-        member sends it to the node, which learns, stores and spreads it as it would its own statements.
+        The change names a fictitious owner, because a node rejects unknown changes to its own ranges. It is
+        delivered as if another member had sent it, and the node then persists and spreads it like a change of
+        its own.
         """
         name = host.name
         self._epochs[name] += 1
@@ -313,7 +319,7 @@ class Fleet:
         return run.start, run.token.epoch
 
     def newcomer(self) -> Host:
-        """Add a host, without starting it, whose node joins by the first three."""
+        """Adds a host that will join through the first three hosts, and returns it without starting it."""
         number = len(self.hosts)
         join = tuple(host.settings.endpoint for host in [*self.hosts.values()][:3])
         host = self._host(f"node-{number:04}", self._endpoint(number), join)
@@ -322,7 +328,7 @@ class Fleet:
 
 
 def _incarnation(number: int) -> int:
-    """An incarnation as `weaveipam` makes them: milliseconds, and 20 random bits."""
+    """Returns an incarnation number in the daemon's format: a time in milliseconds and 20 random bits."""
     return FORMED_MS + 1000 * number << 20 | Random(number).getrandbits(20)
 
 

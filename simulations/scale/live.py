@@ -1,8 +1,8 @@
 """
-One real daemon in a cluster of simulated nodes that run in real time, on this machine's loopback.
+Measures one real daemon in a cluster of simulated nodes, which run in real time.
 
-Every node has real sockets at an address of its own, which it uses only for the daemon; the nodes reach each
-other through the simulated network.
+Each simulated node has real sockets on its own loopback address, and uses them only to talk to the daemon.
+The simulated nodes reach each other through the simulated network.
 """
 
 from __future__ import annotations
@@ -25,27 +25,27 @@ from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.transport import Transport
 
 HERE = Endpoint("127.2.0.1", PORT)
-"""The daemon's endpoint."""
+"""The real daemon's endpoint."""
 TICK_S = 0.005
-"""Real seconds between two updates of virtual time."""
+"""Wall-clock seconds between two advances of virtual time."""
 CALM_S = 20.0
-"""Seconds from when the daemon is ready to the measurement: by then all initial messages have been sent."""
+"""Seconds to wait after the daemon is ready, so that its initial messages are not measured."""
 BURST_S = 5.0
-"""Duration of a burst, in which the daemon gets more datagrams than an idle one."""
+"""The duration in seconds of the burst that measures the cost of an additional datagram."""
 BURST_PER_TICK = 5
-"""Datagrams that the daemon gets at each tick of a burst: a thousand per second, if possible."""
+"""The number of datagrams per tick during the burst, which is up to a thousand per second."""
 FILES_PER_NODE = 2
-"""Sockets of each node."""
+"""The number of sockets that each simulated node opens."""
 
 
 class _Bridge:
-    """The nodes of a cluster with real sockets, in real time."""
+    """Connects the simulated nodes to real sockets, and keeps virtual time in step with the wall clock."""
 
     def __init__(self, fleet: Fleet) -> None:
         self.packet: bytes | None = None
-        """The last datagram to the daemon."""
+        """The most recent datagram that a simulated node sent to the daemon."""
         self.lag_s = 0.0
-        """The greatest delay of virtual time."""
+        """The most seconds by which virtual time has lagged behind the wall clock."""
         self._fleet = fleet
         self._transports: dict[Endpoint, Transport] = {}
         self._loop = asyncio.get_running_loop()
@@ -53,7 +53,7 @@ class _Bridge:
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator[None]:
-        """Open all sockets, and let virtual time pass, until the block ends."""
+        """Keeps the sockets open and virtual time advancing for the duration of the `with` block."""
         async with AsyncExitStack() as stack:
             for host in self._fleet.running():
                 endpoint = host.settings.endpoint
@@ -69,7 +69,7 @@ class _Bridge:
                 running.cancel()
 
     async def burst(self, seconds: float) -> int:
-        """Send the last datagram repeatedly; returns how often."""
+        """Resends the most recent datagram to the daemon for `seconds`, and returns the number of copies."""
         assert self.packet is not None
         count, until = 0, self._loop.time() + seconds
         effect = Send(HERE, self.packet, Channel.DATAGRAM)
@@ -100,7 +100,7 @@ class _Bridge:
 def daemon(
     fleet: Fleet, _rng: Random, seconds: float, *, calm_s: float = CALM_S, burst_s: float = BURST_S
 ) -> Readings:
-    """CPU and memory of a daemon that joins and is then idle, and the cost of another datagram."""
+    """Measures the CPU and memory usage of an idle daemon, and the CPU cost of an additional datagram."""
     return asyncio.run(_daemon(fleet, seconds, calm_s, burst_s))
 
 
@@ -137,7 +137,7 @@ def _plan(fleet: Fleet, directory: Path) -> DaemonPlan:
 
 @contextmanager
 def _files_for(fleet: Fleet) -> Iterator[None]:
-    """Raise the limit of open files for all nodes until the block ends."""
+    """Temporarily raises the limit on open files, so that every node can open its sockets."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = 256 + FILES_PER_NODE * len(fleet.hosts)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(max(soft, wanted), hard), hard))

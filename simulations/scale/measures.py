@@ -1,4 +1,4 @@
-"""The measurements by name: their clusters, number of runs, and duration."""
+"""The registry of scale measurements, with the cluster, number of runs and duration of each."""
 
 from __future__ import annotations
 
@@ -15,40 +15,51 @@ from simulations.scale.fleet import Fleet, Shape
 SIZES = (10, 100, 1000, 5000)
 
 Run: TypeAlias = Callable[..., Readings]
-"""Called with a settled cluster of its own, a random generator, and perhaps seconds."""
+"""
+A function that performs one run.
+
+It receives its own copy of a settled cluster, a random number generator and, optionally, a duration in
+seconds.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Measurement:
-    """One measurement; entries by size hold for that many nodes and more, up to the next entry."""
+    """
+    The definition of one measurement.
+
+    `seeds` and `seconds` are keyed by cluster size. An entry applies from its size up to the next larger key.
+    """
 
     name: str
     run: Run
     seeds: Mapping[int, int]
-    """Number of runs, by nodes."""
+    """The number of runs, keyed by cluster size."""
     policy: str = "ours"
     runs_count: int = 0
-    """As of `Shape`."""
+    """The number of entries in the ring. See `Shape.runs_count`."""
     seconds: Mapping[int, float] = field(default_factory=dict)
-    """Virtual seconds to pass to `run`, by nodes; empty: `run` takes none."""
+    """The virtual seconds to pass to `run`, keyed by cluster size. Empty if `run` takes no duration."""
     nodes_max: int = SIZES[-1]
     loopback: bool = False
-    """As of `Shape`."""
+    """Whether the nodes use loopback addresses. See `Shape.loopback`."""
     founders: int = 0
-    """Number of nodes at the beginning, by which all others join; 0: all nodes."""
+    """
+    The number of initial nodes, which the others join during the run. If it is 0, all nodes are initial.
+    """
 
     def shape(self, nodes: int) -> Shape:
-        """The parameters of its cluster."""
+        """Returns the parameters of the cluster for a run with this many nodes."""
         if self.founders:
             return Shape(self.founders, joiners=nodes - self.founders)
         return Shape(nodes, self.runs_count, self.policy, self.loopback)
 
     def seeds_count(self, nodes: int) -> int:
-        """Number of runs with this many nodes; 0 if this size is not measured."""
+        """Returns the number of runs with this many nodes, or 0 if that size is not measured."""
         return int(_at(self.seeds, nodes)) if nodes <= self.nodes_max else 0
 
     def take(self, fleet: Fleet, seed: int) -> Readings:
-        """Make one run."""
+        """Performs one run on the cluster, and returns its readings."""
         rng = Random(f"{self.name}/{seed}")
         fleet.reseed(f"{self.name}/{seed}/network")
         if not self.seconds:
@@ -58,13 +69,13 @@ class Measurement:
 
 
 def _at(by_nodes: Mapping[int, float], nodes: int) -> float:
-    """The entry of the largest size that does not exceed `nodes`."""
+    """Returns the entry for the largest size up to `nodes`, or the first entry if all sizes are larger."""
     return by_nodes[max(size for size in by_nodes if size <= max(nodes, min(by_nodes)))]
 
 
 _SPREADS = {0: 5, 1000: 2, 5000: 1}
 LOSSES = {"0": 0.0, "5": 0.05, "25": 0.25}
-"""Shares of datagrams that are lost while statements spread, by percentage."""
+"""The fractions of datagrams that are lost in the `spread` measurements, keyed by the percentage as text."""
 _HOUR_S = 3600.0
 
 
@@ -107,7 +118,7 @@ def _all() -> tuple[Measurement, ...]:
             run=members.idle,
             seeds={0: 1},
             policy="memberlist",
-            # Long enough for all nodes to exchange everything at least once.
+            # Long enough for every node to perform at least one full exchange.
             seconds={0: 300.0, 5000: 120.0},
         ),
     ]
@@ -127,4 +138,4 @@ def _all() -> tuple[Measurement, ...]:
 
 
 ALL: Mapping[str, Measurement] = {measurement.name: measurement for measurement in _all()}
-"""By name; measurements with the same cluster are adjacent, as it is built once for them."""
+"""All measurements by name. Those with the same cluster shape are adjacent, so that it is built only once."""

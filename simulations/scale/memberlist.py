@@ -1,15 +1,17 @@
 """
-Gossip with the parameters of memberlist's LAN preset, for comparisons under the same load.
+A gossip variant that mimics the LAN preset of HashiCorp's memberlist, for comparison under the same load.
 
-Every 200 ms, queued statements go to 3 random members, as many as fit into a datagram, until each was sent `4
-* ceil(log10(n + 1))` times; they are also added to other packets.  Every 30 s, and less often above 32
-members, a node exchanges everything that it knows with one random member.  There are no fingerprints, so
-nothing is compared between exchanges.
+A *statement* is an ownership change. Every 200 ms, a node sends as many queued statements as fit into a
+datagram to 3 random members, and it also piggybacks them on other packets. A statement leaves the queue after
+`4 * ceil(log10(n + 1))` transmissions in a cluster of n members.
+
+Every 30 s, or less often above 32 members, a node exchanges its full state with one random member. There are
+no fingerprints, so nodes do not compare their state between these exchanges.
+
+Failure detection remains weaveipam's own, which probes at the same interval as memberlist.
 
 Source: github.com/hashicorp/memberlist, `config.go` (DefaultLANConfig), `queue.go` (TransmitLimitedQueue),
 `state.go` (gossip, pushPull), `util.go` (retransmitLimit, pushPullScale).
-
-Failure detection is ours, whose probes have the same period.
 """
 
 from __future__ import annotations
@@ -31,24 +33,24 @@ from weaveipam.core.protocol.messages.anti_entropy import Ownership, Sync
 from weaveipam.core.protocol.values import Endpoint
 
 GOSSIP_S = 0.2
-"""GossipInterval."""
+"""Seconds between gossip ticks (memberlist's GossipInterval)."""
 GOSSIP_NODES = 3
-"""GossipNodes."""
+"""The number of receivers per tick (GossipNodes)."""
 RETRANSMIT_MULTIPLIER = 4
-"""RetransmitMult."""
+"""The multiplier for the number of transmissions (RetransmitMult)."""
 PUSH_PULL_S = 30.0
-"""PushPullInterval."""
+"""Seconds between full exchanges in a small cluster (PushPullInterval)."""
 PUSH_PULL_SCALE_FROM = 32
-"""Up to this many members, the interval is not scaled (pushPullScaleThreshold)."""
+"""The largest cluster in which the exchange interval is not scaled (pushPullScaleThreshold)."""
 
 
 def transmissions(members_count: int) -> int:
-    """How often each member sends a statement (retransmitLimit)."""
+    """Returns how many times each member transmits a statement (retransmitLimit)."""
     return RETRANSMIT_MULTIPLIER * math.ceil(math.log10(members_count + 1))
 
 
 def push_pull_s(members_count: int) -> float:
-    """Seconds between two full exchanges of one member (pushPullScale)."""
+    """Returns the seconds between two full exchanges of one member (pushPullScale)."""
     if members_count <= PUSH_PULL_SCALE_FROM:
         return PUSH_PULL_S
     return PUSH_PULL_S * (math.ceil(math.log2(members_count)) - math.log2(PUSH_PULL_SCALE_FROM) + 1)
@@ -56,26 +58,26 @@ def push_pull_s(members_count: int) -> float:
 
 @dataclass(slots=True)
 class _Queued:
-    """A statement that still spreads."""
+    """A statement in the transmit queue."""
 
     message: Ownership
     size: int
-    """Encoded size in bytes."""
+    """The encoded size in bytes."""
     sent: int = 0
-    """How often it was sent."""
+    """The number of transmissions so far."""
     ticked: bool = False
-    """Whether the latest tick has sent it."""
+    """Whether the most recent tick transmitted the statement."""
 
 
 class MemberlistPush(Push):
     """
-    The queue of statements, the least often sent first, then the newest; has the interface of `Push`.
+    A replacement for `Push` that prefers the least transmitted statements, and among those the newest.
 
     Args:
-        settings: Only used by `Push`.
-        rng: Chooses the receivers, and the time of the ticks within the period.
-        size: The encoded size of a message in bytes.
-        budget_bytes: Of one tick to one member: the space in a datagram.
+        settings: Only passed on to `Push`.
+        rng: Chooses the receivers, and the phase of the ticks.
+        size: Returns the encoded size of a message in bytes.
+        budget_bytes: The space in a datagram, which limits what one member receives per tick.
         now: Seconds on the monotonic clock.
     """
 
@@ -96,18 +98,18 @@ class MemberlistPush(Push):
 
     @property
     def wake_at(self) -> float:
-        """The next tick, or an earlier time; infinity if nothing is queued."""
+        """The time of the next tick, which may be in the past, or infinity if the queue is empty."""
         return self._tick_at if self._queue else math.inf
 
     def add(self, message: Ownership) -> int:
-        """Queue a message in pieces that fit; it waits for the next tick, and nothing is dropped for it."""
+        """Queues a message for the next tick, split to fit datagrams. Returns 0, as it evicts nothing."""
         pieces = [_Queued(piece, size) for piece, size in self._pieces(message) if size <= self._budget_bytes]
         self._idle = self._idle or not self._queue
         self._queue[:0] = pieces
         return 0
 
     def burst(self, members: Sequence[Member], now: float) -> list[SendMessage]:
-        """The packets of a tick, if one is due: each member in turn gets the statements sent least often."""
+        """Returns the messages of a tick if one is due, preferring the least transmitted statements."""
         self._members_count = 1 + len(members)
         if now < self.wake_at:
             return []
@@ -125,16 +127,24 @@ class MemberlistPush(Push):
         ]
 
     def offered(self) -> list[tuple[Ownership, int]]:
-        """Statements to add to another packet, which count as sent; without those of the latest tick."""
+        """
+        Returns statements to piggyback on another packet, and counts them as transmitted.
+
+        Statements that the most recent tick transmitted are omitted.
+        """
         return [(queued.message, queued.size) for queued in self._taken(tick=False)]
 
     def _next_tick(self, now: float) -> float:
-        """The first tick after `now`: ticks are periodic, and do not wait for statements."""
+        """Returns the time of the first tick after `now`. Ticks keep their phase while the queue is empty."""
         missed = math.floor((now - self._tick_at) / GOSSIP_S) + 1
         return self._tick_at + max(1, missed) * GOSSIP_S
 
     def _taken(self, *, tick: bool) -> list[_Queued]:
-        """Statements for one datagram, counted as sent; those that were sent often enough leave the queue."""
+        """
+        Selects the statements for one datagram, and counts them as transmitted.
+
+        Statements that have reached the transmission limit leave the queue.
+        """
         left = self._budget_bytes
         taken: list[_Queued] = []
         for queued in self._queue:
@@ -144,7 +154,7 @@ class MemberlistPush(Push):
                 queued.ticked = tick
                 taken.append(queued)
         times_max = transmissions(self._members_count)
-        # A stable sort: of those sent equally often, the newest stays first.
+        # The sort is stable, so among statements with equal counts the newest stays first.
         self._queue = sorted(
             (queued for queued in self._queue if queued.sent < times_max), key=lambda queued: queued.sent
         )
@@ -152,18 +162,18 @@ class MemberlistPush(Push):
 
 
 class MemberlistGossip(Gossip):
-    """Our gossip with memberlist's way of spreading statements and of anti-entropy."""
+    """weaveipam's gossip, with memberlist's dissemination and anti-entropy."""
 
     _PUSH = MemberlistPush
     _exchange_at = math.inf
 
     @property
     def wake_at(self) -> float:
-        """As of `Gossip`, or the time of the next exchange if that is earlier."""
+        """The next deadline of `Gossip`, or the time of the next full exchange if that is earlier."""
         return min(super().wake_at, self._exchange_at)
 
     def wake(self, digest: Digest, now: float) -> list[Effect]:
-        """As of `Gossip`, and the exchange with a random member that is due."""
+        """Runs the timers of `Gossip`, and starts a full exchange with a random member if one is due."""
         effects = super().wake(digest, now)
         if self._exchange_at == math.inf:
             self._exchange_at = now + self._rng.random() * PUSH_PULL_S
@@ -175,22 +185,22 @@ class MemberlistGossip(Gossip):
                 effects.append(Reconcile(chosen.peer, chosen.endpoint))
         return effects
 
-    def _compare(self, header: Header, fingerprint: int, digest: Digest, now: float) -> list[Effect]:  # noqa: ARG002  # as of `Gossip`
-        """Do nothing: only the exchanges reconcile."""
+    def _compare(self, header: Header, fingerprint: int, digest: Digest, now: float) -> list[Effect]:  # noqa: ARG002  # overrides `Gossip`
+        """Ignores fingerprints, because only the periodic exchanges reconcile state."""
         return []
 
 
 class FullExchange(AntiEntropy):
-    """Exchanges everything with a member instead of looking for differences."""
+    """Anti-entropy that exchanges the full state with a member, instead of searching for differences."""
 
     def begin(self, partner: Endpoint) -> list[SendMessage]:
-        """Send everything that is known here, and ask for everything that is known there."""
+        """Returns the messages that send this node's full state and request the partner's."""
         told = (replace(table.share(0, table.places), asks=False) for _, table in self._tables())
-        # A `Sync` without any outline is answered with everything.
+        # The partner responds to a `Sync` without outlines by sending its full state.
         return [SendMessage(partner, message, stream=True) for message in (*told, Sync(0, ()))]
 
 
 class MemberlistNode(Node):
-    """The node with these exchanges."""
+    """A node that uses full exchanges for anti-entropy."""
 
     _ANTI_ENTROPY = FullExchange

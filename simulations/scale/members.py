@@ -1,4 +1,4 @@
-"""Measure how fast failures and returns are detected, false reports, and the cost of an idle cluster."""
+"""Measures membership gossip: failure detection, recovery, false positives and idle traffic."""
 
 from __future__ import annotations
 
@@ -16,33 +16,33 @@ from simulations.simulator.machine import Machine
 from weaveipam.core.protocol.effects import Report
 
 DEATH_WITHIN_S = 120.0
-"""Maximum time until a crash is known."""
+"""The most virtual seconds to wait until a crash is detected."""
 RETURN_WITHIN_S = 120.0
-"""Maximum time until a return is known."""
+"""The most virtual seconds to wait until restarted nodes are seen as alive."""
 SLOWED = 0.3
-"""Share of nodes that are slow."""
+"""The fraction of the nodes that are slow in the `slowed` measurement."""
 SLOWED_INPUTS = 0.1
-"""Share of their packets that are late."""
+"""The fraction of a slow node's incoming packets that are delayed."""
 SLOWED_S = (0.5, 5.0)
-"""Minimum and maximum delay; uniformly distributed."""
+"""The minimum and maximum delay of such a packet, in seconds. Delays are uniformly distributed."""
 MASS = 0.9
-"""Share of nodes that restart at once."""
+"""The fraction of the nodes that lose power together in a mass failure."""
 OFF_S = 5.0
-"""How long they are down."""
+"""Seconds for which the nodes stay down in a mass restart."""
 STARTS_S = 1.0
-"""They all start within this time."""
+"""Seconds over which the starts of a mass restart are spread."""
 
 
 class _Gone:
-    """Which nodes have declared which members dead, by the nodes' reports."""
+    """Tracks which nodes consider which members dead, based on the nodes' log reports."""
 
     def __init__(self, fleet: Fleet) -> None:
         self.believers: dict[str, set[str]] = {}
-        """Nodes that consider a member dead, by the member's name."""
+        """For each member's name, the names of the nodes that currently consider it dead."""
         self.dead: set[str] = set()
-        """Members that any node ever considered dead."""
+        """The members that any node has ever declared dead."""
         self.told = 0
-        """How often a node declared a member dead."""
+        """The number of times that any node has declared a member dead."""
         for host in fleet.hosts.values():
             host.on_report = self._heard
 
@@ -59,12 +59,12 @@ class _Gone:
             believers.discard(host.name)
 
     def of(self, name: str) -> Collection[str]:
-        """The nodes that consider it dead."""
+        """Returns the nodes that currently consider the member dead."""
         return self.believers.get(name, ())
 
 
 def idle(fleet: Fleet, _rng: Random, seconds: float) -> Readings:
-    """Traffic of a settled cluster while nothing happens, and the cost of simulating it."""
+    """Measures the traffic of an idle cluster, and the CPU time and memory needed to simulate it."""
     count = len(fleet.hosts)
     before = {name: account.sent.copy() for name, account in fleet.network.accounts.items()}
     heard = {name: account.received.copy() for name, account in fleet.network.accounts.items()}
@@ -86,12 +86,12 @@ def idle(fleet: Fleet, _rng: Random, seconds: float) -> Readings:
 
 
 def resident_bytes() -> int:
-    """Resident memory of this process."""
+    """Returns the resident memory of this process, in bytes."""
     return int(Path("/proc/self/statm").read_text().split()[1]) * getpagesize()
 
 
 def crash(fleet: Fleet, rng: Random) -> Readings:
-    """Crash one node, and restart it once all others have noticed."""
+    """Crashes one node, restarts it once all others have noticed, and times the detection of both events."""
     gone = _Gone(fleet)
     host = rng.choice(list(fleet.hosts.values()))
     others = len(fleet.hosts) - 1
@@ -119,14 +119,14 @@ def _sees_all(fleet: Fleet, host: Host) -> bool:
 
 
 def lossy(fleet: Fleet, _rng: Random, seconds: float) -> Readings:
-    """False failure reports while a tenth of all datagrams is lost."""
+    """Counts false failure detections while a tenth of all datagrams are lost."""
     gone = _Gone(fleet)
     fleet.network.quality = replace(fleet.network.quality, loss=0.1)
     return _false_deaths(fleet, gone, seconds)
 
 
 def slowed(fleet: Fleet, rng: Random, seconds: float) -> Readings:
-    """False failure reports while some nodes receive some of their packets late."""
+    """Counts false failure detections while some nodes receive some of their packets late."""
     gone = _Gone(fleet)
     hosts = list(fleet.hosts.values())
     for host in rng.sample(hosts, ceil(SLOWED * len(hosts))):
@@ -150,7 +150,7 @@ def _false_deaths(fleet: Fleet, gone: _Gone, seconds: float) -> Readings:
 
 
 def mass_restart(fleet: Fleet, rng: Random) -> Readings:
-    """Cut the power of nine tenths at once, restart them after some seconds, and wait until all see all."""
+    """Power-cycles 90 % of the nodes, and measures the time until every node sees all others again."""
     hosts = list(fleet.hosts.values())
     chosen = rng.sample(hosts, ceil(MASS * len(hosts)))
     for host in chosen:
@@ -164,7 +164,7 @@ def mass_restart(fleet: Fleet, rng: Random) -> Readings:
     blind = next(unseen, None)
 
     def done() -> bool:
-        """Whether all nodes see all others; continues from the first node that did not at the last call."""
+        """Returns whether every node sees all others, resuming at the node that failed the last check."""
         nonlocal blind, unseen
         while blind is not None and _sees_all(fleet, blind):
             blind = next(unseen, None)

@@ -1,4 +1,4 @@
-"""How the nodes of a measured cluster gossip, by name."""
+"""The gossip variants, or *policies*, that the nodes of a measured cluster can use."""
 
 from __future__ import annotations
 
@@ -16,33 +16,37 @@ from weaveipam.core.protocol.values import Endpoint
 
 
 class _SelectivePush(Push):
-    """Pushes that skip one member."""
+    """A `Push` that never sends ownership changes to one particular member."""
 
     past: Endpoint | None = None
 
     def burst(self, members: Sequence[Member], now: float) -> list[SendMessage]:
-        """As of `Push`, to the other members."""
+        """Returns the next burst like `Push`, but omits the skipped member."""
         return super().burst([member for member in members if member.endpoint != self.past], now)
 
     def offered(self) -> list[tuple[Ownership, int]]:
-        """Nothing: statements that are added to a packet could reach any member."""
+        """Returns nothing, because a piggybacked change could reach the skipped member."""
         return []
 
 
 class SelectiveGossip(Gossip):
-    """Our gossip, but without pushes to one member, and without statements in other packets."""
+    """
+    weaveipam's gossip, except that it can skip one member and never piggybacks ownership changes.
+
+    The skipped member can then learn about a change only through anti-entropy.
+    """
 
     _PUSH = _SelectivePush
 
     def push_past(self, endpoint: Endpoint) -> None:
-        """From now on, skip the member that listens there."""
+        """Stops pushing ownership changes to the member at this endpoint."""
         assert isinstance(self._push, _SelectivePush)
         self._push.past = endpoint
 
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """How to create nodes."""
+    """The gossip factory and the node class that implement one variant."""
 
     gossip: MakeGossip
     node: type[Node] = Node

@@ -1,4 +1,4 @@
-"""Measure how soon all nodes can serve a new pool."""
+"""Measures how soon every node can allocate from a newly created pool."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from weaveipam.core.protocol.requests.remote import GetReport, MemberReport
 
 WITHIN_S = 60.0
 AFTER_S = 5.0
-"""Grants are counted for this much longer."""
+"""Seconds for which transfers are still counted after every node can allocate."""
 
 
 def new_pool(fleet: Fleet, rng: Random) -> Readings:
-    """Create a /12; measure until each node has free addresses of it."""
+    """Creates a /12 pool, and measures the time until every node owns free addresses in it."""
     hosts, began = fleet.running(), fleet.now
     pool = parse_pool({"name": "new", "ranges": ["172.16.0.0/12"]})
     grants = _grants(fleet)

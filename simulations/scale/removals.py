@@ -1,4 +1,4 @@
-"""Measure removals: of one dead node, and of nine tenths that crashed at once, in one command."""
+"""Measures `weaveipam peer remove`, for one dead node and for 90 % of the nodes in a single command."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from simulations.simulator.machine import Answered
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, RemovePeers
 
 REMOVED_WITHIN_S = 900.0
-"""Maximum time until a removal is done."""
+"""The most virtual seconds to wait for each stage of a removal."""
 PAUSE_S = 10.0
-"""Seconds between the crash of many nodes and the command."""
+"""Seconds between the mass failure and the command."""
 POLL_S = 0.5
-"""Seconds between two progress checks, as in the command."""
+"""Seconds between progress checks, as in the real command."""
 
 
 class _Command:
-    """`weaveipam peer remove` at one node, repeated until it is done."""
+    """A simulated `weaveipam peer remove`, which polls one node until the removal is complete."""
 
     def __init__(self, fleet: Fleet, host: Host, names: Sequence[str], survivors: Sequence[str]) -> None:
         self.done = False
@@ -32,7 +32,7 @@ class _Command:
         self._asked = 0
 
     def ask(self) -> None:
-        """Ask now, and repeat until it is done."""
+        """Sends the request, and repeats it every `POLL_S` seconds until the removal is complete."""
         self._asked += 1
         self._host.ask(self._asked, self._request, self._heard)
 
@@ -46,7 +46,7 @@ class _Command:
 
 
 def reclaim(fleet: Fleet, rng: Random) -> Readings:
-    """Crash a node; measure its removal until all others know it and own its addresses."""
+    """Crashes one node, and measures its removal until all others know of it and own its addresses."""
     (victim,) = _victims(fleet, rng, 1)
     others = len(fleet.hosts) - 1
     dead = once_all(fleet.running(), lambda host: host.gossip.members.alive_count == others - 1)
@@ -55,14 +55,14 @@ def reclaim(fleet: Fleet, rng: Random) -> Readings:
 
 
 def reclaim_most(fleet: Fleet, rng: Random) -> Readings:
-    """As `reclaim`, for nine tenths at once; many nodes still consider them alive at the command."""
+    """Crashes 90 % of the nodes and measures their removal, while many nodes still consider them alive."""
     victims = _victims(fleet, rng, ceil(MASS * len(fleet.hosts)))
     fleet.run(PAUSE_S)
     return _removed(fleet, rng, victims)
 
 
 def _victims(fleet: Fleet, rng: Random, count: int) -> Sequence[str]:
-    """Names of hosts that have just lost their power."""
+    """Powers off `count` random hosts, and returns their names."""
     victims = rng.sample(list(fleet.hosts.values()), count)
     for host in victims:
         host.lose_power()
@@ -70,6 +70,7 @@ def _victims(fleet: Fleet, rng: Random, count: int) -> Sequence[str]:
 
 
 def _removed(fleet: Fleet, rng: Random, names: Sequence[str]) -> Readings:
+    """Removes the named nodes through a random survivor, and returns the time and traffic that it took."""
     left = fleet.running()
     before = [(_sent(fleet, host), _received(fleet, host)) for host in left]
     began, asked = fleet.now, rng.choice(left)
@@ -99,7 +100,11 @@ def _removed(fleet: Fleet, rng: Random, names: Sequence[str]) -> Readings:
 
 
 def once_all(hosts: Sequence[Host], holds: Callable[[Host], bool]) -> Callable[[], bool]:
-    """Whether each host has satisfied a condition, at any time; checks only those that have not yet."""
+    """
+    Returns a predicate that becomes true once every host has satisfied `holds` at some point.
+
+    A host that has satisfied the condition is not checked again.
+    """
     open_ends = list(hosts)
 
     def done() -> bool:

@@ -1,7 +1,7 @@
 """
-A simulated network that counts what each machine sends and receives, at a constant cost for each packet.
+A simulated network that counts each machine's traffic, in constant time per packet.
 
-Bytes are those of packets alone: payload of UDP for datagrams, of TCP for streams.
+Byte counts include only the payload: of UDP for datagrams, and of TCP for streams.
 """
 
 from __future__ import annotations
@@ -16,26 +16,26 @@ from weaveipam.core.protocol.values import Endpoint
 
 @dataclass(slots=True)
 class Traffic:
-    """Packets and bytes that were counted at one place."""
+    """Packet and byte counters for datagrams and for streams."""
 
     datagrams: int = 0
     datagram_bytes: int = 0
     streamed: int = 0
-    """Packets on streams."""
+    """The number of packets on streams."""
     streamed_bytes: int = 0
 
     @property
     def all_bytes(self) -> int:
-        """On both channels."""
+        """The total bytes in datagrams and streams."""
         return self.datagram_bytes + self.streamed_bytes
 
     @property
     def packets(self) -> int:
-        """On both channels."""
+        """The total number of packets in datagrams and streams."""
         return self.datagrams + self.streamed
 
     def note(self, size_bytes: int, *, stream: bool) -> None:
-        """Count one packet."""
+        """Counts one packet."""
         if stream:
             self.streamed += 1
             self.streamed_bytes += size_bytes
@@ -44,11 +44,11 @@ class Traffic:
             self.datagram_bytes += size_bytes
 
     def copy(self) -> Traffic:
-        """A copy of the present counts."""
+        """Returns a snapshot of the current counts."""
         return Traffic(*astuple(self))
 
     def since(self, before: Traffic) -> Traffic:
-        """The traffic since an earlier `copy`."""
+        """Returns the traffic since the snapshot `before` was taken."""
         return Traffic(*(mine - theirs for mine, theirs in zip(astuple(self), astuple(before), strict=True)))
 
 
@@ -61,23 +61,25 @@ class Account:
 
 
 class CountingNetwork(Network):
-    """A network with an account for each machine, and one for all."""
+    """A network that keeps a traffic account for each machine, and a total."""
 
     def __init__(self, *args: object, **options: object) -> None:
-        super().__init__(*args, **options)  # type: ignore[arg-type]  # whatever the network takes
+        super().__init__(*args, **options)  # type: ignore[arg-type]  # forwarded to Network unchanged
         self.accounts: dict[str, Account] = {}
         self.total = Traffic()
-        """Traffic that all machines sent."""
+        """The traffic that all machines have sent."""
         self.outside: dict[Endpoint, Callable[[Endpoint, Send], None]] = {}
-        """Functions for packets to endpoints outside of this network; called with the source."""
+        """
+        Handlers for packets to endpoints outside the simulation. Each receives the source and the packet.
+        """
 
     def attach(self, name: str, endpoint: Endpoint, deliver: Callable[[bytes, Endpoint], None]) -> Port:
-        """As of `Network`, with a port that counts."""
+        """Attaches a machine like `Network.attach`, and counts the traffic through its port."""
         account = self.accounts.setdefault(name, Account())
 
         def arrived(packet: bytes, source: Endpoint) -> None:
-            # A stream comes from a temporary port of its host, a datagram from the port where its sender
-            # listens.
+            # A stream comes from an ephemeral port, whereas a datagram comes from the sender's listening
+            # port.
             account.received.note(len(packet), stream=source.port != endpoint.port)
             deliver(packet, source)
 
@@ -86,7 +88,7 @@ class CountingNetwork(Network):
 
 
 class _CountingPort(Port):
-    """A port that counts what is sent through another one."""
+    """A wrapper around a port that counts outgoing packets, and diverts those for outside endpoints."""
 
     def __init__(
         self,

@@ -1,7 +1,9 @@
 """
-Faults and events of the whole cluster, as rows of bars above the lanes of the timeline.
+Draws cluster-wide faults and events as bars above the machines' lanes in the timeline.
 
-Bars in one row do not overlap while there are rows left.
+A `Mark` is an event that the run recorded. The marks are divided into groups (phase, load, network and
+hosts), and each group is packed into rows so that its bars do not overlap. An event without a duration is
+drawn as a flag with a label.
 """
 
 from __future__ import annotations
@@ -17,39 +19,43 @@ from simulations.simulator.outcome import Mark
 
 BAR_PX = 18
 ROWS_MAX = 6
-"""Rows of one group; further bars are drawn over others."""
+"""The most rows per group. Bars that do not fit are drawn over other bars."""
 BARS_MAX = 240
-"""Bars of one group; if there are more, adjacent ones are merged."""
+"""The most bars per group. If there are more, adjacent bars are merged."""
 FLAG_SHARE = 0.16
-"""Share of the width that is kept free for the text of a moment."""
+"""The fraction of the chart's width that is reserved for the label of a flag."""
 
 _GROUPS = {"phase": "phase", "load": "load", "cut": "network", "slow": "network"}
-"""Kinds of marks that are bars, with the names of their rows; others are in the row `hosts`."""
+"""The group of each kind of mark that is always drawn as a bar. All other bars are in the group `hosts`."""
 _ONE_ROW = ("phase", "load")
-"""Groups in which the text of a moment may extend to the next one."""
+"""The groups in which a flag's label may extend up to the next bar."""
 
 
 @dataclass(frozen=True, slots=True)
 class Bar:
-    """A mark, or several merged ones, above the lanes."""
+    """A mark, or several merged marks, as drawn above the lanes."""
 
     kind: str
     at: float
     until: float
-    """For a moment: the end of the space for its text."""
+    """The end time in seconds. For a flag, this is the end of the space for its label."""
     text: str
     lasts: bool
-    """False: a moment, drawn as a flag."""
+    """Whether the event has a duration. If not, it is drawn as a flag."""
     row: int = 0
 
 
 def is_bar(mark: Mark) -> bool:
-    """Whether a mark is drawn above the lanes: it concerns links, clients, or all machines for a while."""
+    """
+    Returns whether a mark is drawn above the lanes rather than in a machine's lane.
+
+    That is the case for phases, client load, network faults, and lasting events that affect all machines.
+    """
     return mark.kind in _GROUPS or (mark.until is not None and not mark.machines)
 
 
 def bar_rows(marks: Sequence[Mark], end: float) -> dict[str, list[Bar]]:
-    """Bars by the name of their group, in the order in which they are drawn."""
+    """Lays out the marks as bars, and returns the bars by group name, from top to bottom."""
     by_group: dict[str, list[Bar]] = {}
     for mark in sorted(filter(is_bar, marks), key=lambda mark: mark.at):
         until = min(mark.at + FLAG_SHARE * end, end) if mark.until is None else min(mark.until, end)
@@ -63,14 +69,14 @@ def bar_rows(marks: Sequence[Mark], end: float) -> dict[str, list[Bar]]:
 
 
 def _after_each_other(bars: Sequence[Bar], end: float) -> list[Bar]:
-    """Give moments space until the next bar; of several at one time, the last one counts."""
+    """Extends each flag up to the next bar. A flag is dropped if the next bar starts at the same time."""
     nexts = [*(bar.at for bar in bars[1:]), end]
     placed = [bar if bar.lasts else replace(bar, until=until) for bar, until in zip(bars, nexts, strict=True)]
     return [bar for bar in placed if bar.until > bar.at] or placed[-1:]
 
 
 def _fewer(bars: Sequence[Bar], end: float) -> list[Bar]:
-    """The same bars; if there are too many, adjacent ones are merged."""
+    """Returns the bars, with adjacent ones merged if there are more than `BARS_MAX`."""
     if len(bars) <= BARS_MAX:
         return list(bars)
     joined: list[list[Bar]] = []
@@ -91,7 +97,7 @@ def _one(group: Sequence[Bar]) -> Bar:
 
 
 def _packed(bars: Sequence[Bar]) -> list[Bar]:
-    """Put each bar in the first free row, or if none is free, in the one that is free first."""
+    """Assigns each bar to the first free row or, if all rows are taken, to the row that is free soonest."""
     free: list[float] = []
     placed = []
     for bar in bars:
@@ -106,7 +112,7 @@ def _packed(bars: Sequence[Bar]) -> list[Bar]:
 
 
 def height_of(rows: dict[str, list[Bar]]) -> int:
-    """Height of the rows in pixels."""
+    """Returns the total height of all groups, in pixels."""
     return sum(map(_height, rows.values()))
 
 
@@ -115,7 +121,7 @@ def _height(bars: Sequence[Bar]) -> int:
 
 
 def draw_bars(rows: dict[str, list[Bar]], scene: Scene, top: float) -> tuple[Markup, Markup]:
-    """The bars from `top` downwards, and the names of their groups for the gutter."""
+    """Draws the bars from `top` downwards. Returns the bars, and the group names for the left margin."""
     drawn: list[Child] = []
     names: list[Child] = []
     for name, bars in rows.items():
@@ -144,5 +150,5 @@ def _bar(bar: Bar, scene: Scene, top: float) -> Markup:
 
 
 def css_class(kind: str) -> str:
-    """A mark's kind as the name of a CSS class."""
+    """Converts a mark's kind to a valid CSS class name."""
     return "".join(letter if letter.isascii() and letter.isalnum() else "-" for letter in kind)

@@ -1,4 +1,8 @@
-"""Charts of distributions: times until agreement, and bytes by machine."""
+"""
+Draws the distribution charts of a report: convergence times, and bytes sent per machine.
+
+Horizontal positions are in plot units, which run from 0 to `plot.WIDTH`.
+"""
 
 from __future__ import annotations
 
@@ -18,25 +22,29 @@ from simulations.simulator.outcome import Chart
 HEIGHT_PX = 150
 BINS_PER_DECADE = 8
 LEAST_S = 0.001
-"""Shorter times are drawn as this one."""
+"""The shortest time on the axis. Shorter times are rounded up to it."""
 NAMED_COLUMNS_MAX = 16
-"""Up to this many machines have their names below their columns."""
+"""The most machines for which the columns are labelled with names."""
 _FACTORS = ((2, (1, 2, 5)), (4, (1, 3)))
-"""Maximum number of powers of ten, and the factors for ticks between them."""
+"""The tick positions within each decade, as pairs of the most decades on the axis and the factors to use."""
 GAP = 3
-"""Free units on both sides of a column."""
+"""The padding on each side of a column, in plot units."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogAxis:
-    """Seconds from left to right on a logarithmic axis, with equal bins."""
+    """
+    A logarithmic time axis that is divided into histogram bins of equal width.
+
+    `first` and `last` are the numbers of the outer bin edges, where edge 0 is at one second.
+    """
 
     first: int
     last: int
 
     @classmethod
     def of(cls, times_s: Sequence[float]) -> LogAxis:
-        """An axis for these times, at least half a power of ten long."""
+        """Returns an axis that covers these times and spans at least half a decade."""
         first = math.floor(_bins(min(times_s)) + 1e-9)
         last = math.floor(_bins(max(times_s)) + 1e-9) + 1
         return cls(first, max(last, first + BINS_PER_DECADE // 2))
@@ -47,16 +55,16 @@ class LogAxis:
         return [10 ** (edge / BINS_PER_DECADE) for edge in range(self.first, self.last + 1)]
 
     def share(self, seconds: float) -> float:
-        """Position as a share of the axis' length."""
+        """Returns the position of a time as a fraction of the axis length."""
         return min(max((_bins(seconds) - self.first) / (self.last - self.first), 0.0), 1.0)
 
     def x(self, seconds: float) -> int:
-        """Position in units."""
+        """Returns the position of a time in plot units."""
         return round(WIDTH * self.share(seconds))
 
     @property
     def ticks(self) -> tuple[Tick, ...]:
-        """Powers of ten, and some of their multiples if there are few."""
+        """A tick at each power of ten, and at some of their multiples if the axis spans few decades."""
         edges = self.edges
         decades = (self.last - self.first) / BINS_PER_DECADE
         factors = next((some for most, some in _FACTORS if decades <= most), (1,))
@@ -72,12 +80,12 @@ def _bins(seconds: float) -> float:
 
 def draw_convergences(times_s: Sequence[float], shares: Mapping[str, float], ident: str) -> Markup:
     """
-    Histogram and empirical distribution of how long agreement took.
+    Draws a histogram and the cumulative distribution of the times that the daemons needed to converge.
 
     Args:
-        times_s: Seconds, in any order.
-        shares: `p50`, `p99` and `max` of them, in seconds; as in `Outcome.convergence_seconds`.
-        ident: Unique in the page.
+        times_s: The convergence times in seconds, in any order.
+        shares: Their `p50`, `p99` and `max` in seconds, as in `Outcome.convergence_seconds`.
+        ident: An element ID that is unique within the page.
     """
     spells = noun(len(times_s), "spell of disagreement", "spells of disagreement")
     title = "Time until all agree"
@@ -113,7 +121,7 @@ def _histogram(ordered: Sequence[float], axis: LogAxis) -> tuple[Markup, Scale]:
     edges = axis.edges
     below = [0, *(bisect_right(ordered, edge * (1 + 1e-9)) for edge in edges[1:])]
     counts = [high - low for low, high in pairwise(below)]
-    # Space above for the names of the quantiles.
+    # Leave room above the columns for the quantile labels.
     scale = scale_for([max(counts) * 1.3], HEIGHT_PX)
     bars = many(
         _column(
@@ -130,7 +138,7 @@ def _histogram(ordered: Sequence[float], axis: LogAxis) -> tuple[Markup, Scale]:
 
 
 def _distribution(ordered: Sequence[float], axis: LogAxis) -> str:
-    """A path that rises from 0 to the number of times."""
+    """Returns the SVG path of the cumulative distribution, which rises from the bottom to the top."""
     path = [f"M0 {HEIGHT_PX}"]
     x = 0
     for place, seconds in enumerate(ordered, 1):
@@ -144,7 +152,7 @@ def _distribution(ordered: Sequence[float], axis: LogAxis) -> str:
 def _quantile(name: str, seconds: float, axis: LogAxis, row: int) -> Markup:
     share = axis.share(seconds)
     x = percent(share)
-    right = share > 0.7  # noqa: PLR2004 - else the name would stand over the edge
+    right = share > 0.7  # noqa: PLR2004 - further right, the label would overflow
     text = el(
         "text",
         f"{name} {duration(seconds)}",
@@ -163,7 +171,7 @@ def _column(left: int, right: int, y: float, kind: str, told: str) -> Markup:
 
 
 def draw_totals(chart: Chart, palette: Palette, ident: str) -> Markup:
-    """Bytes that each machine sent in the whole run, a column each."""
+    """Draws a column for each machine, showing the bytes that it sent during the whole run."""
     last = chart.samples[-1].sent_bytes if chart.samples else ()
     totals = [at(last, place) for place in range(len(chart.machines))]
     scale = scale_for(totals, HEIGHT_PX)

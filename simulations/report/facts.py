@@ -1,4 +1,4 @@
-"""The text of one run's report: verdict, numbers, violations, drawn faults, and rare situations."""
+"""Renders the textual parts of a run's report: verdict, key figures, violations, faults and rare states."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from simulations.simulator.outcome import Outcome, Violation
 
 
 def verdict(violations: int, held: str = "all invariants held") -> Markup:
-    """The badge: the number of violations, or that every invariant held."""
+    """Returns a badge with the number of violations, or with the text `held` if there are none."""
     text = noun(violations, "violation") if violations else held
     return el("span", text, class_="verdict bad" if violations else "verdict good")
 
 
 def tiles(outcome: Outcome) -> Markup:
-    """The numbers of a run."""
+    """Returns the key figures of a run as tiles."""
     refusals = sum(outcome.failures_by_reason.values())
     spells = outcome.convergence_seconds
     speed = outcome.virtual_seconds / outcome.wall_seconds if outcome.wall_seconds > 0 else 0.0
@@ -39,7 +39,7 @@ def tiles(outcome: Outcome) -> Markup:
 
 
 def tiled(shown: Iterable[tuple[str, str, str]]) -> Markup:
-    """Numbers with their names above and a remark below."""
+    """Returns a row of tiles, each given as a name, a value and a remark that may be empty."""
     return el(
         "dl",
         many(
@@ -51,7 +51,7 @@ def tiled(shown: Iterable[tuple[str, str, str]]) -> Markup:
 
 
 def command(text: str) -> Markup | None:
-    """A command with a button that copies it; None without a command."""
+    """Returns a command with a button that copies it, or None if `text` is empty."""
     if not text:
         return None
     return el(
@@ -63,7 +63,7 @@ def command(text: str) -> Markup | None:
 
 
 def origin(outcome: Outcome) -> Markup:
-    """The sources of the run, and its identifying values."""
+    """Returns a line with the commit and the trace hash that identify the run."""
     said = [("commit", outcome.commit or "not known")]
     if outcome.trace_hash:
         said.append(("trace", outcome.trace_hash))
@@ -71,7 +71,7 @@ def origin(outcome: Outcome) -> Markup:
 
 
 def violated(violations: Sequence[Violation]) -> Markup | None:
-    """All violations in the order in which they were found; None without violations."""
+    """Returns a table of the violations in the order of their detection, or None if there are none."""
     if not violations:
         return None
     rows = many(
@@ -93,7 +93,7 @@ def violated(violations: Sequence[Violation]) -> Markup | None:
 
 
 def tail(lines: Sequence[str]) -> Markup | None:
-    """The last events before the first violation; None without events."""
+    """Returns the last events before the first violation, or None if there are none."""
     if not lines:
         return None
     return el(
@@ -105,7 +105,7 @@ def tail(lines: Sequence[str]) -> Markup | None:
 
 
 def lists(outcome: Outcome) -> Markup:
-    """The drawn faults and the reasons of refusals, side by side; the rare situations below."""
+    """Returns the injected faults and the rejection reasons side by side, with the rare states below them."""
     columns = [
         el("div", el("h3", "Faults drawn"), _pairs(sorted(outcome.faults.items()), "None: a calm run.")),
         el("div", el("h3", "Refusals"), failures(outcome.failures_by_reason)),
@@ -119,11 +119,11 @@ def lists(outcome: Outcome) -> Markup:
 
 def reached(states: Mapping[str, int], runs: Mapping[str, int] | None = None) -> Markup:
     """
-    Rare situations with their counts, then those that were never reached.
+    Returns a list of the rare states with their counts, followed by those that were never reached.
 
     Args:
-        states: By name.
-        runs: The number of runs that reached each one, if there were several runs.
+        states: How often each state was reached, keyed by its name.
+        runs: The number of runs that reached each state, or None if the report covers a single run.
     """
     if not states:
         return el("p", "None are counted.", class_="note")
@@ -144,7 +144,7 @@ def reached(states: Mapping[str, int], runs: Mapping[str, int] | None = None) ->
 
 
 def failures(by_reason: Mapping[str, int]) -> Markup:
-    """Reasons, the most frequent first, with bars."""
+    """Returns a bar chart of counts by reason, most frequent first."""
     if not any(by_reason.values()):
         return el("p", "Nobody was refused.", class_="note")
     most = max(by_reason.values())

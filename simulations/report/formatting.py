@@ -1,4 +1,4 @@
-"""Numbers as readable text: counts, times, bytes."""
+"""Formats counts, durations and sizes as human-readable text."""
 
 from __future__ import annotations
 
@@ -8,22 +8,22 @@ _MINUTE_S, _HOUR_S, _DAY_S = 60, 3600, 86400
 
 
 def count(value: float) -> str:
-    """A whole number with separators for thousands."""
+    """Formats a value as an integer with thousands separators."""
     return f"{value:,.0f}"
 
 
 def times(value: int) -> str:
-    """A number of repetitions."""
+    """Formats a number of occurrences, as in "never", "once" or "3 times"."""
     return {0: "never", 1: "once"}.get(value, f"{count(value)} times")
 
 
 def noun(value: int, singular: str, plural: str = "") -> str:
-    """A number with its noun: `singular` with an s unless a plural is given."""
+    """Formats a count with its noun, as in "2 runs". The default plural is `singular` with an "s"."""
     return f"{count(value)} {singular if value == 1 else plural or singular + 's'}"
 
 
 def number(value: float) -> str:
-    """Three significant digits, or all digits before the point."""
+    """Formats a number with up to two decimals below 10, up to one below 100, and otherwise none."""
     if value == 0 or not abs(value) < float("inf"):
         return "0" if value == 0 else str(value)
     places = 0 if abs(value) >= 100 else 1 if abs(value) >= 10 else 2  # noqa: PLR2004 - digits
@@ -32,8 +32,8 @@ def number(value: float) -> str:
 
 
 def duration(seconds: float) -> str:
-    """A duration in a suitable unit."""
-    if seconds < 0.0995:  # noqa: PLR2004 - below it, milliseconds say more
+    """Formats a duration in a suitable unit, from milliseconds to days."""
+    if seconds < 0.0995:  # noqa: PLR2004 - rounds to less than 100 ms
         return f"{number(seconds * 1000)} ms"
     if seconds < 2 * _MINUTE_S:
         return f"{number(seconds)} s"
@@ -45,7 +45,7 @@ def duration(seconds: float) -> str:
 
 
 def moment(seconds: float) -> str:
-    """A time since the beginning: seconds up to two minutes, then minutes and seconds."""
+    """Formats a time since the start of a run: in seconds below two minutes, and otherwise like a clock."""
     if seconds < 2 * _MINUTE_S:
         return f"{seconds:.2f} s"
     days, rest = divmod(round(seconds, 1), _DAY_S)
@@ -58,9 +58,9 @@ def moment(seconds: float) -> str:
 
 
 def size(size_bytes: float) -> str:
-    """A size in bytes, with prefixes for thousands."""
+    """Formats a size in bytes with a decimal prefix, as in "1.5 kB"."""
     for unit in ("B", "kB", "MB", "GB"):
-        if round(size_bytes) < 1000:  # noqa: PLR2004 - thousands
+        if round(size_bytes) < 1000:  # noqa: PLR2004 - decimal prefixes
             return f"{number(size_bytes)} {unit}"
         size_bytes /= 1000
     return f"{number(size_bytes)} TB"
@@ -68,18 +68,18 @@ def size(size_bytes: float) -> str:
 
 def reading(value: float | None, unit: str) -> str:
     """
-    A value with three digits and its unit, for a table; empty if there is no value.
+    Formats a measured value for a table, with three significant digits and its unit.
 
     Args:
-        value: Infinite if the event never happened.
-        unit: `s` and `B` get prefixes for thousands, `%` needs a share; others, as `x` or `/s`, follow the
-            number.
+        value: The value. None gives an empty string, and infinity means that the event never happened.
+        unit: `s` and `B` are scaled with a metric prefix, and `%` expects a fraction. Other units, such as
+            `x` or `/s`, are appended unchanged.
     """
     if value is None:
         return ""
     if value == inf:
         return "never"
-    if unit == "B" and value >= 1e3:  # noqa: PLR2004 - the least that has another unit
+    if unit == "B" and value >= 1e3:  # noqa: PLR2004 - one kilobyte
         power, letter = next(unit for unit in ((1e9, "GB"), (1e6, "MB"), (1e3, "KB")) if value >= unit[0])
         return f"{value / power:.3g} {letter}"
     if unit == "s" and 0 < value < 1:

@@ -1,7 +1,8 @@
 """
-The timeline: events of the whole cluster, and a lane for each machine with its events.
+Draws the timeline of a run: cluster-wide events at the top, and a lane for each machine below them.
 
-Above LANES_MAX machines, a lane shows several machines, and how many of them run.
+A lane shows when its machine was running, and the events (marks) that affected it. With more than `LANES_MAX`
+machines, each lane stands for a group of machines and shows how many of them were running.
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ LANES_MAX = 60
 GROUPS_MAX = 40
 LANES_TALL_MAX = 20
 LANE_PX, LOW_LANE_PX = 18.0, 13.0
-"""Heights of lanes; the lower one if there are many."""
+"""The height of a lane in pixels, and the reduced height for more than `LANES_TALL_MAX` machines."""
 NUMBERS_PLACES = 25
-"""The width is divided into this many parts; each part shows the numbers of its violations together."""
+"""The number of slots across the chart's width. Violations in the same slot share one label."""
 
 _ENDS_RUN = ("crash", "stop", "power-cut", "pause")
 _BEGINS_RUN = ("start", "join")
@@ -33,27 +34,27 @@ _BEGINS_RUN = ("start", "join")
 
 @dataclass(frozen=True, slots=True)
 class Lane:
-    """One row of the timeline: a machine, or several adjacent ones if there are many."""
+    """One row of the timeline, which shows a machine or a group of consecutive machines."""
 
     name: str
     members: tuple[int, ...]
-    """Indices in `Chart.machines`."""
+    """The indices of the lane's machines in `Chart.machines`."""
     top: float
     height: float
 
     @property
     def middle(self) -> float:
-        """Pixels from the top."""
+        """The vertical centre of the lane, in pixels from the top of the chart."""
         return self.top + self.height / 2
 
     def box(self, left: int, right: int) -> str:
-        """The path of a bar in the lane."""
+        """Returns the SVG path of a bar in this lane."""
         up, down = self.middle - self.height * 0.3, self.middle + self.height * 0.3
         return f"M{left} {up:g}H{right}V{down:g}H{left}z"
 
 
 def draw_timeline(chart: Chart, scene: Scene, palette: Palette) -> Markup:
-    """The key, the chart, and all marks as a table."""
+    """Draws the legend, the timeline, and a table of all marks."""
     top = 18 if scene.violations else 4
     rows = bar_rows(scene.marks, scene.axis.end)
     lanes = lanes_of(chart.machines, top + height_of(rows) + 6)
@@ -80,7 +81,7 @@ def draw_timeline(chart: Chart, scene: Scene, palette: Palette) -> Markup:
 
 
 def lanes_of(machines: Sequence[str], top: float) -> list[Lane]:
-    """Lanes from `top` downwards, one for each machine, or for several if there are many."""
+    """Lays out the lanes from `top` downwards: one per machine, or one per group if there are many."""
     each = 1 if len(machines) <= LANES_MAX else -(-len(machines) // GROUPS_MAX)
     height = LANE_PX if len(machines) <= LANES_TALL_MAX or each > 1 else LOW_LANE_PX
     lanes = []
@@ -92,12 +93,17 @@ def lanes_of(machines: Sequence[str], top: float) -> list[Lane]:
 
 
 def running_spans(chart: Chart, place: int, end: float) -> list[tuple[float, float]]:
-    """When this machine ran; a change is drawn at the mark that explains it, or else at its sample."""
+    """
+    Returns the periods, in seconds, during which the machine with the index `place` was running.
+
+    The samples show only that a machine started or stopped between two of them. If a mark explains the
+    change, its exact time is used, and otherwise the time of the later sample.
+    """
     name = chart.machines[place]
     mine = [mark for mark in chart.marks if name in mark.machines or not mark.machines]
     ends = [mark.at for mark in mine if mark.kind in _ENDS_RUN]
     begins = [mark.at for mark in mine if mark.kind in _BEGINS_RUN]
-    # A pause without an end is a single event: either its beginning, or its end.
+    # A pause mark without a duration can stand for either the start or the end of the pause.
     begins += [mark.at if mark.until is None else mark.until for mark in mine if mark.kind == "pause"]
     spans: list[tuple[float, float]] = []
     since: float | None = None
@@ -114,6 +120,7 @@ def running_spans(chart: Chart, place: int, end: float) -> list[tuple[float, flo
 
 
 def _explained(moments: Iterable[float], before: float, at: float) -> float:
+    """Returns the earliest of the moments between `before` and `at`, or `at` if there is none."""
     return next((moment for moment in sorted(moments) if before <= moment <= at), at)
 
 
@@ -140,7 +147,7 @@ def _lane(chart: Chart, lane: Lane, scene: Scene, palette: Palette) -> Markup:
 
 
 def _lasting(name: str, lane: Lane, scene: Scene) -> list[Markup]:
-    """Pauses as hollow bars; other lasting events of this machine as lines below its own."""
+    """Draws a machine's pauses as hollow bars, and its other lasting events as lines below its bar."""
     drawn = []
     for mark in scene.marks:
         if mark.until is None or name not in mark.machines or (is_bar(mark) and mark.kind != "slow"):
@@ -155,7 +162,7 @@ def _lasting(name: str, lane: Lane, scene: Scene) -> list[Markup]:
 
 
 def _crowd(chart: Chart, lane: Lane, scene: Scene) -> Markup:
-    """How many of these machines run, as an area that fills the lane if all do."""
+    """Draws the number of running machines in a group as an area, which fills the lane if all are running."""
     points: list[tuple[int, float]] = []
     bottom = lane.top + lane.height - 1
     for index in thinned([sample.at for sample in chart.samples], WIDTH // 4):
@@ -172,7 +179,7 @@ def _name(lane: Lane) -> Markup:
 
 
 def _numbers(scene: Scene) -> Markup:
-    """The numbers of violations above their lines; overlapping ones are merged."""
+    """Draws the violations' numbers above their lines, merging labels that would overlap."""
     drawn = []
     for _, same in groupby(
         scene.violations, key=lambda place: int(NUMBERS_PLACES * place[0] / scene.axis.end)
@@ -194,6 +201,7 @@ def _key(kinds: Sequence[str], *, grouped: bool, paused: bool) -> Markup:
 
 
 def _in_words(chart: Chart) -> str:
+    """Returns a text description of the timeline for screen readers."""
     kinds = dict.fromkeys(mark.kind for mark in chart.marks)
     happened = (noun(sum(mark.kind == kind for mark in chart.marks), f"{kind} mark") for kind in kinds)
     return f"{noun(len(chart.machines), 'machine')}; {', '.join(happened) or 'nothing happened to them'}."

@@ -1,4 +1,8 @@
-"""Events of machines, as signs in their lanes; and all marks as a table."""
+"""
+Draws the events of individual machines as icons in their timeline lanes, and lists all events in a table.
+
+A `Mark` is an event that the run recorded, and a *sign* is the icon that represents it.
+"""
 
 from __future__ import annotations
 
@@ -12,15 +16,15 @@ from simulations.report.scene import Scene
 from simulations.simulator.outcome import Mark
 
 PLACES = 400
-"""The width is divided into this many parts; signs of one kind in one part of a lane are merged."""
+"""The number of slots across the chart's width. Icons of the same kind, lane and slot are merged."""
 SIGN_PX = 12
-"""Distance between signs of different kinds in one place."""
+"""The distance in pixels between icons of different kinds in the same slot."""
 TOLD_MAX = 6
-"""Number of marks that one sign names."""
+"""The most marks that the tooltip of one icon lists."""
 LISTED_MAX = 600
-"""Number of marks in the table."""
+"""The most marks that the table lists."""
 NAMED_MAX = 8
-"""Number of machines that one row of the table names."""
+"""The most machine names in one row of the table."""
 
 KINDS = {
     "crash": "M-2.8-2.8L2.8 2.8M2.8-2.8L-2.8 2.8",
@@ -33,11 +37,11 @@ KINDS = {
     "clock": "M0-3.8V0L2.6 1.5",
     "other": "M-1.5 0A1.5 1.5 0 1 0 1.5 0A1.5 1.5 0 1 0-1.5 0z",
 }
-"""Kinds of marks that are signs, and their shapes around (0, 0)."""
+"""The SVG path of each icon, centred on (0, 0) and keyed by the kind of mark."""
 
 
 def sign_shapes() -> Markup:
-    """The definitions to which signs refer; once in a page, before the signs."""
+    """Returns the SVG definitions of the icons. A page must include them once, before any icon."""
     symbols = many(
         el("g", el("circle", r=7, class_="badge"), el("path", d=path), id=f"sign-{kind}")
         for kind, path in KINDS.items()
@@ -47,12 +51,12 @@ def sign_shapes() -> Markup:
 
 def draw_signs(marks: Sequence[Mark], heights: Mapping[str, float], scene: Scene) -> tuple[Markup, list[str]]:
     """
-    The signs in the lanes, and the kinds that occur.
+    Draws the icons in the lanes. Returns their markup, and the kinds of icon that were used.
 
     Args:
-        marks: All marks of the run; bars are skipped.
-        heights: By machine, the middle of its lane, in pixels from the top.
-        scene: The run's.
+        marks: All marks of the run. Those that are drawn as bars are skipped.
+        heights: The centre of each machine's lane in pixels from the top, keyed by machine name.
+        scene: The run's scene, which provides the time axis.
     """
     together: dict[tuple[float, int], dict[str, list[Mark]]] = {}
     for mark in marks:
@@ -87,7 +91,7 @@ def _told(marks: Sequence[Mark]) -> str:
 
 
 def sign_key(kinds: Sequence[str]) -> Markup:
-    """Each sign with its name."""
+    """Returns a legend that shows each of these icons with its name."""
     return many(
         el(
             "span",
@@ -99,7 +103,7 @@ def sign_key(kinds: Sequence[str]) -> Markup:
 
 
 def table(marks: Sequence[Mark]) -> Markup | None:
-    """Every mark as text, in order; None without marks."""
+    """Returns a table of the marks in chronological order, or None if there are none."""
     if not marks:
         return None
     ordered = sorted(marks, key=lambda mark: (mark.at, mark.kind, mark.machines, mark.text))

@@ -1,4 +1,4 @@
-"""Markup that is safe by its type: text becomes markup only by being escaped."""
+"""Builds HTML and SVG safely. Strings are escaped automatically unless they have the type `Markup`."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from collections.abc import Iterable
 from typing import TypeAlias
 
 VOID = frozenset({"br", "meta"})
-"""HTML elements without an end tag."""
+"""The HTML elements that have no end tag."""
 
 _UNPRINTABLE = dict.fromkeys((*range(9), 11, 12, *range(14, 32), 127), "\N{REPLACEMENT CHARACTER}")
 
 
 class Markup(str):
-    """Markup that is inserted unchanged; any other `str` is text."""
+    """A string of trusted markup, which is inserted without escaping."""
 
     __slots__ = ()
 
@@ -21,28 +21,29 @@ class Markup(str):
 NOTHING = Markup()
 
 Child: TypeAlias = "Markup | str | int | None"
-"""What an element may contain: text is escaped, None is omitted."""
+"""The content of an element. Plain text is escaped, and None is omitted."""
 
 
 def escape(text: str) -> Markup:
-    """The markup that shows this text, in an element or a quoted attribute; replaces invalid characters."""
+    """Escapes text for use in an element or a quoted attribute, and replaces invalid characters."""
     sound = text.translate(_UNPRINTABLE).encode("utf-8", "replace").decode("utf-8")
     return Markup(html.escape(sound, quote=True))
 
 
 def many(children: Iterable[Child]) -> Markup:
-    """Join the children."""
+    """Concatenates the children into one piece of markup."""
     return Markup("".join(_shown(child) for child in children))
 
 
 def el(name: str, /, *children: Child, **attributes: str | int | None) -> Markup:
     """
-    One element.
+    Returns an HTML or SVG element.
 
     Args:
-        name: Its tag.
-        children: As `Child`.
-        attributes: An underscore at the end is dropped, others become hyphens; None omits the attribute.
+        name: The tag name.
+        children: The element's content. Plain text is escaped, and None is omitted.
+        attributes: The element's attributes. In a name, trailing underscores are dropped and other
+            underscores become hyphens. An attribute whose value is None is omitted.
     """
     said = "".join(
         f' {key.rstrip("_").replace("_", "-")}="{escape(str(value))}"'

@@ -1,7 +1,7 @@
 """
-Charts of measurements over time: space, answers, disagreement, runs, bytes.
+Draws the time series charts of a run: address usage, responses, disagreement, ring size and traffic.
 
-Each chart adds its values to the readings.
+Each chart also adds its values to a `Readings` object, from which the page's script builds the tooltips.
 """
 
 from __future__ import annotations
@@ -41,20 +41,20 @@ from simulations.simulator.outcome import Chart
 POINTS_MAX = 600
 SMALL_POINTS_MAX = 120
 SMALL_MACHINES_MAX = 60
-"""With more machines than these, one chart shows the minimum, median and maximum."""
+"""The most machines that get a chart each. Above that, one chart shows the minimum, median and maximum."""
 HEIGHT_PX = 110
 LOW_PX = 64
 SMALL_PX = 40
 HALF_PX_MIN = 24
-"""Minimum height of the lower half of the answers, unless it is empty."""
+"""The minimum height in pixels of the part of the response chart that shows rejections, if there are any."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sketch:
-    """A chart over time before it is framed."""
+    """The content of a time series chart, before its axes, background and caption are added."""
 
     plot: str
-    """Its name within the run."""
+    """The chart's name, which is unique within the run."""
     title: str
     unit: str
     text: str
@@ -63,11 +63,11 @@ class Sketch:
     values: Sequence[tuple[float, str]]
     shapes: Markup
     key: tuple[tuple[str, str], ...] = ()
-    """CSS classes of its shapes and what they mean."""
+    """The legend, as pairs of a CSS class and its label."""
 
 
 class Measures:
-    """The charts over time of one run."""
+    """Draws the time series charts of one run."""
 
     def __init__(self, chart: Chart, scene: Scene, palette: Palette) -> None:
         self._chart = chart
@@ -75,11 +75,11 @@ class Measures:
         self._palette = palette
         self._samples = picked(chart, POINTS_MAX)
         self.readings = Readings()
-        """The values of the charts that were drawn."""
+        """The values of the charts that have been drawn so far."""
         self.readings.clock("full", self._samples)
 
     def space(self) -> Markup:
-        """Used and free addresses of the whole cluster, stacked."""
+        """Draws the used and free addresses of the whole cluster as stacked areas."""
         used = [sum(sample.used) for sample in self._samples]
         free = [sum(sample.free) for sample in self._samples]
         both = [a + b for a, b in zip(used, free, strict=True)]
@@ -100,7 +100,7 @@ class Measures:
         )
 
     def machines(self) -> Markup:
-        """Used and free space by machine: a small chart for each, or their range if there are many."""
+        """Draws a small chart of each machine's used and free addresses, or one summary for many machines."""
         if len(self._chart.machines) > SMALL_MACHINES_MAX:
             return self._spread_of_free()
         samples = picked(self._chart, SMALL_POINTS_MAX)
@@ -157,7 +157,7 @@ class Measures:
         )
 
     def answers(self) -> Markup:
-        """Allocations upwards and refusals downwards, per second."""
+        """Draws allocations per second above the axis, and rejections per second below it."""
         given = rates([sample.given for sample in self._samples], self._samples)
         refused = rates([sample.refused for sample in self._samples], self._samples)
         up, down = scale_for(given, HEIGHT_PX), scale_for(refused, 0)
@@ -192,7 +192,7 @@ class Measures:
         )
 
     def opinions(self) -> Markup:
-        """Number of different rings."""
+        """Draws the number of different rings that the running daemons hold, which is 1 when they agree."""
         values = peaks(self._chart, self._samples, "opinions")
         scale = scale_for([*values, 2.0], LOW_PX)
         points = self._points(values, scale)
@@ -215,7 +215,7 @@ class Measures:
         )
 
     def runs(self) -> Markup:
-        """Number of runs in the largest ring."""
+        """Draws the number of contiguous ranges (runs) in the largest ring."""
         values = peaks(self._chart, self._samples, "runs")
         scale = scale_for(values, LOW_PX)
         return self._framed(
@@ -232,7 +232,7 @@ class Measures:
         )
 
     def traffic(self) -> Markup:
-        """Bytes per second that running nodes send: minimum, median and maximum."""
+        """Draws the minimum, median and maximum bytes per second that the running nodes send."""
         spread = sending(self._chart, self._samples)
         return self._framed(
             self._range(
@@ -246,7 +246,7 @@ class Measures:
         )
 
     def _range(self, spread: Spread, *, line_unit: str = "", **words: str) -> Sketch:
-        """A line for the median over an area from the minimum to the maximum."""
+        """Returns a chart with a line for the median, over a band from the minimum to the maximum."""
         scale = scale_for(spread.most, HEIGHT_PX)
         most, least = self._points(spread.most, scale), self._points(spread.least, scale)
         middle = shape(stairs(self._points(spread.middle, scale), WIDTH), "line-plain")
@@ -264,6 +264,7 @@ class Measures:
         return [(x, scale.y(value)) for x, value in zip(places, values, strict=True)]
 
     def _framed(self, sketch: Sketch) -> Markup:
+        """Renders a sketch as a complete figure, and records its values for the tooltips."""
         self.readings.add(sketch.plot, "full", sketch.lines)
         context = self._scene.context(sketch.height_px)
         area = Area(
@@ -294,7 +295,7 @@ def _caption(title: str, unit: str, key: Sequence[tuple[str, str]] = ()) -> Mark
 def _between(
     upper: Sequence[tuple[int, float]], lower: Sequence[tuple[int, float]] | int, kind: str
 ) -> Markup:
-    """The area between two lines, or between a line and the floor at this height in pixels."""
+    """Draws the area between two step lines, or between a line and a baseline at `lower` pixels."""
     floor = [(x, float(lower)) for x, _ in upper] if isinstance(lower, int) else lower
     path = stairs_between(upper, floor, WIDTH)
     return el("path", d=path, class_=kind) if path else Markup()

@@ -3,7 +3,7 @@
 const root = document.documentElement, tip = document.getElementById("tip");
 root.classList.add("js");
 
-// The browser's own tooltip would cover ours: titles become labels.
+// Turn SVG titles into ARIA labels, because the browser's own tooltip would cover ours.
 for (const title of document.querySelectorAll("svg.area > title")) {
   const svg = title.parentNode;
   svg.setAttribute("aria-label", title.textContent);
@@ -12,7 +12,7 @@ for (const title of document.querySelectorAll("svg.area > title")) {
   title.remove();
 }
 
-// Words
+// Formatting
 
 const pad = n => String(n).padStart(2, "0");
 function moment(s) {
@@ -44,7 +44,7 @@ function address(number, version) {
   return text.replace(new RegExp("(^|:)" + longest + "(:|$)"), "::");
 }
 
-// What stands under the pointer
+// Tooltips
 
 const readings = new Map();
 function told(run, plot, seconds) {
@@ -120,7 +120,7 @@ document.addEventListener("pointermove", point);
 document.addEventListener("pointerdown", point);
 document.addEventListener("scroll", leave, {passive: true});
 
-// An owner that is pointed at stands out, in all rings of its run.
+// Hovering over an owner in the legend highlights it in all rings of its run.
 
 document.addEventListener("pointerover", event => {
   const entry = event.target.closest(".owners [data-owner]");
@@ -133,7 +133,7 @@ document.addEventListener("pointerover", event => {
   }
 });
 
-// Copying
+// Copy buttons
 
 document.addEventListener("click", event => {
   const button = event.target.closest(".copy");
@@ -146,7 +146,7 @@ document.addEventListener("click", event => {
   else if (document.execCommand("copy")) done();
 });
 
-// Choosing among runs
+// Selecting and sorting runs
 
 const runs = [...document.querySelectorAll(".summary ~ .run")];
 function choose(scroll) {

@@ -1,7 +1,8 @@
 """
-One page for one run or for many; it contains everything and loads nothing.
+Assembles the HTML report for one or more runs.
 
-Equal outcomes give equal pages.
+The page is self-contained and loads no external resources. Rendering is deterministic, so equal outcomes
+produce identical pages.
 """
 
 from __future__ import annotations
@@ -23,17 +24,19 @@ from simulations.report.summary import draw_summary, headline
 from simulations.simulator.outcome import Outcome
 
 RUNS_SHOWN_MAX = 400
-"""Maximum number of runs with their own section, those with violations first; the table has all runs."""
+"""The most runs that get their own section, preferring those with violations. The table lists all runs."""
 
 CHARTS_BYTES_MAX = 16_000_000
-"""Once the charts of a page are this large, further runs have only text; runs with violations go first."""
+"""
+The size budget for all charts. Once it is spent, runs get only text. Runs with violations are drawn first.
+"""
 
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'"
 
 
 def render(outcomes: Sequence[Outcome]) -> str:
     """
-    The page, from its doctype on.
+    Returns the report as a complete HTML document.
 
     Raises:
         ValueError: `outcomes` is empty.
@@ -73,7 +76,7 @@ def render(outcomes: Sequence[Outcome]) -> str:
 
 
 def _sections(outcomes: Sequence[Outcome]) -> tuple[list[Markup], list[str | None]]:
-    """The sections of the runs that are shown, in order, and for every run the id of its section, or None."""
+    """Returns the sections of the runs that are shown, and each run's section ID or None if it has none."""
     order = sorted(range(len(outcomes)), key=lambda place: (outcomes[place].held, place))[:RUNS_SHOWN_MAX]
     drawn: dict[int, Markup] = {}
     budget = CHARTS_BYTES_MAX
@@ -114,7 +117,7 @@ def _section(outcome: Outcome, ident: str, charts: Markup | None, *, alone: bool
 
 
 def _charts(outcome: Outcome, ident: str) -> Markup:
-    """All charts of a run."""
+    """Draws all charts of a run."""
     chart = outcome.chart
     if chart is None:
         return el("p", "Nothing was recorded to draw.", class_="note")
@@ -146,7 +149,7 @@ def _charts(outcome: Outcome, ident: str) -> Markup:
 
 
 def _readings(document: object) -> Markup:
-    """Data for the script; text in it cannot end the element that contains it."""
+    """Embeds JSON for the page's script, with `<` escaped so that no string can close the element."""
     text = json.dumps(document, separators=(",", ":")).replace("<", "\\u003c")
     return el("script", Markup(text), type="application/json", class_="readings")
 

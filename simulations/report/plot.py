@@ -1,8 +1,10 @@
 """
-The frame that every chart shares: a gutter with names or values, and an area that stretches with the page.
+The frame, axes and path helpers that all charts share.
 
-Times are percentages of the area's width, so that shapes stretch while text and signs keep their size;
-heights are pixels.  Inside `stretched` geometry, x runs from 0 to WIDTH.
+A chart consists of a *gutter*, which is the left margin for labels, and a plot *area* whose width follows the
+page. The area has two layers. Shapes in the `stretched` layer scale with the width, and their x coordinates
+are *plot units* from 0 to `WIDTH`. Text and icons in the `upright` layer keep their size, and their x
+coordinates are percentages. In both layers, y is in pixels from the top.
 """
 
 from __future__ import annotations
@@ -16,10 +18,10 @@ from simulations.report.formatting import number
 from simulations.report.markup import NOTHING, Child, Markup, el, many
 
 WIDTH = 2000
-"""Units from the left edge of an area to its right edge."""
+"""The width of a plot area in plot units."""
 
 AXIS_PX = 18
-"""Height below an area for the labels of its x axis."""
+"""The height in pixels of the x axis labels below a plot area."""
 
 _STEPS_S = (
     0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 1200, 1800,
@@ -28,34 +30,34 @@ _STEPS_S = (
 _TICKS_MAX = 12
 
 LEAST = 1e-9
-"""Values up to this count as 0 in a scale."""
+"""The largest value that counts as 0 when a scale is chosen."""
 
 EDGE = 0.96
-"""Share of the width after which the label of a tick would overflow."""
+"""The fraction of the width beyond which a centred tick label would overflow the chart."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """A position on an axis."""
+    """A labelled position on an axis."""
 
     share: float
-    """Position as a share of the axis' length."""
+    """The position as a fraction of the axis length."""
     text: str
 
 
 @dataclass(frozen=True, slots=True)
 class TimeAxis:
-    """Virtual seconds from left to right."""
+    """A linear x axis in virtual seconds."""
 
     end: float
-    """The time at the right edge, over 0; the left edge is 0."""
+    """The time at the right edge, which must be positive. The left edge is at 0."""
 
     def x(self, seconds: float) -> int:
-        """The position in units; times outside of the area are drawn at its edge."""
+        """Returns the position of a time in plot units, clamped to the area."""
         return round(WIDTH * self._share(seconds))
 
     def percent(self, seconds: float) -> str:
-        """The same as a percentage of the area's width."""
+        """Returns the position of a time as a percentage of the area's width, clamped to the area."""
         return percent(self._share(seconds))
 
     def _share(self, seconds: float) -> float:
@@ -63,7 +65,7 @@ class TimeAxis:
 
     @property
     def ticks(self) -> tuple[Tick, ...]:
-        """At most a dozen round times."""
+        """The ticks of the axis, at round times that divide it into at most twelve steps."""
         step = next((step for step in _STEPS_S if 1 <= self.end / step <= _TICKS_MAX), self.end / _TICKS_MAX)
         places = (place * step for place in range(int(self.end / step) + 1))
         return tuple(Tick(seconds / self.end, _clock(seconds, step)) for seconds in places)
@@ -71,31 +73,31 @@ class TimeAxis:
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """Values from the bottom of an area to its top."""
+    """A linear y axis."""
 
     top: float
-    """The value at the top, over 0; the bottom is 0."""
+    """The value at the top edge, which must be positive. The bottom edge is at 0."""
     height_px: float
 
     def y(self, value: float) -> float:
-        """Pixels from the top of the area, to a tenth."""
+        """Returns the position of a value in pixels from the top, rounded to one decimal."""
         return round(self.height_px * (1 - min(max(value / self.top, 0.0), 1.0)), 1)
 
 
 def scale_for(values: Iterable[float], height_px: float) -> Scale:
-    """A scale that begins at 0 and includes all these values."""
+    """Returns a scale that starts at 0 and includes all these values."""
     top = max(values, default=0.0)
     return Scale(_nice(top * 1.02) if top > LEAST else 1.0, height_px)
 
 
 def round_values(scale: Scale, ticks: int = 3) -> list[float]:
-    """Round values from 0 up to the scale's top, about `ticks` of them."""
+    """Returns about `ticks` round values between 0 and the top of the scale."""
     step = _nice(scale.top / ticks)
     return [place * step for place in range(math.floor(scale.top / step + 1e-9) + 1)]
 
 
 def percent(share: float) -> str:
-    """A share as CSS and SVG write it."""
+    """Formats a fraction as a CSS or SVG percentage."""
     shown = f"{100 * share:.2f}".rstrip("0").rstrip(".")
     return f"{shown}%"
 
@@ -105,29 +107,31 @@ class Area:
     """The contents of a chart."""
 
     ident: str
-    """Unique in the page."""
+    """An element ID that is unique within the page."""
     title: str
     text: str
-    """A description for readers who do not see the chart."""
+    """A description of the chart for screen readers."""
     height_px: int
     ticks: tuple[Tick, ...]
-    """Along the x axis."""
+    """The ticks of the x axis."""
     stretched: Markup
-    """Geometry in units by pixels; only shapes."""
+    """
+    The shapes that stretch with the page, with x in plot units and y in pixels. Text does not belong here.
+    """
     upright: Markup = NOTHING
-    """Elements that keep their size: x in percentages, y in pixels."""
+    """The elements that keep their size, with x in percent and y in pixels."""
     values: Sequence[tuple[float, str]] = ()
-    """Horizontal lines: pixels from the top, and the label in the gutter."""
+    """The horizontal grid lines, each as its distance in pixels from the top and its label in the gutter."""
     names: Markup = NOTHING
-    """Further elements for the gutter."""
+    """Additional elements for the gutter."""
     data: tuple[tuple[str, str], ...] = ()
-    """Attributes by which the page's script finds the values to show under the pointer."""
+    """The `data-` attributes that the page's script uses to find the values for tooltips."""
     kind: str = ""
-    """Further CSS classes."""
+    """Additional CSS classes."""
 
 
 def draw(area: Area) -> Markup:
-    """The chart: the gutter, and the area with the labels of its x axis below."""
+    """Draws a chart: the gutter, the plot area, and the labels of the x axis."""
     height = area.height_px
     whole = height + (AXIS_PX if area.ticks else 0)
     gutter = el(
@@ -182,12 +186,12 @@ def _ticks(ticks: Sequence[Tick], height: int) -> Markup:
 
 
 def value_marks(scale: Scale, ticks: int = 3, *, unit: str = "") -> list[tuple[float, str]]:
-    """`Area.values` for a scale."""
+    """Returns the grid lines for a scale, in the form that `Area.values` expects."""
     return [(scale.y(value), short(value) + unit) for value in round_values(scale, ticks)]
 
 
 def short(value: float) -> str:
-    """A value in a few characters: 12k for 12,000."""
+    """Formats a value compactly, such as 12k for 12,000."""
     for factor, letter in ((1e12, "T"), (1e9, "G"), (1e6, "M"), (1e3, "k")):
         if value >= factor:
             return number(value / factor) + letter
@@ -195,7 +199,11 @@ def short(value: float) -> str:
 
 
 def stairs(points: Sequence[tuple[int, float]], end: int) -> str:
-    """A path along values that hold until the next one, the last one until `end`: x in units, y in pixels."""
+    """
+    Returns the SVG path of a step line, in which each value holds until the next point.
+
+    The last value extends to `end`. The points have x in plot units and y in pixels.
+    """
     if not points:
         return ""
     x, y = points[0]
@@ -212,7 +220,7 @@ def stairs(points: Sequence[tuple[int, float]], end: int) -> str:
 
 
 def stairs_between(upper: Sequence[tuple[int, float]], lower: Sequence[tuple[int, float]], end: int) -> str:
-    """A closed path between two stairs over the same x."""
+    """Returns a closed SVG path between two step lines that have the same x coordinates."""
     if not upper:
         return ""
     back = [f"V{_px(lower[-1][1])}"]
@@ -222,16 +230,16 @@ def stairs_between(upper: Sequence[tuple[int, float]], lower: Sequence[tuple[int
 
 
 def shape(path: str, classes: str, **attributes: str | int | None) -> Markup:
-    """A path whose strokes keep their width."""
+    """Returns a path element whose stroke width is not affected by stretching."""
     return el("path", d=path, class_=classes, vector_effect="non-scaling-stroke", **attributes)
 
 
 def thinned(times: Sequence[float], most: int) -> list[int]:
-    """Indices of at most `most` + 1 of these ascending times, evenly spread, to represent all."""
+    """Downsamples ascending times, and returns the indices of at most `most` + 1 evenly spaced ones."""
     if len(times) <= most:
         return list(range(len(times)))
     first, span = times[0], times[-1] - times[0]
-    # Rounding may put the last of them after the last time.
+    # Rounding can put the last target time after the end of the list.
     last = len(times) - 1
     return sorted({min(bisect_left(times, first + span * place / most), last) for place in range(most + 1)})
 
@@ -242,7 +250,7 @@ def _px(value: float) -> str:
 
 
 def _nice(value: float) -> float:
-    """The next round value that is not less: 1, 1.5, 2, 2.5, 3, 4, 5, 6, 8 or 10 times a power of ten."""
+    """Rounds up to 1, 1.5, 2, 2.5, 3, 4, 5, 6, 8 or 10 times a power of ten."""
     power = 10.0 ** math.floor(math.log10(value))
     return next(
         (f * power for f in (1, 1.5, 2, 2.5, 3, 4, 5, 6, 8, 10) if f * power >= value * (1 - 1e-9)), value
@@ -250,14 +258,14 @@ def _nice(value: float) -> float:
 
 
 def _clock(seconds: float, step: float) -> str:
-    """A round time, in the unit of the distance between ticks."""
-    if step < 60 and seconds < 180:  # noqa: PLR2004 - short runs count seconds
+    """Formats a tick label, in a unit that suits the `step` between ticks."""
+    if step < 60 and seconds < 180:  # noqa: PLR2004 - use seconds in short runs
         return f"{number(seconds)} s" if seconds == 0 or step < 1 else f"{seconds:.0f} s"
-    if step < 3600:  # noqa: PLR2004 - below an hour, as a clock
+    if step < 3600:  # noqa: PLR2004 - use clock notation for steps below an hour
         hours, rest = divmod(round(seconds), 3600)
         clock = f"{rest // 60:02}:{rest % 60:02}" if hours else f"{rest // 60}:{rest % 60:02}"
         return f"{hours}:{clock}" if hours else clock
-    if step < 86400:  # noqa: PLR2004 - below a day, hours
+    if step < 86400:  # noqa: PLR2004 - use hours for steps below a day
         days, hours = divmod(round(seconds) // 3600, 24)
         return f"{days} d {hours} h" if days else f"{hours} h"
     return f"{seconds / 86400:.0f} d"

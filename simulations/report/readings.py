@@ -1,4 +1,4 @@
-"""Series of numbers from a run, and the document from which the page shows them under the pointer."""
+"""Derives time series from the samples of a run, and collects them as JSON for the report's tooltips."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from simulations.simulator.outcome import Chart, Sample
 
 
 class Line(NamedTuple):
-    """Values over time, by sample; each holds until the next."""
+    """A labelled time series with one value per sample. Each value holds until the next sample."""
 
     label: str
     values: Sequence[float]
     unit: str = ""
-    """`bytes/s`, or text that follows a number."""
+    """Either `bytes/s`, which the page's script scales, or a suffix to show after each value."""
 
 
 class Spread(NamedTuple):
-    """Minimum, median and maximum of several values, by sample."""
+    """The minimum, median and maximum of a group of values, as three series with one entry per sample."""
 
     least: list[float]
     middle: list[float]
@@ -31,12 +31,12 @@ class Spread(NamedTuple):
 
     @classmethod
     def of(cls, rows: Sequence[Sequence[float]]) -> Spread:
-        """One row of values for each sample; 0 where a row is empty."""
+        """Summarizes one row of values per sample. An empty row counts as 0."""
         full = [row or (0,) for row in rows]
         return cls([min(row) for row in full], [median(row) for row in full], [max(row) for row in full])
 
     def lines(self, unit: str = "") -> list[Line]:
-        """From the maximum to the minimum."""
+        """Returns the maximum, median and minimum as labelled series, in that order."""
         return [
             Line("most", self.most, unit),
             Line("median", self.middle, unit),
@@ -46,32 +46,42 @@ class Spread(NamedTuple):
 
 @dataclass(slots=True)
 class Readings:
-    """Times, and lines by chart."""
+    """
+    The tooltip data of one run.
+
+    `clocks` maps a name to a list of sample times. `plots` maps each chart's name to its series, and to the
+    name of the clock that they use.
+    """
 
     clocks: dict[str, list[float]] = field(default_factory=dict)
     plots: dict[str, dict[str, Any]] = field(default_factory=dict)
 
     def clock(self, name: str, samples: Sequence[Sample]) -> None:
-        """Add the times of these samples, for lines that refer to this clock."""
+        """Registers the times of these samples as the clock `name`."""
         self.clocks[name] = [_rounded(sample.at) for sample in samples]
 
     def add(self, plot: str, clock: str, lines: Sequence[Line]) -> None:
-        """Add the lines of one chart, over the times of that clock."""
+        """Registers the series of one chart, whose values belong to the times of `clock`."""
         told = [[line.label, line.unit, [_rounded(value) for value in line.values]] for line in lines]
         self.plots[plot] = {"clock": clock, "lines": told}
 
     def document(self) -> dict[str, Any]:
-        """As JSON."""
+        """Returns the data in a form that can be serialized as JSON."""
         return {"clocks": self.clocks, "plots": self.plots}
 
 
 def picked(chart: Chart, most: int) -> list[Sample]:
-    """The samples of a run; at most `most` of them, evenly spread in time."""
+    """Returns at most `most` of the run's samples, evenly spaced in time."""
     return [chart.samples[index] for index in thinned([sample.at for sample in chart.samples], most - 1)]
 
 
 def peaks(chart: Chart, samples: Sequence[Sample], of: str) -> list[float]:
-    """The maximum of a value from each of these samples until before the next one."""
+    """
+    Returns the maximum of the attribute `of` between each of these samples and the next one.
+
+    `samples` is a subset of the chart's samples. Taking the maximum keeps short spikes visible after
+    downsampling.
+    """
     most: list[float] = []
     place = -1
     for sample in chart.samples:
@@ -84,7 +94,11 @@ def peaks(chart: Chart, samples: Sequence[Sample], of: str) -> list[float]:
 
 
 def rates(totals: Sequence[float], samples: Sequence[Sample]) -> list[float]:
-    """Growth of totals per second until the next sample; the last one repeats the one before."""
+    """
+    Converts a cumulative counter to a rate per second between consecutive samples.
+
+    The last sample has no successor, so it repeats the previous rate.
+    """
     grown = [
         max(later - earlier, 0) / (after.at - before.at) if after.at > before.at else 0.0
         for earlier, later, before, after in zip(totals, totals[1:], samples, samples[1:], strict=False)
@@ -93,7 +107,11 @@ def rates(totals: Sequence[float], samples: Sequence[Sample]) -> list[float]:
 
 
 def sending(chart: Chart, samples: Sequence[Sample]) -> Spread:
-    """Bytes per second of nodes that ran at a sample and at the next; the last one repeats the one before."""
+    """
+    Returns the minimum, median and maximum bytes per second that nodes sent between consecutive samples.
+
+    Only nodes that were running at both samples count. The last sample repeats the previous values.
+    """
     rows = []
     for before, after in pairwise(samples):
         passed = after.at - before.at
@@ -109,17 +127,17 @@ def sending(chart: Chart, samples: Sequence[Sample]) -> Spread:
 
 
 def of_running(sample: Sample, values: Sequence[int]) -> list[int]:
-    """The values of the running machines."""
+    """Returns the values that belong to the machines that were running at this sample."""
     return [value for value, runs in zip(values, sample.running, strict=False) if runs]
 
 
 def at(values: Sequence[int], place: int) -> int:
-    """The value of one machine; 0 before the machine was added."""
+    """Returns the value of the machine with the index `place`, or 0 if the machine did not exist yet."""
     return values[place] if place < len(values) else 0
 
 
 def course(label: str, values: Sequence[float]) -> str:
-    """The first value of a line, its range, and its last value."""
+    """Returns a sentence that gives the first value, the last value and the range of a series."""
     if not values:
         return f"No {label}."
     first, last = count(values[0]), count(values[-1])
@@ -127,6 +145,6 @@ def course(label: str, values: Sequence[float]) -> str:
 
 
 def _rounded(value: float) -> float:
-    """Rounded to the digits that matter to readers."""
+    """Rounds to two decimals, and returns an integer if possible to keep the JSON short."""
     rounded = round(value, 2)
     return int(rounded) if rounded == int(rounded) else rounded

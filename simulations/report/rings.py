@@ -1,7 +1,9 @@
 """
-The owners of each ring over time: a band chart for each ring, with a colour for each machine.
+Draws the ownership of each ring over time, with one colour per machine.
 
-Equal adjacent cells, in time and in address space, are drawn as one rectangle.
+Time runs from left to right, and addresses from top to bottom. Each sample divides the ring into `BAND_CELLS`
+*cells*, and records one owner per cell. Cells with the same owner that are adjacent in time or in address
+space are merged into rectangles to keep the page small.
 """
 
 from __future__ import annotations
@@ -19,22 +21,24 @@ from simulations.report.scene import Scene
 from simulations.simulator.outcome import BAND_CELLS, Chart
 
 RECTANGLES_MAX = 24_000
-"""Rectangles in all charts of one run, about 18 bytes each; if there are more, the charts get coarser."""
+"""
+The most rectangles in all ring charts of a run, at about 18 bytes each. Above it, fewer samples are drawn.
+"""
 
 COLUMNS_MAX = 1000
 COLUMNS_MIN = 60
 HEIGHT_PX = 256
 RINGS_TALL_MAX = 4
-"""With more rings than these their charts are half as high."""
+"""The most rings that are drawn at full height. With more rings, each chart is half as high."""
 NOBODY = -1
 IPV4 = 4
 GUTTER_LETTERS = 14
-"""Maximum length of an address in the gutter."""
+"""The most characters of an address label in the left margin."""
 
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """The owners during a period, in units of the area's width."""
+    """The owner of each cell during one period. `left` and `right` are in plot units."""
 
     left: int
     right: int
@@ -43,7 +47,7 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Rectangle:
-    """Cells that one owner had for a while: units of the area's width by cells, the ends excluded."""
+    """A block of cells with one owner. x is in plot units, y is in cells, and the ends are exclusive."""
 
     left: int
     top: int
@@ -52,7 +56,7 @@ class Rectangle:
 
     @property
     def size(self) -> int:
-        """Units times cells."""
+        """The area of the rectangle, in plot units times cells."""
         return (self.right - self.left) * (self.bottom - self.top)
 
     @property
@@ -63,7 +67,7 @@ class Rectangle:
 
 
 def columns_of(chart: Chart, ring: str, axis: TimeAxis, most: int = COLUMNS_MAX) -> list[Column]:
-    """The owners of one ring by sample, each until the next; at most `most` + 1 columns."""
+    """Returns at most `most` + 1 columns for a ring, each of which lasts from one sample to the next."""
     picked = [chart.samples[index] for index in thinned([sample.at for sample in chart.samples], most)]
     edges = [axis.x(sample.at) for sample in picked] + [WIDTH]
     return [
@@ -74,8 +78,13 @@ def columns_of(chart: Chart, ring: str, axis: TimeAxis, most: int = COLUMNS_MAX)
 
 
 def rectangles(columns: Sequence[Column]) -> dict[int, list[Rectangle]]:
-    """Rectangles by owner, as few as a pass from left to right finds; cells without an owner are left out."""
+    """
+    Merges the columns' cells into rectangles in one pass, and returns them by owner index.
+
+    Cells without an owner are omitted.
+    """
     found: dict[int, list[Rectangle]] = {}
+    # The left edge of each unfinished rectangle, keyed by its owner, top and bottom.
     growing: dict[tuple[int, int, int], int] = {}
     reached = 0
     for column in columns:
@@ -98,7 +107,7 @@ def _end(found: dict[int, list[Rectangle]], run: tuple[int, int, int], left: int
 
 
 def _runs(cells: Sequence[int]) -> list[tuple[int, int, int]]:
-    """Owner, first cell and end of every run of equal adjacent cells."""
+    """Returns the owner, first cell and exclusive end of each sequence of cells with the same owner."""
     runs, top = [], 0
     for owner, same in groupby(cells):
         bottom = top + len(list(same))
@@ -108,7 +117,7 @@ def _runs(cells: Sequence[int]) -> list[tuple[int, int, int]]:
 
 
 def draw_rings(chart: Chart, scene: Scene, palette: Palette) -> Markup:
-    """A chart for each ring, by name, below one key of all owners; empty without rings."""
+    """Draws a legend of all owners and a chart for each ring, or nothing if there are no rings."""
     if not chart.rings or not chart.samples:
         return Markup()
     most = COLUMNS_MAX
@@ -153,7 +162,7 @@ def _draw(
         )
         for owner in sorted(found)
     )
-    # Runs of equal cells are as tall as possible: upper edges separate owners; left ones need not.
+    # Every rectangle is as tall as possible, so its top edge separates two owners. Its left edge may not.
     borders = "".join(
         f"M{rectangle.left} {rectangle.top}H{rectangle.right}"
         for owner in sorted(found)
@@ -184,7 +193,7 @@ def _draw(
 
 
 def _background(chart: Chart, ring: str, scene: Scene, height: int) -> Markup:
-    """The time in which the ring was observed; where the background is visible, addresses have no owner."""
+    """Draws a background for the periods with samples. It stays visible where addresses have no owner."""
     columns = columns_of(chart, ring, scene.axis)
     spans: list[tuple[int, int]] = []
     for column in columns:
@@ -197,10 +206,10 @@ def _background(chart: Chart, ring: str, scene: Scene, height: int) -> Markup:
 
 
 def _label(owner: str, found: Sequence[Rectangle], height: int, palette: Palette) -> Markup | None:
-    """The owner's name on its largest rectangle, if there is space for it; the rest is cut off."""
+    """Draws the owner's name on its largest rectangle, clipped to fit. Returns None if that is too small."""
     largest = max(found, key=lambda rectangle: rectangle.size)
     tall = (largest.bottom - largest.top) * height / BAND_CELLS
-    if tall < 11 or largest.right - largest.left < WIDTH / 25:  # noqa: PLR2004 - of letters
+    if tall < 11 or largest.right - largest.left < WIDTH / 25:  # noqa: PLR2004 - the height of the text
         return None
     return el(
         "svg",
@@ -214,7 +223,7 @@ def _label(owner: str, found: Sequence[Rectangle], height: int, palette: Palette
 
 
 def _in_words(chart: Chart, ring: str) -> str:
-    """How much of it each owner has at the end."""
+    """Returns a description for screen readers, with the number of changes and each owner's final share."""
     last = next((sample.bands[ring] for sample in reversed(chart.samples) if ring in sample.bands), ())
     owners = sorted(set(last), key=lambda owner: (-last.count(owner), owner))
     shares = (
@@ -230,15 +239,15 @@ def _in_words(chart: Chart, ring: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class _Span:
-    """The addresses of a ring; empty if the text names none that can be counted."""
+    """The address ranges that a ring covers, which may be unknown."""
 
     parts: tuple[tuple[int, int], ...] = ()
-    """The first address and the size of each."""
+    """The first address and the size of each range. Empty if the ranges could not be parsed."""
     version: int = IPV4
 
     @classmethod
     def of(cls, text: str) -> _Span:
-        """Parse the first and last address of each part, whatever separates them."""
+        """Parses the first and last address of each range, or returns an empty span if that fails."""
         words = text.replace("-", " ").split()
         try:
             addresses = [ip_address(word) for word in words if word[0] in "0123456789abcdef:"]
@@ -253,12 +262,12 @@ class _Span:
 
     @property
     def size(self) -> int:
-        """Number of addresses in all parts."""
+        """The total number of addresses in all ranges."""
         return sum(size for _, size in self.parts)
 
     @property
     def shown(self) -> str:
-        """The span as readable text."""
+        """The ranges as human-readable text."""
         return ", ".join(
             f"{self._text(first)} to {self._text(first + size - 1)}" for first, size in self.parts
         )
@@ -267,7 +276,7 @@ class _Span:
         return str(IPv4Address(number) if self.version == IPV4 else IPv6Address(number))
 
     def _address(self, offset: int) -> str:
-        """An address by its number, short enough for the gutter. Long addresses differ at their ends."""
+        """Returns the address at this offset as a label. A long address keeps only its end, which differs."""
         for first, size in self.parts:
             if offset < size:
                 text = self._text(first + offset)
@@ -277,14 +286,14 @@ class _Span:
 
     @property
     def data(self) -> tuple[tuple[str, str], ...]:
-        """Attributes for the page's script."""
+        """The `data-` attributes from which the page's script computes the address under the pointer."""
         if not self.parts:
             return ()
         firsts, sizes = (" ".join(map(str, numbers)) for numbers in zip(*self.parts, strict=True))
         return (("first", firsts), ("size", sizes), ("version", str(self.version)))
 
     def gutter(self, height: int) -> list[tuple[float, str]]:
-        """Addresses at the top, at each quarter and at the bottom."""
+        """Returns the address labels for the top, each quarter and the bottom, with their y positions."""
         if not self.parts:
             return []
         offsets = [self.size * quarter // 4 for quarter in range(4)] + [self.size - 1]

@@ -1,7 +1,7 @@
 """
-What all charts of one run share: the time axis and the background.
+The time axis and the background that all charts of one run share.
 
-The background shows cuts of the network, shaded, and violations, as red lines.
+The background shows network partitions (*cuts*) as shaded bands, and invariant violations as red lines.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from simulations.simulator.outcome import Mark, Outcome
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """The background of a chart, as `plot.Area` takes it."""
+    """The background of a chart, divided into the two layers of `plot.Area`."""
 
     stretched: Markup
     upright: Markup
@@ -25,21 +25,21 @@ class Context:
 
 @dataclass(frozen=True, slots=True)
 class Scene:
-    """The id of one run in the page, its time axis, and its events."""
+    """The time axis and events of one run, and the prefix of its element IDs."""
 
     ident: str
-    """Unique in the page; every id of the run begins with it."""
+    """The prefix of every element ID of this run, which is unique within the page."""
     axis: TimeAxis
     marks: tuple[Mark, ...]
-    """Marks from `ended`."""
+    """The run's events, in which `ended` has given every network fault an end time."""
     cuts: tuple[tuple[float, float], ...]
-    """Times with any cut in seconds, sorted and without overlaps."""
+    """The periods with a network partition in seconds, sorted and without overlaps."""
     violations: tuple[tuple[float, tuple[int, ...]], ...]
-    """Times with violations, and their numbers, from 1; one entry for each position on the axis."""
+    """The time and the numbers (from 1) of the violations, with one entry per position on the axis."""
 
     @classmethod
     def of(cls, outcome: Outcome, ident: str) -> Scene:
-        """The scene of a run, long enough for all its events."""
+        """Returns the scene of a run, with a time axis that covers all its events."""
         chart = outcome.chart
         moments = [outcome.virtual_seconds, *(violation.at for violation in outcome.violations)]
         if chart:
@@ -50,7 +50,7 @@ class Scene:
         return cls(ident, axis, marks, _together(marks), _places(outcome, axis))
 
     def context(self, height_px: int, *, shaded: bool = True) -> Context:
-        """The background for a chart of this height; cuts are shaded, or only their edges are drawn."""
+        """Returns the background for a chart of this height. Partitions are shaded or only outlined."""
         cuts = [(self.axis.x(begin), self.axis.x(end)) for begin, end in self.cuts]
         shape = "M{0} 0H{1}V{2}H{0}z" if shaded else "M{0} 0V{2}M{1} 0V{2}"
         path = "".join(shape.format(left, max(right, left + 1), height_px) for left, right in cuts)
@@ -67,9 +67,10 @@ class Scene:
 
 def ended(marks: Sequence[Mark], end: float) -> tuple[Mark, ...]:
     """
-    The same marks with an end each; network faults end no later than the network's repair.
+    Returns the marks with an end time for every network fault, which is at most the time of the next repair.
 
-    A `cut` that names no machines and has no end is such a repair; it is left out.
+    A `cut` mark without machines and without an end time stands for a repair of the network, and is omitted
+    from the result. A fault that has no end time and is never repaired lasts until `end`.
     """
     healings = sorted(mark.at for mark in marks if _heals(mark))
     kept = []
@@ -88,7 +89,7 @@ def _heals(mark: Mark) -> bool:
 
 
 def _together(marks: Sequence[Mark]) -> tuple[tuple[float, float], ...]:
-    """The times of all cuts; overlapping and adjacent ones are merged."""
+    """Returns the periods of all network partitions, with overlapping and adjacent periods merged."""
     times = sorted((mark.at, mark.until) for mark in marks if mark.kind == "cut" and mark.until is not None)
     joined: list[tuple[float, float]] = []
     for begin, end in times:
@@ -100,7 +101,7 @@ def _together(marks: Sequence[Mark]) -> tuple[tuple[float, float], ...]:
 
 
 def _places(outcome: Outcome, axis: TimeAxis) -> tuple[tuple[float, tuple[int, ...]], ...]:
-    """Violations; those on one unit of the axis are merged."""
+    """Numbers the violations, and groups those that fall on the same position of the axis."""
     numbered = sorted((violation.at, number) for number, violation in enumerate(outcome.violations, 1))
     places = []
     for _, same in groupby(numbered, key=lambda pair: axis.x(pair[0])):

@@ -1,4 +1,4 @@
-"""Overview of several runs: their sums, and a table to choose one from."""
+"""Renders the overview of a report with several runs: their totals, and a table for selecting a run."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ _COLUMNS = (
 
 def draw_summary(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> Markup:
     """
-    The sums, and the table of runs.
+    Returns the overview section, with the totals and the table of runs.
 
     Args:
         outcomes: The runs.
-        idents: The id of each run's section in the page; None without a section.
+        idents: The element ID of each run's section, or None for a run that has no section.
     """
     return el(
         "section",
@@ -64,7 +64,7 @@ def _lists(outcomes: Sequence[Outcome]) -> Markup:
     faults: Counter[str] = Counter()
     missing: Counter[str] = Counter()
     for outcome in outcomes:
-        # Counter.update keeps names whose count is 0, so the table also shows what was never reached.
+        # Counter.update keeps keys with a count of 0, so the list also shows states that were never reached.
         states.update(outcome.reached)
         in_runs.update(name for name, often in outcome.reached.items() if often)
         reasons.update(outcome.failures_by_reason)
@@ -87,7 +87,7 @@ def _missing(sentences: Counter[str]) -> Markup:
 
 
 def _agreement(outcomes: Sequence[Outcome]) -> Markup | None:
-    """The times until agreement of all recorded runs."""
+    """Draws the convergence times of all runs that have chart data, or returns None if there are none."""
     spells = [seconds for outcome in outcomes if outcome.chart for seconds in outcome.chart.convergences]
     return draw_convergences(spells, percentiles(spells), "all-agree") if spells else None
 
@@ -137,7 +137,7 @@ def _number(shown: Markup | str, value: float) -> Markup:
 
 
 def headline(outcomes: Sequence[Outcome]) -> str:
-    """The title of the page."""
+    """Returns the title of the page, which names the scenarios and seeds."""
     scenarios = sorted({outcome.scenario for outcome in outcomes})
     named = scenarios[0] if len(scenarios) == 1 else noun(len(scenarios), "scenario")
     if len(outcomes) == 1:

@@ -1,4 +1,4 @@
-"""`python -m simulations`."""
+"""The entry point of `python -m simulations`."""
 
 from __future__ import annotations
 

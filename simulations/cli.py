@@ -1,7 +1,8 @@
 """
-The command line of the simulator.
+The command line of `python -m simulations`.
 
-Exit status: 0 every invariant held, 1 one did not, 2 it could not be run as asked, 130 interrupted.
+The exit status is 0 if every invariant held, 1 if one was violated, 2 if the command could not run as
+requested, and 130 if it was interrupted.
 """
 
 from __future__ import annotations
@@ -39,10 +40,9 @@ _NAME_COLUMNS = 29
 
 
 def main() -> None:
-    """Run `python -m simulations`; exits with one of the statuses above."""
-    signal.signal(
-        signal.SIGTERM, signal.default_int_handler
-    )  # as Ctrl-C: ends the processes, and prints the results so far
+    """Runs the command line, and exits with one of the statuses in the module's docstring."""
+    # Treat SIGTERM like Ctrl-C, which stops the child processes and prints the results so far.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     program.main(prog_name="python -m simulations")
 
 
@@ -145,7 +145,7 @@ def run(  # noqa: PLR0913 - an argument for each option
         dask=dask,
         faults=known_faults(),
     )
-    from simulations.simulator.run import run as run_plan  # noqa: PLC0415 - help must be quick
+    from simulations.simulator.run import run as run_plan  # noqa: PLC0415 - keeps --help fast
 
     try:
         sys.exit(carry_out([replace(plan, seed=seed) for seed in seeds], run_plan, options))
@@ -204,7 +204,7 @@ def hosts(
     """
     if scenario == SWARM:
         raise click.UsageError(f"{SWARM} only runs in virtual time. `list` shows the scenarios")
-    from simulations.testbeds.hosts.runner import play  # noqa: PLC0415 - help must be quick
+    from simulations.testbeds.hosts.runner import play  # noqa: PLC0415 - keeps --help fast
 
     drawn = secrets.randbelow(_DRAWN_SEEDS_COUNT) if seed is None else seed
     try:

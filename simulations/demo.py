@@ -1,9 +1,12 @@
 """
-The demonstration: three real daemons, one of them cut off and one killed, and no address allocated twice.
+The `weaveipam demo` command: three real daemons keep allocating through a partition and a crash.
 
-As root on Linux with the standard CNI plugins, the hosts are network namespaces, and `weaveipam routes`
-connects their pods. Otherwise the daemons are processes on loopback addresses behind a relay.  Every claim at
-the end was observed during the run; allocations are judged by the answers of the CNI program alone.
+When run as root on Linux with the standard CNI plugins, each host is a network namespace, and `weaveipam
+routes` connects the hosts' pods. Otherwise the daemons listen on loopback addresses, and a relay between them
+simulates the partition.
+
+The demo is divided into *chapters*. Each one records *claims*, such as "no address leaked", which are checked
+against what was observed during the run. Allocations are judged only by the responses of the CNI plugin.
 """
 
 from __future__ import annotations
@@ -44,18 +47,22 @@ from weaveipam.routing.state import read_state
 
 NAMES = ("alpha", "beta", "gamma")
 POOL = "10.32.0.0/24"
-"""253 addresses for pods: so few that the demonstration uses most of them, and ranges must be transferred."""
+"""The pool, with 253 addresses for pods. It is so small that the daemons have to transfer ranges."""
 
 FIRST, CROWD, NEIGHBOURS, ISLANDERS = 8, 90, 12, 30
-"""Containers on each daemon before the cut; then on alpha (more than its third), beta and gamma."""
+"""
+The number of containers per daemon before the partition, and on alpha, beta and gamma during it.
+
+alpha gets more containers than its third of the pool can hold.
+"""
 
 WORKERS = 8
-"""Maximum number of concurrent ADDs."""
+"""The most ADDs that run concurrently."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pod:
-    """A real pod: a namespace that the ptp plugin has connected to its host."""
+    """A network namespace that the `ptp` plugin has connected to its host, like a real pod."""
 
     host: str
     attachment: Attachment
@@ -63,11 +70,11 @@ class Pod:
 
 
 class Demo:
-    """The chapters, in order; each adds its claims to the story."""
+    """The chapters of the demo. Each is a method that performs one step and records its claims."""
 
     def __init__(self, story: DemoOutput, directory: Path, network: Network) -> None:
         """
-        Install the CNI program and prepare the daemons, without starting them.
+        Installs the CNI plugin and prepares the daemons, without starting them.
 
         Raises:
             subprocess.CalledProcessError: `weaveipam cni install` failed.
@@ -83,7 +90,7 @@ class Demo:
         self.cluster = Cluster(plans, installed[NAMES[0]].program)
         daemons = self.cluster.daemons if self._lab is not None else {}
         self.routes = {name: RoutesProcess(daemon, ["--pool", "pods"]) for name, daemon in daemons.items()}
-        """The process beside each daemon that maintains its host's routes; empty on loopback addresses."""
+        """The `weaveipam routes` process of each host, keyed by host name. Empty on loopback addresses."""
         self._pods: list[Pod] = []
         self._runtimes = {
             name: ConflistRunner(conflist, (program.parent, DEBIAN_PLUGINS), network.place(name).namespace)
@@ -92,10 +99,10 @@ class Demo:
 
     def run(self) -> None:
         """
-        Run all chapters.
+        Runs all chapters in order.
 
         Raises:
-            DaemonError, PluginError, HttpError, OSError: a step failed that all later ones need.
+            DaemonError, PluginError, HttpError, OSError: a step failed on which the later steps depend.
         """
         self.form()
         self.allocate()
@@ -112,7 +119,7 @@ class Demo:
         )
 
     def form(self) -> None:
-        """Three daemons form one ring."""
+        """Starts the three daemons, and checks that they agree on one ring."""
         self.story.chapter("Form a three-node cluster")
         with self.story.waiting("three daemons start, discover each other and divide the pool"):
             self.cluster.start()
@@ -130,7 +137,7 @@ class Demo:
             self._start_routes()
 
     def allocate(self) -> None:
-        """Every daemon allocates its first addresses."""
+        """Allocates the first addresses on every daemon."""
         self.story.chapter("Allocate addresses through the CNI plugin")
         if self._lab is not None:
             for name in NAMES:
@@ -142,7 +149,7 @@ class Demo:
         self._ping_all("pods ping each other across hosts")
 
     def cut(self) -> None:
-        """One daemon is cut off from all others."""
+        """Isolates gamma from the other daemons."""
         self.story.chapter("Partition gamma from the network")
         self.network.cut("gamma")
         way = (
@@ -153,7 +160,7 @@ class Demo:
         self.story.say(f"{way}; the daemons are not notified")
 
     def allocate_apart(self) -> None:
-        """Both sides keep allocating; the containers on alpha need addresses that beta owns."""
+        """Allocates on both sides of the partition. alpha runs out, and needs addresses from beta."""
         self.story.chapter("Allocate on both sides of the partition")
         before, runs = self._owned("alpha"), self.cluster.daemons["alpha"].ask("GET", "/v1/ring")
         wanted = {"alpha": CROWD, "beta": NEIGHBOURS, "gamma": ISLANDERS}
@@ -179,7 +186,7 @@ class Demo:
             self._ping_across_cut()
 
     def heal(self) -> None:
-        """The cut ends, and all daemons agree again."""
+        """Heals the partition, and checks that all daemons converge."""
         self.story.chapter("Heal the partition")
         self.network.heal("gamma")
         started = time.monotonic()
@@ -197,7 +204,7 @@ class Demo:
         )
 
     def kill(self) -> None:
-        """A daemon is killed, a container is deleted meanwhile, and the daemon restarts."""
+        """Kills beta, deletes one of its containers while it is down, and restarts it."""
         self.story.chapter("Kill beta with kill -9, and restart it")
         beta, runtime = self.cluster.daemons["beta"], self.cluster.runtimes["beta"]
         beta.kill()
@@ -224,7 +231,7 @@ class Demo:
             self.cluster.wait_agreed()
 
     def give_back(self) -> None:
-        """Every container is deleted."""
+        """Deletes every container, and checks that no address has leaked."""
         self.story.chapter("Release all addresses")
         for pod in self._pods:
             self.cluster.responses.returned(pod.attachment.container_id)
@@ -243,7 +250,7 @@ class Demo:
         self.story.claim("no address leaked", not left, f"{len(left)} left")
 
     def _start_routes(self) -> None:
-        """Start a process on each host that keeps the kernel's routes equal to the ring."""
+        """Starts `weaveipam routes` on each host, and waits until the kernel's routes match the ring."""
         assert self._lab is not None
         protocol = RoutesConfig().protocol
         with self.story.waiting(
@@ -259,7 +266,7 @@ class Demo:
         self.story.say(f"for example, on alpha: {' via '.join(routes['alpha'][0])}")
 
     def _add_all(self, wanted: dict[str, int], label: str) -> list[float]:
-        """Seconds that each successful ADD took; the ADDs go to the daemons in turn, many at once."""
+        """Sends `wanted[name]` ADDs to each daemon concurrently, and returns the seconds of each success."""
         lists = ([(name, f"{label}-{name}-{n:02}") for n in range(count)] for name, count in wanted.items())
         jobs = [job for turn in zip_longest(*lists) for job in turn if job is not None]
         with ThreadPoolExecutor(WORKERS) as workers:
@@ -272,7 +279,7 @@ class Demo:
         return [outcome for outcome in outcomes if isinstance(outcome, float)]
 
     def _add(self, name: str, container: str) -> float | PluginError:
-        """Seconds that the ADD took, or its error."""
+        """Sends one ADD, and returns the seconds that it took or its error."""
         started = time.monotonic()
         try:
             self.cluster.runtimes[name].add(container)
@@ -290,7 +297,7 @@ class Demo:
         self.story.say(f"{container} has {', '.join(addresses)}")
 
     def _say_whose(self, pod: Pod, runs: Sequence[Mapping[str, Any]]) -> None:
-        """Tell the story of a pod whose address another daemon owned, according to the earlier `runs`."""
+        """Prints a remark if the pod's address belonged to another daemon in the earlier ring `runs`."""
         address = parse_cidr(f"{pod.address}/32")[1]
         owner = next(run["owner"] for run in runs if parse_range(run["range"])[1].covers(address))
         if owner != pod.host:
@@ -305,7 +312,7 @@ class Demo:
             self.story.claim(claim, all(answered), f"{sum(answered)} of {len(pairs)} pairs")
 
     def _ping_across_cut(self) -> None:
-        """Show that the cut is real: the newest pods reach each other within a side, but not across it."""
+        """Checks that the newest pods reach each other within one side of the partition, but not across."""
         alpha, beta, gamma = self._pods[-len(NAMES) :]
         inside = ping(alpha.attachment.netns, beta.address), ping(beta.attachment.netns, alpha.address)
         across = ping(alpha.attachment.netns, gamma.address, timeout_s=0.6)
@@ -314,6 +321,7 @@ class Demo:
         self.story.claim("no ping crosses the partition", across is None, f"alpha to gamma: {response}")
 
     def _seen_apart(self) -> bool:
+        """Returns whether each side of the partition considers the other side dead."""
         here, there = self.cluster.states("alpha"), self.cluster.states("gamma")
         return (
             here["gamma"] == "dead" and here["beta"] == "alive" and there["alpha"] == there["beta"] == "dead"
@@ -331,7 +339,7 @@ class Demo:
         self.story.ring(POOL, self.cluster.rings()[0], used)
 
     def _addresses_by_host(self) -> list[tuple[str, ...]]:
-        """The allocations as columns, one for each host, cut to a few rows."""
+        """Returns the first few allocated addresses as table rows, with one column per host."""
         containers = sorted(self.cluster.responses.held().items())
         columns = [
             [" ".join(addresses) for label, addresses in containers if name in label] for name in NAMES
@@ -342,7 +350,7 @@ class Demo:
         return [address for addresses in self.cluster.responses.held().values() for address in addresses]
 
     def _addresses_listed(self) -> list[str]:
-        """The addresses in every daemon's table."""
+        """Returns the addresses that the daemons report as allocated."""
         tables = (daemon.ask("GET", "/v1/allocations") for daemon in self.cluster.daemons.values())
         return [each["address"] for table in tables for row in table for each in row["addresses"]]
 
@@ -356,7 +364,7 @@ class Demo:
 
 
 class Installed(NamedTuple):
-    """The files that `weaveipam cni install` installed."""
+    """The paths of the files that `weaveipam cni install` has installed."""
 
     program: Path
     conflist: Path
@@ -364,13 +372,13 @@ class Installed(NamedTuple):
 
 def install_cni(directory: Path, api_socket: Path, network: str = "bridge") -> Installed:
     """
-    Install the CNI program and the example conflist for the daemon with this socket, in a directory.
+    Installs the CNI plugin and the example conflist into `directory`, for the daemon at `api_socket`.
 
-    The network is `bridge` or `routed`, as for the command.
+    `network` is the value of the command's `--network` option, either `bridge` or `routed`.
 
     Raises:
-        subprocess.CalledProcessError: the command failed, and printed the reason on our standard error.
-        OSError: it wrote no conflist.
+        subprocess.CalledProcessError: the command failed, and has printed the reason to standard error.
+        OSError: the command wrote no conflist.
     """
     bin_dir, conf_dir = directory / "bin", directory / "net.d"
     command = [sys.executable, "-m", "weaveipam", "--socket", str(api_socket), "cni", "install"]
@@ -383,7 +391,7 @@ def install_cni(directory: Path, api_socket: Path, network: str = "bridge") -> I
 
 
 def why_no_namespaces() -> str | None:
-    """Why hosts cannot be network namespaces here, as a sentence; None if they can."""
+    """Returns the reason why hosts cannot be network namespaces on this machine, or None if they can."""
     missing = [name for name in ("bridge", "portmap", "ptp") if not (DEBIAN_PLUGINS / name).is_file()]
     if missing:
         return f"the plugins {', '.join(missing)} are not in {DEBIAN_PLUGINS}"
@@ -391,16 +399,16 @@ def why_no_namespaces() -> str | None:
 
 
 def _has_routes(daemon: Daemon) -> bool:
-    """Whether `weaveipam routes` has set all routes beside a daemon."""
+    """Returns whether `weaveipam routes` has installed all routes on the daemon's host."""
     return read_state(str(daemon.socket)).ready
 
 
 def main(*, loopback: bool = False) -> int:
     """
-    Run the demonstration; returns the exit status, which is 0 only if every claim held.
+    Runs the demo, and returns the exit status, which is 0 only if every claim held.
 
     Args:
-        loopback: Whether to stay on loopback addresses even if namespaces are available.
+        loopback: Whether to use loopback addresses even if network namespaces are available.
     """
     story = DemoOutput(NAMES)
     if sys.platform != "linux":
@@ -410,7 +418,7 @@ def main(*, loopback: bool = False) -> int:
     directory = Path(tempfile.mkdtemp(prefix="weaveipam-demo-"))
     where = "in network namespaces" if reason is None else f"on loopback addresses ({reason})"
     story.title("weaveipam demo", f"three daemons {where}", f"files in {directory}")
-    before = signal.signal(signal.SIGTERM, signal.default_int_handler)  # both signals: clean up
+    before = signal.signal(signal.SIGTERM, signal.default_int_handler)  # clean up on SIGTERM as on Ctrl-C
     try:
         with ExitStack() as stack:
             network = _lab() if reason is None else Relay(list(NAMES))

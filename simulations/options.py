@@ -1,4 +1,4 @@
-"""The options of the simulator's command line, and the messages for invalid ones."""
+"""Shared options of the `python -m simulations` commands, and the callbacks that validate them."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ NO_FAULTS = "none"
 
 
 class CommandError(click.ClickException):
-    """Ends the program with a sentence on standard error."""
+    """An error that prints its message to standard error, and exits because the command cannot run."""
 
     exit_code = EXIT_CANNOT
 
 
 def examples(*lines: str) -> Callable[[C], C]:
-    """A decorator that adds examples to a command's help."""
+    """Returns a decorator that appends these example command lines to a command's help."""
 
     def complete(command: C) -> C:
         # The backspace keeps click from rewrapping the lines.
@@ -40,7 +40,7 @@ def examples(*lines: str) -> Callable[[C], C]:
 
 
 def size_options(function: F) -> F:
-    """A decorator that adds --nodes and --minutes."""
+    """Adds the options `--nodes` and `--minutes` to a command."""
     function = click.option(
         "--minutes",
         type=float,
@@ -57,7 +57,7 @@ def size_options(function: F) -> F:
 
 
 def file_options(function: F) -> F:
-    """A decorator that adds --json and --html."""
+    """Adds the options `--json` and `--html` to a command."""
     function = click.option(
         "--html",
         "html_file",
@@ -75,7 +75,7 @@ def file_options(function: F) -> F:
 
 
 def runnable_scenario(_context: click.Context, _option: click.Parameter, name: str | None) -> str | None:
-    """Checks that a scenario exists and can run. `SWARM` is one too."""
+    """Checks that the scenario exists and can run, and returns its name. `SWARM` is also accepted."""
     if name is None or name == SWARM:
         return name
     if name not in scenarios.names():
@@ -88,7 +88,7 @@ def runnable_scenario(_context: click.Context, _option: click.Parameter, name: s
 
 
 def seed_range(_context: click.Context, _option: click.Parameter, text: str | None) -> range | None:
-    """All seeds from A to B."""
+    """Parses `A-B` as the range of seeds from A to B, inclusive."""
     if text is None:
         return None
     matched = re.fullmatch(r"(\d+)-(\d+)", text)
@@ -103,7 +103,11 @@ def seed_range(_context: click.Context, _option: click.Parameter, text: str | No
 def fault_names(
     _context: click.Context, _option: click.Parameter, text: str | None
 ) -> tuple[str, ...] | None:
-    """Checks and sorts names of faults. None: all random faults."""
+    """
+    Parses and validates a comma-separated list of faults, and returns the sorted names.
+
+    Returns None if the option was not given, which enables all faults.
+    """
     if text is None:
         return None
     if text == NO_FAULTS:
@@ -118,7 +122,7 @@ def fault_names(
 
 
 def known_faults() -> Sequence[str]:
-    """All random faults that can be left out."""
+    """Returns the names that `--faults` accepts."""
     from simulations.simulator.faults import FAULTS  # noqa: PLC0415 - imports the whole simulator
     from simulations.simulator.run import CORE, RECORDS  # noqa: PLC0415 - as above
 
@@ -129,11 +133,11 @@ def names_option(
     kind: str, known: Callable[[], Collection[str]]
 ) -> Callable[[click.Context, click.Parameter, str | None], list[str] | None]:
     """
-    A callback for an option with names, separated by commas.
+    Returns a callback that parses and validates an option with comma-separated names.
 
     Args:
-        kind: What the names mean, in one word.
-        known: Returns all names. Only called if the option is used, because help must be quick.
+        kind: A noun for what the names refer to, which appears in the error message.
+        known: Returns the valid names. It is called only if the option is used, so that `--help` stays fast.
     """
 
     def check(_context: click.Context, _option: click.Parameter, value: str | None) -> list[str] | None:
@@ -149,7 +153,7 @@ def names_option(
 
 
 def _minutes(_context: click.Context, _option: click.Parameter, minutes: float | None) -> float | None:
-    """Round to six digits, so that the command that repeats a run has the exact value."""
+    """Validates `--minutes`, and rounds it to six digits so that the replay command has the exact value."""
     if minutes is None:
         return None
     rounded = float(f"{minutes:g}")
@@ -159,7 +163,7 @@ def _minutes(_context: click.Context, _option: click.Parameter, minutes: float |
 
 
 def _file(_context: click.Context, _option: click.Parameter, name: str | None) -> str | None:
-    """Checks before the run that the file can be written."""
+    """Checks that an output file is writable, so that a mistake is reported before the run starts."""
     if name is None or name == STDOUT:
         return name
     path = Path(name)
@@ -173,6 +177,6 @@ def _file(_context: click.Context, _option: click.Parameter, name: str | None) -
 
 
 def _alike(name: str, known: Iterable[str]) -> str:
-    """A question with similar names; empty if there are none."""
+    """Returns a "Did you mean" hint with similar names, or an empty string if there are none."""
     alike = difflib.get_close_matches(name, list(known), n=3)
     return f"Did you mean {' or '.join(alike)}?" if alike else ""

@@ -1,4 +1,4 @@
-"""Show progress: a bar on a terminal, a few lines elsewhere."""
+"""Reports progress, as a bar on a terminal and as occasional lines on other streams."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ if TYPE_CHECKING:
     from rich.progress import Progress
 
 _STEP = 0.002
-"""Smallest step of the bar, as a share of the whole."""
+"""The smallest increase in progress that is displayed, as a fraction of the whole."""
 
 QUIET_S = 10.0
-"""Without a terminal, shorter work prints nothing; longer work prints a line for every quarter."""
+"""Seconds before the first progress line if there is no terminal. After that, each quarter gets a line."""
 
 
 class Meter:
-    """Shows a share of the whole until the `with` block ends; then it disappears from the terminal."""
+    """A context manager that displays the progress of one task, and removes its bar on exit."""
 
     def __init__(self, text: str, screen: TextIO, quiet_s: float = QUIET_S) -> None:
         self._text = text
@@ -29,7 +29,7 @@ class Meter:
         self._bar: Progress | None = None
 
     def __enter__(self) -> Self:
-        """Draw the empty bar."""
+        """Draws the empty bar if the output is a terminal."""
         if self._screen.isatty():
             self._bar = _bar(self._screen)
             self._bar.start()
@@ -39,17 +39,17 @@ class Meter:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, stack: TracebackType | None
     ) -> None:
-        """Clear the line."""
+        """Removes the bar from the terminal."""
         if self._bar is not None:
             self._bar.stop()
 
     def show(self, share: float, note: str = "") -> None:
         """
-        Show that this share of the whole is done.
+        Updates the displayed progress.
 
         Args:
-            share: 0 to 1.
-            note: A few words; a change of them is drawn with the next step.
+            share: The fraction of the work that is done, from 0 to 1.
+            note: A short status text. A new text appears only when the progress advances by a step.
         """
         if share - self._drawn < _STEP and share < 1:
             return
@@ -66,7 +66,7 @@ class Meter:
 
 
 def _bar(screen: TextIO) -> Progress:
-    # Imported here because it is slow, and a pipe does not need it.
+    # Importing rich is slow, and output to a pipe does not need it.
     from rich.console import Console  # noqa: PLC0415 - see above
     from rich.progress import (  # noqa: PLC0415 - see above
         BarColumn,

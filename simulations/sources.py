@@ -1,4 +1,4 @@
-"""Identify the sources that run here: equal seeds give equal runs only with equal sources."""
+"""Identifies the version of the source code, because a seed reproduces a run only with the same code."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ PACKAGES = ("ring", "simulations", "weaveipam")
 
 @cache
 def commit() -> str:
-    """The commit of the checkout, with `+changes` if files differ from it; empty outside of a checkout."""
+    """Returns the Git commit, with `+changes` if the checkout is modified. Empty outside a checkout."""
     if not (HOME / ".git").exists() or shutil.which("git") is None:
         return ""
     head = _git("rev-parse", "--short=12", "HEAD")
@@ -25,7 +25,7 @@ def commit() -> str:
 
 @cache
 def identity() -> str:
-    """Python's version and a hash of every source file: equal on two machines that give equal runs."""
+    """Returns the Python version and a hash of all source files. Identical runs require equal values."""
     digest = hashlib.sha256()
     for package in PACKAGES:
         for path in sorted((HOME / package).rglob("*.py")):

@@ -35,7 +35,7 @@ from simulations.simulator.session import EXIT_INTERRUPTED, SessionOptions, carr
 from simulations.simulator.stage import CannotError
 from simulations.testbeds.kubernetes.cli import kubernetes
 
-_DRAWN_SEEDS_COUNT = 10**9
+_RANDOM_SEEDS_COUNT = 10**9
 _NAME_COLUMNS = 29
 
 
@@ -133,7 +133,7 @@ def run(  # noqa: PLR0913 - an argument for each option
     if jobs is not None and dask is not None:
         raise click.UsageError("--jobs is for this machine only. Use either --jobs or --dask")
     if seeds is None:
-        first = secrets.randbelow(_DRAWN_SEEDS_COUNT) if seed is None else seed
+        first = secrets.randbelow(_RANDOM_SEEDS_COUNT) if seed is None else seed
         seeds = range(first, first + 1)
     plan = Plan(seed=seeds[0], scenario=scenario, nodes=nodes, minutes=minutes, faults=faults)
     options = SessionOptions(
@@ -206,10 +206,10 @@ def hosts(
         raise click.UsageError(f"{SWARM} only runs in virtual time. `list` shows the scenarios")
     from simulations.testbeds.hosts.runner import play  # noqa: PLC0415 - keeps --help fast
 
-    drawn = secrets.randbelow(_DRAWN_SEEDS_COUNT) if seed is None else seed
+    chosen_seed = secrets.randbelow(_RANDOM_SEEDS_COUNT) if seed is None else seed
     try:
         with Meter(scenario, sys.stderr) as meter:
-            outcome = play(scenario, nodes=nodes, minutes=minutes, seed=drawn, watch=meter.show)
+            outcome = play(scenario, nodes=nodes, minutes=minutes, seed=chosen_seed, watch=meter.show)
     except CannotError as error:
         raise CommandError(str(error)) from None
     except KeyboardInterrupt:

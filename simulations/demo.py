@@ -124,10 +124,10 @@ class Demo:
         with self.story.waiting("three daemons start, discover each other and divide the pool"):
             self.cluster.start()
             self.cluster.wait_agreed()
-        parts = [self._owned(name) for name in NAMES]
+        parts = [self._owned_count(name) for name in NAMES]
         whole = parse_cidr(POOL)[1].size
-        seen = " + ".join(map(str, parts)) + f" = {sum(parts)} addresses"
-        self.story.claim("three daemons agreed on one ring", min(parts) > 0 and sum(parts) == whole, seen)
+        evidence = " + ".join(map(str, parts)) + f" = {sum(parts)} addresses"
+        self.story.claim("three daemons agreed on one ring", min(parts) > 0 and sum(parts) == whole, evidence)
         self.story.say(
             f"the ring (each letter stands for {whole // STRIP_CELLS} addresses, and is their owner's "
             "initial):"
@@ -152,38 +152,38 @@ class Demo:
         """Isolates gamma from the other daemons."""
         self.story.chapter("Partition gamma from the network")
         self.network.cut("gamma")
-        way = (
+        method = (
             "gamma's network link is disconnected"
             if self._lab is not None
             else "the relay drops all of gamma's packets"
         )
-        self.story.say(f"{way}; the daemons are not notified")
+        self.story.say(f"{method}; the daemons are not notified")
 
     def allocate_apart(self) -> None:
         """Allocates on both sides of the partition. alpha runs out, and needs addresses from beta."""
         self.story.chapter("Allocate on both sides of the partition")
-        before, runs = self._owned("alpha"), self.cluster.daemons["alpha"].ask("GET", "/v1/ring")
+        before, runs = self._owned_count("alpha"), self.cluster.daemons["alpha"].ask("GET", "/v1/ring")
         wanted = {"alpha": CROWD, "beta": NEIGHBOURS, "gamma": ISLANDERS}
         with self.story.waiting(", ".join(f"{count} ADDs on {name}" for name, count in wanted.items())):
             seconds = self._add_all(wanted, "apart")
         evidence = f"{len(seconds)} of {sum(wanted.values())} ADDs, slowest {1000 * max(seconds):.0f} ms"
         self.story.claim("both sides kept allocating", len(seconds) == sum(wanted.values()), evidence)
         with self.story.waiting("both sides detect the partition"):
-            self.cluster.daemons["alpha"].wait(self._seen_apart, "aware of the partition")
+            self.cluster.daemons["alpha"].wait(self._is_partition_detected, "aware of the partition")
         self.story.claim("each side marked the other as dead", held=True)
         for viewer in ("alpha", "gamma"):
             states = ", ".join(f"{name} {state}" for name, state in self.cluster.states(viewer).items())
             self.story.say(f"{viewer} sees {states}; its ring:")
             self.story.strip(POOL, self.cluster.daemons[viewer].ask("GET", "/v1/ring"))
-        after = self._owned("alpha")
+        after = self._owned_count("alpha")
         self.story.claim(
             "addresses moved to where they were needed", after > before, f"alpha owned {before}, now {after}"
         )
         if self._lab is not None:
             for name in NAMES:
                 self._add_pod(name)
-            self._say_whose(self._pods[-len(NAMES)], runs)
-            self._ping_across_cut()
+            self._report_previous_owner(self._pods[-len(NAMES)], runs)
+            self._ping_across_partition()
 
     def heal(self) -> None:
         """Heals the partition, and checks that all daemons converge."""
@@ -192,8 +192,8 @@ class Demo:
         started = time.monotonic()
         with self.story.waiting("all three agree on the ring, and on who is alive"):
             self.cluster.wait_agreed()
-        seen = f"{1000 * (time.monotonic() - started):.0f} ms after reconnecting"
-        self.story.claim("the cluster converged", held=True, evidence=seen)
+        evidence = f"{1000 * (time.monotonic() - started):.0f} ms after reconnecting"
+        self.story.claim("the cluster converged", held=True, evidence=evidence)
         self._show_ring()
         self._ping_all("pods from both sides ping each other")
         held, listed = set(self._addresses_held()), self._addresses_listed()
@@ -296,7 +296,7 @@ class Demo:
         self._pods.append(Pod(host, attachment, addresses[0]))
         self.story.say(f"{container} has {', '.join(addresses)}")
 
-    def _say_whose(self, pod: Pod, runs: Sequence[Mapping[str, Any]]) -> None:
+    def _report_previous_owner(self, pod: Pod, runs: Sequence[Mapping[str, Any]]) -> None:
         """Prints a remark if the pod's address belonged to another daemon in the earlier ring `runs`."""
         address = parse_cidr(f"{pod.address}/32")[1]
         owner = next(run["owner"] for run in runs if parse_range(run["range"])[1].covers(address))
@@ -308,10 +308,10 @@ class Demo:
     def _ping_all(self, claim: str) -> None:
         pairs = [pair for pair in combinations(self._pods, 2) if pair[0].host != pair[1].host]
         if pairs:
-            answered = [ping(here.attachment.netns, there.address) is not None for here, there in pairs]
-            self.story.claim(claim, all(answered), f"{sum(answered)} of {len(pairs)} pairs")
+            replied = [ping(source.attachment.netns, target.address) is not None for source, target in pairs]
+            self.story.claim(claim, all(replied), f"{sum(replied)} of {len(pairs)} pairs")
 
-    def _ping_across_cut(self) -> None:
+    def _ping_across_partition(self) -> None:
         """Checks that the newest pods reach each other within one side of the partition, but not across."""
         alpha, beta, gamma = self._pods[-len(NAMES) :]
         inside = ping(alpha.attachment.netns, beta.address), ping(beta.attachment.netns, alpha.address)
@@ -320,14 +320,16 @@ class Demo:
         response = "no reply" if across is None else "a reply"
         self.story.claim("no ping crosses the partition", across is None, f"alpha to gamma: {response}")
 
-    def _seen_apart(self) -> bool:
+    def _is_partition_detected(self) -> bool:
         """Returns whether each side of the partition considers the other side dead."""
-        here, there = self.cluster.states("alpha"), self.cluster.states("gamma")
+        alpha_view, gamma_view = self.cluster.states("alpha"), self.cluster.states("gamma")
         return (
-            here["gamma"] == "dead" and here["beta"] == "alive" and there["alpha"] == there["beta"] == "dead"
+            alpha_view["gamma"] == "dead"
+            and alpha_view["beta"] == "alive"
+            and gamma_view["alpha"] == gamma_view["beta"] == "dead"
         )
 
-    def _owned(self, name: str) -> int:
+    def _owned_count(self, name: str) -> int:
         runs = self.cluster.daemons[name].ask("GET", "/v1/ring")
         return size_of(runs, name, parse_cidr(POOL)[1])
 

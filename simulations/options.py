@@ -79,7 +79,7 @@ def runnable_scenario(_context: click.Context, _option: click.Parameter, name: s
     if name is None or name == SWARM:
         return name
     if name not in scenarios.names():
-        hint = _alike(name, [SWARM, *scenarios.names()]) or "To list them: python -m simulations list"
+        hint = _suggestion(name, [SWARM, *scenarios.names()]) or "To list them: python -m simulations list"
         raise click.BadParameter(f"there is no scenario {name!r}. {hint}")
     missing = scenarios.missing(scenarios.load(name))
     if missing is not None:
@@ -116,7 +116,7 @@ def fault_names(
     known = known_faults()
     for name in names:
         if name not in known:
-            hint = _alike(name, known) or f"Use {NO_FAULTS}, or some of {', '.join(known)}."
+            hint = _suggestion(name, known) or f"Use {NO_FAULTS}, or some of {', '.join(known)}."
             raise click.BadParameter(f"there is no fault {name!r}. {hint}")
     return tuple(names)
 
@@ -176,7 +176,7 @@ def _file(_context: click.Context, _option: click.Parameter, name: str | None) -
     return name
 
 
-def _alike(name: str, known: Iterable[str]) -> str:
+def _suggestion(name: str, known: Iterable[str]) -> str:
     """Returns a "Did you mean" hint with similar names, or an empty string if there are none."""
-    alike = difflib.get_close_matches(name, list(known), n=3)
-    return f"Did you mean {' or '.join(alike)}?" if alike else ""
+    similar = difflib.get_close_matches(name, list(known), n=3)
+    return f"Did you mean {' or '.join(similar)}?" if similar else ""

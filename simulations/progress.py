@@ -21,7 +21,7 @@ class Meter:
 
     def __init__(self, text: str, screen: TextIO, quiet_s: float = QUIET_S) -> None:
         self._text = text
-        self._screen = screen
+        self._stream = screen
         self._quiet_s = quiet_s
         self._drawn = 0.0
         self._quarters = 0
@@ -30,8 +30,8 @@ class Meter:
 
     def __enter__(self) -> Self:
         """Draws the empty bar if the output is a terminal."""
-        if self._screen.isatty():
-            self._bar = _bar(self._screen)
+        if self._stream.isatty():
+            self._bar = _bar(self._stream)
             self._bar.start()
             self._task = self._bar.add_task(self._text, total=1.0, note="")
         return self
@@ -61,8 +61,8 @@ class Meter:
         passed_s = time.monotonic() - self._began
         if quarters > self._quarters and passed_s > self._quiet_s and share < 1:
             self._quarters = quarters
-            words = f"{self._text}: {share:.0%} after {passed_s:.0f} s" + (f"; {note}" if note else "")
-            print(words, file=self._screen, flush=True)
+            line = f"{self._text}: {share:.0%} after {passed_s:.0f} s" + (f"; {note}" if note else "")
+            print(line, file=self._stream, flush=True)
 
 
 def _bar(screen: TextIO) -> Progress:

@@ -35,5 +35,5 @@ def identity() -> str:
 
 
 def _git(*arguments: str) -> str:
-    ran = subprocess.run(["git", *arguments], cwd=HOME, capture_output=True, text=True, check=False)
-    return ran.stdout.strip() if ran.returncode == 0 else ""
+    result = subprocess.run(["git", *arguments], cwd=HOME, capture_output=True, text=True, check=False)
+    return result.stdout.strip() if result.returncode == 0 else ""

@@ -50,9 +50,9 @@ def pool(name: str, ranges: str) -> Pool:
 def leases(count: int) -> Iterable[Leased]:
     """Yields the stored records of `count` pod allocations, which use the first addresses of the pool `p`."""
     for index in range(count):
-        what = Range(0x0A00_0000 + index, 0x0A00_0001 + index)
-        one = Assigned("p", Family.V4, what, 8, None)
-        yield Leased(Allocation(f"cni/pods/{index:064x}/eth0", "default", (one,), durable=False))
+        addresses = Range(0x0A00_0000 + index, 0x0A00_0001 + index)
+        assigned = Assigned("p", Family.V4, addresses, 8, None)
+        yield Leased(Allocation(f"cni/pods/{index:064x}/eth0", "default", (assigned,), durable=False))
 
 
 def scattered(count: int) -> Iterable[Owned]:
@@ -75,10 +75,10 @@ class Lone:
 
     def __init__(self, pools: list[Pool], live: int, owned: Iterable[Owned] = ()) -> None:
         genesis = ClusterGenesis(bytes(16), (ME,), tuple(sorted(pools, key=lambda pool: pool.name)))
-        held: Iterable[Record] = chain((Identity(ME), Born(genesis)), owned, leases(live))
+        stored: Iterable[Record] = chain((Identity(ME), Born(genesis)), owned, leases(live))
         # Sorting the encoded records orders them by digest, which shuffles them like real pod keys and
         # addresses.
-        records = sorted(map(codec.encode_record, held))
+        records = sorted(map(codec.encode_record, stored))
         empty_bytes = resident_bytes()
         with lasting():
             decoded = map(codec.decode_record, records)
@@ -98,11 +98,11 @@ class Lone:
     def turn(self) -> float:
         """Allocates and releases one address, and returns the seconds that both took."""
         began = perf_counter()
-        given = self.ask(Allocate("bench", wants=(Want(pools=("p",)),)))
-        back = self.ask(Release("bench"))
+        allocate_effects = self.ask(Allocate("bench", wants=(Want(pools=("p",)),)))
+        release_effects = self.ask(Release("bench"))
         took = perf_counter() - began
-        assert any(isinstance(effect, Reply) for effect in given)
-        assert any(isinstance(effect, Persist) for effect in back)
+        assert any(isinstance(effect, Reply) for effect in allocate_effects)
+        assert any(isinstance(effect, Persist) for effect in release_effects)
         self.now += 0.001
         if self.node.wake_at <= self.now:
             self.node.wake(self.now)
@@ -127,23 +127,23 @@ def measure(bench: Bench) -> list[Table]:
     live = bench.rounds(MANY_LIVE)
     bench.tell(f"starting with {live:,} allocations")
     large = Lone([pool("p", "10.0.0.0/8")], live)
-    made = {
+    cases = {
         "one pool, 100 live": Lone([pool("p", "10.0.0.0/8")], 100),
         f"{MANY_POOLS:,} pools": Lone([pool("p", "10.0.0.0/8"), *others], 100),
         f"{MANY_RANGES:,} ranges": Lone([pool("p", "10.0.0.0/15")], 0, scattered(MANY_RANGES)),
         "a pool of an IPv6 /32": Lone([pool("p", "fd00::/32")], 0),
         f"{live:,} live": large,
     }
-    taken = in_turn({name: lone.turn for name, lone in made.items()}, bench.rounds(ROUNDS))
-    took = [median(each) for each in taken.values()]
-    growth = [seconds / took[0] for seconds in took]
+    timings = in_turn({name: case.turn for name, case in cases.items()}, bench.rounds(ROUNDS))
+    medians = [median(each) for each in timings.values()]
+    growth = [seconds / medians[0] for seconds in medians]
     rows = [
-        Row(text="an allocation and its release", unit="s", values=took),
+        Row(text="an allocation and its release", unit="s", values=medians),
         Row(text="beside the first case", unit="x", values=growth, bar=GROWTH_MAX),
         Row(
             text="memory of each allocation",
             unit="B",
-            values=[*[None] * (len(made) - 1), large.held_bytes / live],
+            values=[*[None] * (len(cases) - 1), large.held_bytes / live],
         ),
     ]
     text = (
@@ -151,4 +151,4 @@ def measure(bench: Bench) -> list[Table]:
         f" With {MANY_RANGES:,} ranges, other daemons own the addresses between them."
         " Weave Net's allocator, in Go, needed 2 µs with one range and 5 ms with 1,000, on another machine."
     )
-    return [Table(title="One allocation", text=text, columns=[*made], rows=rows)]
+    return [Table(title="One allocation", text=text, columns=[*cases], rows=rows)]

@@ -51,7 +51,9 @@ CLUSTER = "0123456789abcdef"
 WATCHES_MAX = 3
 REQUESTS_MAX = 1
 """The most requests that an idle daemon may send per minute in a cluster without Services."""
-_READ = 'resource="(pods|nodes|namespaces|services|endpointslices|secrets|configmaps|clusterrolebindings)"'
+_READ_RESOURCES = (
+    'resource="(pods|nodes|namespaces|services|endpointslices|secrets|configmaps|clusterrolebindings)"'
+)
 _SAMPLE = re.compile(r"^(\w+)\{(.*)\} (\S+)$", re.MULTILINE)
 
 
@@ -83,7 +85,7 @@ class Load(NamedTuple):
 
     def without(self, other: Load) -> Load:
         """Returns this load minus `other`, field by field."""
-        return Load(*(mine - theirs for mine, theirs in zip(self, other, strict=True)))
+        return Load(*(own - subtracted for own, subtracted in zip(self, other, strict=True)))
 
 
 def measure(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
@@ -98,23 +100,42 @@ def measure(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
     missing = {*PROGRAMS} - find_programs(os.environ).keys()
     if missing:
         raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
-    whole = Sizes()
-    sizes = sizes or Sizes(bench.rounds(whole.nodes), bench.rounds(whole.pods), bench.rounds(whole.daemons))
+    defaults = Sizes()
+    sizes = sizes or Sizes(
+        bench.rounds(defaults.nodes), bench.rounds(defaults.pods), bench.rounds(defaults.daemons)
+    )
     (bench.directory / "kubernetes").mkdir()
     with ApiServer(bench.directory / "kubernetes") as server:
         loads = asyncio.run(_measure(bench, server, sizes))
-    each = [Load(*(max(0.0, count) / sizes.daemons for count in total)) for total in loads.values()]
-    rest = [None] * (len(each) - 1)
+    per_daemon = [Load(*(max(0.0, count) / sizes.daemons for count in total)) for total in loads.values()]
+    no_bars = [None] * (len(per_daemon) - 1)
     rows = [
-        Row(text="requests", unit="", values=[one.requests for one in each], bar=[REQUESTS_MAX, *rest]),
         Row(
-            text="refused requests", unit="", values=[one.refused for one in each], bar=[0, 0, None, 0, 0, 0]
+            text="requests",
+            unit="",
+            values=[load_per_daemon.requests for load_per_daemon in per_daemon],
+            bar=[REQUESTS_MAX, *no_bars],
         ),
-        Row(text="objects read for lists", unit="", values=[one.objects for one in each]),
-        Row(text="bytes sent", unit="B", values=[one.sent_bytes for one in each]),
-        Row(text="watch events", unit="", values=[one.events for one in each]),
         Row(
-            text="watches at the end", unit="", values=[one.watches for one in each], bar=[WATCHES_MAX, *rest]
+            text="refused requests",
+            unit="",
+            values=[load_per_daemon.refused for load_per_daemon in per_daemon],
+            bar=[0, 0, None, 0, 0, 0],
+        ),
+        Row(
+            text="objects read for lists",
+            unit="",
+            values=[load_per_daemon.objects for load_per_daemon in per_daemon],
+        ),
+        Row(
+            text="bytes sent", unit="B", values=[load_per_daemon.sent_bytes for load_per_daemon in per_daemon]
+        ),
+        Row(text="watch events", unit="", values=[load_per_daemon.events for load_per_daemon in per_daemon]),
+        Row(
+            text="watches at the end",
+            unit="",
+            values=[load_per_daemon.watches for load_per_daemon in per_daemon],
+            bar=[WATCHES_MAX, *no_bars],
         ),
     ]
     text = (
@@ -136,7 +157,7 @@ async def _measure(bench: Bench, server: ApiServer, sizes: Sizes) -> dict[str, L
     access = from_kubeconfig([server.kubeconfig])
     async with Client(access, timeout_s=60) as admin, AsyncExitStack() as stack:
         bench.tell(f"creating {sizes.nodes:,} Nodes and {sizes.pods:,} pods")
-        token = await _fill(admin, sizes)
+        token = await _create_objects(admin, sizes)
         access = replace(access, certificate=None, key=None, token=token, namespace=NAMESPACE)
         running = [await stack.enter_async_context(AsyncExitStack()) for _ in range(sizes.daemons)]
 
@@ -144,45 +165,48 @@ async def _measure(bench: Bench, server: ApiServer, sizes: Sizes) -> dict[str, L
             await asyncio.to_thread(server.stop)
             await asyncio.to_thread(server.start)
             await asyncio.sleep(sizes.calm_s)
-            return await _load(admin)
+            return await _read_load(admin)
 
         async def update() -> Load:
             """Performs a rolling update of the DaemonSet, and returns the load that it caused."""
-            before = await _load(admin)
+            before = await _read_load(admin)
             for number in range(sizes.nodes):
                 await _write_slice(admin, sizes, number, is_serving=False)
                 if number < sizes.daemons:
                     await running[number].aclose()
-                    await _start(running[number], access, bench.directory, number, sizes)
+                    await _start_clients(running[number], access, bench.directory, number, sizes)
                 await _write_slice(admin, sizes, number, is_serving=True)
             await asyncio.sleep(sizes.calm_s)
-            after = await _load(admin)
-            return after.without(before)._replace(watches=after.watches - alone.watches)
+            after = await _read_load(admin)
+            return after.without(before)._replace(watches=after.watches - baseline.watches)
 
         bench.tell("restarting the server without daemons")
         # The baseline: the load that a restarted server causes without any daemon.
-        alone = await restart_server()
+        baseline = await restart_server()
         # This first update also starts the daemons.
         bench.tell("a rolling update")
         updated = await update()
         bench.tell(f"idle for {sizes.idle_s:g} s")
-        before = await _load(admin)
+        before = await _read_load(admin)
         await asyncio.sleep(sizes.idle_s)
-        idle = Load(*(count * 60 / sizes.idle_s for count in (await _load(admin)).without(before)))
+        idle = Load(*(count * 60 / sizes.idle_s for count in (await _read_load(admin)).without(before)))
         loads = {"an idle minute": idle._replace(watches=updated.watches), "a rolling update": updated}
         bench.tell("restarting the server")
-        loads["a restart of the server"] = (await restart_server()).without(alone)
+        loads["a restart of the server"] = (await restart_server()).without(baseline)
         bench.tell("a rolling update with Services")
         await _create_services(admin)
         await asyncio.sleep(sizes.calm_s)
         loads["a rolling update with Services"] = await update()
-        for title, change in (("churn of other Services", _churn), ("a new LoadBalancer", _create_balancer)):
+        for title, change in (
+            ("churn of other Services", _change_other_services),
+            ("a new LoadBalancer", _create_balancer),
+        ):
             bench.tell(title)
-            before = await _load(admin)
+            before = await _read_load(admin)
             await change(admin)
             await asyncio.sleep(sizes.calm_s)
-            after = await _load(admin)
-            loads[title] = after.without(before)._replace(watches=after.watches - alone.watches)
+            after = await _read_load(admin)
+            loads[title] = after.without(before)._replace(watches=after.watches - baseline.watches)
         return loads
 
 
@@ -201,14 +225,14 @@ async def _create_balancer(admin: Client, number: int = BALANCERS) -> None:
     await create_service(admin, f"web-{number}", [address], ["node-0", "node-1"])
 
 
-async def _churn(admin: Client) -> None:
+async def _change_other_services(admin: Client) -> None:
     """Changes each ClusterIP Service and its EndpointSlice once."""
     for name in (f"other-{number}" for number in range(OTHER_SERVICES)):
         await admin.patch(SERVICES, name, {"spec": {"ports": [{"port": 81}]}}, "default")
         await admin.patch(SLICES[0], name, {"endpoints": [{"addresses": ["10.32.0.9"]}]}, "default")
 
 
-async def _fill(admin: Client, sizes: Sizes) -> str:
+async def _create_objects(admin: Client, sizes: Sizes) -> str:
     """Installs weaveipam and creates the Nodes and pods. Returns a token for the daemons' service account."""
 
     def create_pod(number: int) -> Awaitable[Object]:
@@ -237,20 +261,24 @@ def _address(number: int) -> str:
 def _slice(sizes: Sizes, number: int) -> Object:
     """Returns the EndpointSlice that lists the daemon on node `number`."""
     first = number - number % SLICE
-    part = slice_of(
+    endpoint_slice = slice_of(
         {f"node-{other}": _address(other) for other in range(first, min(first + SLICE, sizes.nodes))}
     )
-    part["metadata"]["name"] = f"daemons-{first}"
-    return part
+    endpoint_slice["metadata"]["name"] = f"daemons-{first}"
+    return endpoint_slice
 
 
 async def _write_slice(admin: Client, sizes: Sizes, number: int, *, is_serving: bool) -> None:
-    part = _slice(sizes, number)
-    part["endpoints"][number % SLICE]["conditions"] = {"serving": is_serving}
-    await admin.patch(SLICES[0], part["metadata"]["name"], {"endpoints": part["endpoints"]}, NAMESPACE)
+    endpoint_slice = _slice(sizes, number)
+    endpoint_slice["endpoints"][number % SLICE]["conditions"] = {"serving": is_serving}
+    await admin.patch(
+        SLICES[0], endpoint_slice["metadata"]["name"], {"endpoints": endpoint_slice["endpoints"]}, NAMESPACE
+    )
 
 
-async def _start(stack: AsyncExitStack, access: Access, directory: Path, number: int, sizes: Sizes) -> None:
+async def _start_clients(
+    stack: AsyncExitStack, access: Access, directory: Path, number: int, sizes: Sizes
+) -> None:
     """
     Starts the Kubernetes clients of one daemon, which run until `stack` is closed.
 
@@ -260,11 +288,11 @@ async def _start(stack: AsyncExitStack, access: Access, directory: Path, number:
     name = f"node-{number}"
     (folder := directory / name).mkdir(exist_ok=True)
     config = load({"kubernetes": True, "data_dir": str(folder)}, {}, None, host_name=name)
-    here = Endpoint(_address(number), 6783)
+    endpoint = Endpoint(_address(number), 6783)
 
     async def ask(request: Request) -> Response:
         if isinstance(request, GetForming):
-            return Forming(time.monotonic(), Peer(name, 1), here, CLUSTER, sizes.daemons - 1, ())
+            return Forming(time.monotonic(), Peer(name, 1), endpoint, CLUSTER, sizes.daemons - 1, ())
         return MemberList(())
 
     def report(_: object) -> None:
@@ -282,7 +310,7 @@ async def _start(stack: AsyncExitStack, access: Access, directory: Path, number:
         await stack.enter_async_context(in_background(work))
 
 
-async def _load(admin: Client) -> Load:
+async def _read_load(admin: Client) -> Load:
     async with await admin.request("GET", "/metrics") as response:
         response.raise_for_status()
         samples = _SAMPLE.findall(await response.text())
@@ -296,7 +324,7 @@ async def _load(admin: Client) -> Load:
         total("apiserver_flowcontrol_dispatched_requests_total", label="kube-system-service-accounts"),
         total("authorization_attempts_total", label="denied|no-opinion"),
         total("apiserver_storage_list_fetched_objects_total", "apiserver_cache_list_fetched_objects_total"),
-        total("apiserver_response_sizes_sum", "apiserver_watch_events_sizes_sum", label=_READ),
+        total("apiserver_response_sizes_sum", "apiserver_watch_events_sizes_sum", label=_READ_RESOURCES),
         total("apiserver_watch_events_total"),
         total("apiserver_longrunning_requests", label='verb="WATCH"'),
     )

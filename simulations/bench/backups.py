@@ -25,7 +25,7 @@ TIMEOUT_S = 900.0
 def measure(bench: Bench) -> list[Table]:
     """Restores a backup into a new cluster, restores it a second time, and then backs up that cluster."""
     count = bench.rounds(ALLOCATIONS)
-    records = _records(count)
+    records = _make_records(count)
     file = bench.directory / "backup.json"
     file.write_bytes(encode_backup(Backup("2026-01-01T00:00:00Z", "0" * 16, "", [], [], records)))
     restore_s, repeat_s, backup_s = [], [], []
@@ -35,9 +35,9 @@ def measure(bench: Bench) -> list[Table]:
         with ExitStack() as stack:
             daemons = [stack.enter_context(daemon) for daemon in together(directory, size, RANGE)]
             start_all(daemons)
-            restore_s.append(_run_s(daemons[0], "restore", file))
-            repeat_s.append(_run_s(daemons[0], "restore", file))
-            backup_s.append(_run_s(daemons[-1], "create", directory / "backup.json"))
+            restore_s.append(_time_backup_command(daemons[0], "restore", file))
+            repeat_s.append(_time_backup_command(daemons[0], "restore", file))
+            backup_s.append(_time_backup_command(daemons[-1], "create", directory / "backup.json"))
         saved = decode_backup((directory / "backup.json").read_bytes()).allocations
         if len(saved) != count:
             raise FailedError(f"the backup has {len(saved)} of {count} allocations")
@@ -53,7 +53,7 @@ def measure(bench: Bench) -> list[Table]:
     return [Table(title="Backup and restore", text=text, columns=CLUSTER_SIZES, rows=rows, across="daemons")]
 
 
-def _records(count: int) -> list[AllocationRecord]:
+def _make_records(count: int) -> list[AllocationRecord]:
     """Returns the allocation records of three nodes, each of which used its own third of the pool."""
     family, whole = parse_range(RANGE)
     records = []
@@ -67,10 +67,10 @@ def _records(count: int) -> list[AllocationRecord]:
     return records
 
 
-def _run_s(daemon: Daemon, command: str, file: Path) -> float:
+def _time_backup_command(daemon: Daemon, command: str, file: Path) -> float:
     """Runs `weaveipam backup COMMAND FILE` against the daemon, and returns the seconds that it took."""
     began = time.perf_counter()
-    done = forks.run("--socket", daemon.socket, "backup", command, file, timeout_s=TIMEOUT_S)
-    if done.returncode:
-        raise FailedError(f"backup {command} failed: {done.stderr[-500:]}{done.stdout[:1000]}")
+    result = forks.run("--socket", daemon.socket, "backup", command, file, timeout_s=TIMEOUT_S)
+    if result.returncode:
+        raise FailedError(f"backup {command} failed: {result.stderr[-500:]}{result.stdout[:1000]}")
     return time.perf_counter() - began

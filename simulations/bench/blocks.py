@@ -62,21 +62,21 @@ class _Pods:
         """Starts a pod on a random node, and schedules the next pod."""
         (machine,) = self.rng.choices([*self.world.machines.values()], self.busy)
         key = f"pod-{next(self.numbers)}"
-        machine.ask(next(self.numbers), Allocate(key), partial(self._answered, machine, key))
+        machine.ask(next(self.numbers), Allocate(key), partial(self._on_response, machine, key))
         self.world.timeline.after(self.rng.expovariate(self.starts_per_s), self.start)
 
-    def _answered(self, machine: Machine, key: str, answered: Answered | None) -> None:
+    def _on_response(self, machine: Machine, key: str, answered: Answered | None) -> None:
         if answered is not None and isinstance(answered.response, Allocated):
-            self.world.timeline.after(self.rng.expovariate(1 / HOLD_S), self._end, machine, key)
+            self.world.timeline.after(self.rng.expovariate(1 / HOLD_S), self._release, machine, key)
 
-    def _end(self, machine: Machine, key: str) -> None:
+    def _release(self, machine: Machine, key: str) -> None:
         machine.ask(next(self.numbers), Release(key=key), lambda _: None)
 
 
 def measure(bench: Bench) -> list[Table]:
     """Counts the contiguous ranges in the ring, and the minimum number of routes that cover them."""
     seconds = bench.rounds(SECONDS)
-    runs = [_divided(block_size, used, seconds) for used in USED for block_size in ("", BLOCK_SIZE)]
+    runs = [_simulate(block_size, used, seconds) for used in USED for block_size in ("", BLOCK_SIZE)]
     rows = [
         Row(text="ranges", unit="", values=[ranges for ranges, _ in runs]),
         Row(text="routes", unit="", values=[routes for _, routes in runs]),
@@ -90,7 +90,7 @@ def measure(bench: Bench) -> list[Table]:
     return [Table(title="Ranges of a busy pool", text=text, columns=columns, rows=rows)]
 
 
-def _divided(block_size: str, used: float, seconds: float) -> tuple[float, float]:
+def _simulate(block_size: str, used: float, seconds: float) -> tuple[float, float]:
     """Simulates one pool, and returns the average number of ranges and the average number of routes."""
     pools = pools_of([("default", POOL)], block_size=block_size)
     pools = tuple(replace(pool, cooldown_s=COOLDOWN_S) for pool in pools)
@@ -103,14 +103,14 @@ def _divided(block_size: str, used: float, seconds: float) -> tuple[float, float
     pods.shift()
     pods.start()
     world.timeline.run(FORMED_S + seconds / 3)
-    looks: list[tuple[int, int]] = []
-    while not looks or world.now < FORMED_S + seconds:
+    samples: list[tuple[int, int]] = []
+    while not samples or world.now < FORMED_S + seconds:
         world.timeline.run(world.now + LOOK_S)
-        looks.append(_look(world, machines[0]))
-    return mean(ranges for ranges, _ in looks), mean(routes for _, routes in looks)
+        samples.append(_count_ranges_and_routes(world, machines[0]))
+    return mean(ranges for ranges, _ in samples), mean(routes for _, routes in samples)
 
 
-def _look(world: World, machine: Machine) -> tuple[int, int]:
+def _count_ranges_and_routes(world: World, machine: Machine) -> tuple[int, int]:
     """Returns the current numbers of ranges and routes, according to one daemon's copy of the ring."""
     while not machine.idle:
         world.timeline.run(world.now + 0.001)

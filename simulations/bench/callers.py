@@ -67,14 +67,14 @@ class Program:
         }
         command = map(str, (self.callers, self.path, self.config, at_once, first, count))
         with self.config.with_suffix(".answers").open("w+b") as responses:
-            ran = subprocess.run(
+            result = subprocess.run(
                 [*command], env=environ, stdout=subprocess.PIPE, stderr=responses, check=False
             )
-            if ran.returncode != 0:
+            if result.returncode != 0:
                 responses.seek(0)
-                said = responses.read().decode(errors="replace")[-ANSWER_CHARACTERS:]
-                raise CallError(f"{self.path.name} {verb} failed; the end of its answers: {said}")
-        wall_ns, *each_ns = map(int, ran.stdout.split())
+                output = responses.read().decode(errors="replace")[-ANSWER_CHARACTERS:]
+                raise CallError(f"{self.path.name} {verb} failed; the end of its answers: {output}")
+        wall_ns, *each_ns = map(int, result.stdout.split())
         return CallSeries(tuple(duration_ns / 1e9 for duration_ns in each_ns), wall_ns / 1e9)
 
 

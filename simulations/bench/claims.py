@@ -64,13 +64,13 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
     folder.mkdir()
     with ApiServer(folder) as server, alone(bench.directory) as daemon:
         start(daemon)
-        taken = asyncio.run(_measure(bench, server.kubeconfig, str(daemon.socket), in_use))
+        medians = asyncio.run(_measure(bench, server.kubeconfig, str(daemon.socket), in_use))
     rows = [
-        Row(text="claims served", unit="/s", values=[COUNT / each for each in taken], more_is_better=True),
+        Row(text="claims served", unit="/s", values=[COUNT / each for each in medians], more_is_better=True),
         Row(
             text=f"time, beside {in_use[0]:,}",
             unit="x",
-            values=[each / taken[0] for each in taken],
+            values=[each / medians[0] for each in medians],
             bar=SLOWER_MAX,
         ),
     ]
@@ -90,18 +90,18 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
         for pool, count in enumerate(in_use, 64):
             bench.tell(f"creating {count:,} addresses")
             spec = {"addresses": [NETWORKS.format(pool)], "prefix": 16}
-            about = {"apiVersion": POOLS.api_version, "kind": POOLS.name, "metadata": {"name": f"p{pool}"}}
-            await client.create(POOLS, {**about, "spec": spec}, SPACE)
-            await for_each(range(count), partial(_hold, client, pool))
+            base = {"apiVersion": POOLS.api_version, "kind": POOLS.name, "metadata": {"name": f"p{pool}"}}
+            await client.create(POOLS, {**base, "spec": spec}, SPACE)
+            await for_each(range(count), partial(_reserve_address, client, pool))
         log = Log(lambda report: bench.tell(f"{report.event} {dict(report.fields)}"))
         await lead(stack, controller.register, client, socket, log)
-        await _round(client, 64, 1)  # wait until the controller is ready
+        await _time_round(client, 64, 1)  # wait until the controller is ready
         bench.tell("claiming")
-        taken: list[list[float]] = [[] for _ in in_use]
+        durations: list[list[float]] = [[] for _ in in_use]
         for _ in range(bench.rounds(ROUNDS)):
-            for pool, times in enumerate(taken, 64):
-                times.append(await _round(client, pool, COUNT))
-        return [median(times) for times in taken]
+            for pool, times in enumerate(durations, 64):
+                times.append(await _time_round(client, pool, COUNT))
+        return [median(times) for times in durations]
 
 
 async def lead(
@@ -119,37 +119,37 @@ async def lead(
 
 async def for_each(numbers: Iterable[int], work: Callable[[int], Awaitable[object]]) -> None:
     """Awaits `work` for each number, with up to `AT_ONCE` calls in progress concurrently."""
-    left = iter(numbers)
+    remaining = iter(numbers)
 
-    async def go() -> None:
-        for number in left:
+    async def worker() -> None:
+        for number in remaining:
             await work(number)
 
     async with asyncio.TaskGroup() as group:
         for _ in range(AT_ONCE):
-            group.create_task(go())
+            group.create_task(worker())
 
 
-def _reference(pool: int) -> dict[str, str]:
+def _pool_reference(pool: int) -> dict[str, str]:
     return {"apiGroup": GROUP, "kind": POOLS.name, "name": f"p{pool}"}
 
 
-async def _hold(client: Client, pool: int, number: int) -> None:
+async def _reserve_address(client: Client, pool: int, number: int) -> None:
     """Creates an IPAddress object without a claim, as an operator does to reserve an address."""
     family, first, _ = parse_cidr(NETWORKS.format(pool))
     name, address = f"kept-{pool}-{number}", format_address(family, first.start + 1 + number)
-    spec = {"claimRef": {"name": name}, "poolRef": _reference(pool), "address": address, "prefix": 16}
-    about = {"apiVersion": ADDRESSES.api_version, "kind": ADDRESSES.name, "metadata": {"name": name}}
-    await client.create(ADDRESSES, {**about, "spec": spec}, SPACE)
+    spec = {"claimRef": {"name": name}, "poolRef": _pool_reference(pool), "address": address, "prefix": 16}
+    base = {"apiVersion": ADDRESSES.api_version, "kind": ADDRESSES.name, "metadata": {"name": name}}
+    await client.create(ADDRESSES, {**base, "spec": spec}, SPACE)
 
 
-async def _round(client: Client, pool: int, count: int) -> float:
+async def _time_round(client: Client, pool: int, count: int) -> float:
     """Creates `count` claims, and returns the seconds until all have addresses. Deletes them afterwards."""
-    about = {"apiVersion": CLAIMS.api_version, "kind": CLAIMS.name, "spec": {"poolRef": _reference(pool)}}
+    base = {"apiVersion": CLAIMS.api_version, "kind": CLAIMS.name, "spec": {"poolRef": _pool_reference(pool)}}
     began = time.perf_counter()
     await for_each(
         range(count),
-        lambda number: client.create(CLAIMS, {**about, "metadata": {"name": f"m{number}"}}, SPACE),
+        lambda number: client.create(CLAIMS, {**base, "metadata": {"name": f"m{number}"}}, SPACE),
     )
     served: set[str] = set()
     async for changes in follow(client, CLAIMS, SPACE):

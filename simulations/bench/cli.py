@@ -69,21 +69,21 @@ def bench(*, only: list[str] | None, share: float, out: Path) -> None:
     """
     if not out.parent.is_dir():
         raise CommandError(f"the directory {out.parent} does not exist. Create it, or use another --out")
-    results = _results(out.with_suffix(".json"), Taken)
+    results = _load_results(out.with_suffix(".json"), Taken)
     chosen = _parts() if only is None else {PART_ALIASES.get(name, name) for name in only}
-    status = _measure((_part(name, share) for name in _parts() if name in chosen), results)
+    status = _run_jobs((_run_part(name, share) for name in _parts() if name in chosen), results)
     out.write_text(benchmarks_page([*results]))
     sys.exit(status)
 
 
-def _part(name: str, share: float) -> Iterator[Taken]:
+def _run_part(name: str, share: float) -> Iterator[Taken]:
     """Runs one benchmark and yields its result. Prints the tables after the caller has stored the result."""
     from simulations.bench.parts import PARTS  # noqa: PLC0415 - keeps --help fast
     from simulations.bench.run_benchmark import take  # noqa: PLC0415 - as above
 
-    taken = take(name, PARTS[name], share, _tell)
-    yield taken
-    _show(taken.tables)
+    result = take(name, PARTS[name], share, _print_progress)
+    yield result
+    _print_tables(result.tables)
 
 
 @examples("bench-compare old.json new.json")
@@ -98,7 +98,7 @@ def bench_compare(*, old: Path, new: Path) -> None:
     """
     from simulations.bench.compare import slower  # noqa: PLC0415 - keeps --help fast
 
-    changes = slower(_results(old, Taken), _results(new, Taken))
+    changes = slower(_load_results(old, Taken), _load_results(new, Taken))
     for change in changes:
         print(f"{change.factor:6.2f} times  {change.where}: {change.old} -> {change.new}")
     if not changes:
@@ -151,25 +151,25 @@ def scale(*, nodes: str | None, only: list[str] | None, again: bool, json_file: 
     from simulations.bench.scale_tables import scale_tables  # noqa: PLC0415 - as above
     from simulations.scale.measures import ALL, SIZES  # noqa: PLC0415 - as above
 
-    sizes = SIZES if nodes is None else _sizes_of(nodes)
-    results = _results(json_file, FleetRun)
+    sizes = SIZES if nodes is None else _parse_sizes(nodes)
+    results = _load_results(json_file, FleetRun)
     chosen = [measurement for name, measurement in ALL.items() if only is None or name in only]
     done = set() if again else {run.key for run in results}
-    status = _measure([fleet_runs(chosen, sizes, _tell, done)], results)
+    status = _run_jobs([fleet_runs(chosen, sizes, _print_progress, done)], results)
     tables = [*scale_tables([*results])]
     out.write_text(scale_page(tables, {run.commit for run in results}))
-    _show(tables)
+    _print_tables(tables)
     sys.exit(status)
 
 
-def _sizes_of(text: str) -> list[int]:
+def _parse_sizes(text: str) -> list[int]:
     parts = [part for part in text.split(",") if part]
     if not all(part.isdigit() and int(part) > 1 for part in parts):
         raise click.BadParameter(f"--nodes {text!r} is not a list of numbers over 1, as in 10,100")
     return sorted({int(part) for part in parts})
 
 
-def _measure(jobs: Iterable[Iterator[Entry]], results: Results[Entry]) -> int:
+def _run_jobs(jobs: Iterable[Iterator[Entry]], results: Results[Entry]) -> int:
     """
     Runs the jobs, stores each result as soon as it arrives, and returns the exit status.
 
@@ -188,19 +188,19 @@ def _measure(jobs: Iterable[Iterator[Entry]], results: Results[Entry]) -> int:
     return status
 
 
-def _show(tables: Iterable[Table]) -> None:
+def _print_tables(tables: Iterable[Table]) -> None:
     for table in tables:
         print(section(table), flush=True)
         for line in missed(table):
-            _tell(f"misses its bar: {line}")
+            _print_progress(f"misses its bar: {line}")
 
 
-def _results(path: Path, kind: type[Entry]) -> Results[Entry]:
+def _load_results(path: Path, kind: type[Entry]) -> Results[Entry]:
     try:
         return Results(path, kind)
     except (OSError, ValueError, LookupError, TypeError) as error:
         raise CommandError(f"{path} is not a file of results: {error}") from None
 
 
-def _tell(line: str) -> None:
+def _print_progress(line: str) -> None:
     print(f"{time.strftime('%H:%M:%S')} {line}", file=sys.stderr, flush=True)

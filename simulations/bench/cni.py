@@ -46,16 +46,16 @@ Load: TypeAlias = tuple[str, int, int]
 class Times:
     """Calls the plugins, and collects the timings by verb and load."""
 
-    def __init__(self, peers: Peers) -> None:
-        self._peers = peers
-        self._spells: dict[tuple[str, Load], list[CallSeries]] = {}
+    def __init__(self, plugins: Peers) -> None:
+        self._plugins = plugins
+        self._series: dict[tuple[str, Load], list[CallSeries]] = {}
 
     def take(self, load: Load, count: int) -> None:
         """Times ADD for `count` containers, and then DEL for the same containers."""
         name, in_use, at_once = load
         for verb in VERBS:
-            spell = self._peers[name, in_use].call(verb, 0, count, at_once)
-            self._spells.setdefault((verb, load), []).append(spell)
+            series = self._plugins[name, in_use].call(verb, 0, count, at_once)
+            self._series.setdefault((verb, load), []).append(series)
 
     def median_s(self, verb: str, load: Load) -> float:
         """Returns the median duration of a call, in seconds."""
@@ -67,10 +67,10 @@ class Times:
 
     def per_s(self, verb: str, load: Load) -> float:
         """Returns the median throughput of the rounds, in calls per second."""
-        return median(len(spell.seconds) / spell.wall_s for spell in self._spells[verb, load])
+        return median(len(series.seconds) / series.wall_s for series in self._series[verb, load])
 
     def _seconds(self, verb: str, load: Load) -> list[float]:
-        return [took for spell in self._spells[verb, load] for took in spell.seconds]
+        return [took for series in self._series[verb, load] for took in series.seconds]
 
 
 def measure(bench: Bench, columns: Sequence[int] = HELD) -> list[Table]:
@@ -90,13 +90,19 @@ def measure(bench: Bench, columns: Sequence[int] = HELD) -> list[Table]:
                     for name in (OURS, HOST_LOCAL):
                         times.take((name, in_use, at_once), max(at_once, bench.rounds(count)))
         peer = f"{HOST_LOCAL} {version(programs[HOST_LOCAL, 0].path)}"
-    return [_one_caller(times, columns, peer), *(_many_callers(times, in_use) for in_use in bursts)]
+    return [
+        _one_caller_table(times, columns, peer),
+        *(_many_callers_table(times, in_use) for in_use in bursts),
+    ]
 
 
-def _one_caller(times: Times, columns: Sequence[int], peer: str) -> Table:
-    ours, theirs = [(OURS, in_use, 1) for in_use in columns], [(HOST_LOCAL, in_use, 1) for in_use in columns]
-    no_more = [None] * (len(columns) - 1)  # the baselines do not depend on the addresses in use
-    add = {load: times.median_s("ADD", load) for load in (*ours, *theirs)}
+def _one_caller_table(times: Times, columns: Sequence[int], peer: str) -> Table:
+    ours, host_local = (
+        [(OURS, in_use, 1) for in_use in columns],
+        [(HOST_LOCAL, in_use, 1) for in_use in columns],
+    )
+    blanks = [None] * (len(columns) - 1)  # the baselines do not depend on the addresses in use
+    add = {load: times.median_s("ADD", load) for load in (*ours, *host_local)}
     echo_s = times.median_s("ADD", (ECHO, 0, 1))
     return Table(
         title="One caller",
@@ -109,11 +115,14 @@ def _one_caller(times: Times, columns: Sequence[int], peer: str) -> Table:
         across="addresses in use",
         rows=[
             Row(text="ADD, weaveipam", unit="s", values=[add[load] for load in ours]),
-            Row(text="ADD, host-local", unit="s", values=[add[load] for load in theirs]),
+            Row(text="ADD, host-local", unit="s", values=[add[load] for load in host_local]),
             Row(
                 text="host-local takes as long as",
                 unit="x",
-                values=[add[them] / add[us] for us, them in zip(ours, theirs, strict=True)],
+                values=[
+                    add[host_local_load] / add[our_load]
+                    for our_load, host_local_load in zip(ours, host_local, strict=True)
+                ],
                 bar=[TIMES_MIN.get(in_use) for in_use in columns],
                 more_is_better=True,
             ),
@@ -125,31 +134,39 @@ def _one_caller(times: Times, columns: Sequence[int], peer: str) -> Table:
             ),
             Row(text="ADD, p99, weaveipam", unit="s", values=[times.p99_s("ADD", load) for load in ours]),
             Row(text="DEL, weaveipam", unit="s", values=[times.median_s("DEL", load) for load in ours]),
-            Row(text="DEL, host-local", unit="s", values=[times.median_s("DEL", load) for load in theirs]),
-            Row(text="an echo server", unit="s", values=[echo_s, *no_more]),
-            Row(text="ADD above that", unit="s", values=[add[ours[0]] - echo_s, *no_more], bar=250e-6),
+            Row(
+                text="DEL, host-local", unit="s", values=[times.median_s("DEL", load) for load in host_local]
+            ),
+            Row(text="an echo server", unit="s", values=[echo_s, *blanks]),
+            Row(text="ADD above that", unit="s", values=[add[ours[0]] - echo_s, *blanks], bar=250e-6),
             Row(
                 text="a program that does nothing",
                 unit="s",
-                values=[times.median_s("ADD", (NOTHING, 0, 1)), *no_more],
+                values=[times.median_s("ADD", (NOTHING, 0, 1)), *blanks],
             ),
         ],
     )
 
 
-def _many_callers(times: Times, in_use: int) -> Table:
-    ours, theirs = (
-        [(OURS, in_use, many) for many in AT_ONCE],
-        [(HOST_LOCAL, in_use, many) for many in AT_ONCE],
+def _many_callers_table(times: Times, in_use: int) -> Table:
+    ours, host_local = (
+        [(OURS, in_use, callers) for callers in AT_ONCE],
+        [(HOST_LOCAL, in_use, callers) for callers in AT_ONCE],
     )
     rows: list[Row] = []
     for verb in VERBS:
-        for name, loads in ((OURS, ours), (HOST_LOCAL, theirs)):
+        for name, loads in ((OURS, ours), (HOST_LOCAL, host_local)):
             rates = [times.per_s(verb, load) for load in loads]
             rows.append(Row(text=f"{verb}, {name}", unit="/s", values=rates, more_is_better=True))
-    rates = [times.per_s("ADD", us) / times.per_s("ADD", them) for us, them in zip(ours, theirs, strict=True)]
-    late = [times.p99_s("ADD", them) / times.p99_s("ADD", us) for us, them in zip(ours, theirs, strict=True)]
-    bar = [4.0 if many == BARRED_CALLERS else None for many in AT_ONCE]
+    rates = [
+        times.per_s("ADD", our_load) / times.per_s("ADD", host_local_load)
+        for our_load, host_local_load in zip(ours, host_local, strict=True)
+    ]
+    p99_ratios = [
+        times.p99_s("ADD", host_local_load) / times.p99_s("ADD", our_load)
+        for our_load, host_local_load in zip(ours, host_local, strict=True)
+    ]
+    bar = [4.0 if callers == BARRED_CALLERS else None for callers in AT_ONCE]
     return Table(
         title=f"Many callers, {in_use:,} addresses in use" if in_use else "Many callers",
         text="Calls in a second, and the 99th percentile of their time, while so many programs run.",
@@ -159,7 +176,11 @@ def _many_callers(times: Times, in_use: int) -> Table:
             *rows,
             Row(text="as many ADDs as host-local", unit="x", values=rates, bar=bar, more_is_better=True),
             Row(text="ADD, p99, weaveipam", unit="s", values=[times.p99_s("ADD", load) for load in ours]),
-            Row(text="ADD, p99, host-local", unit="s", values=[times.p99_s("ADD", load) for load in theirs]),
-            Row(text="host-local's p99 is", unit="x", values=late, bar=bar, more_is_better=True),
+            Row(
+                text="ADD, p99, host-local",
+                unit="s",
+                values=[times.p99_s("ADD", load) for load in host_local],
+            ),
+            Row(text="host-local's p99 is", unit="x", values=p99_ratios, bar=bar, more_is_better=True),
         ],
     )

@@ -36,16 +36,16 @@ def slower(old: Results[Taken], new: Results[Taken], factor_min: float = FACTOR_
     """
     changes = [
         change
-        for taken in new
-        if (before := old.get(taken.key)) is not None
-        for change in _changes(before, taken)
+        for result in new
+        if (before := old.get(result.key)) is not None
+        for change in _changes(before, result)
         if change.factor >= factor_min
     ]
     return sorted(changes, key=lambda change: -change.factor)
 
 
 def _changes(old: Taken, new: Taken) -> Iterator[Change]:
-    pace = new.pace_s / old.pace_s
+    pace_ratio = new.pace_s / old.pace_s
     before = {
         (table.title, row.text, column): value
         for table in old.tables
@@ -55,11 +55,11 @@ def _changes(old: Taken, new: Taken) -> Iterator[Change]:
     for table in new.tables:
         for row in table.rows:
             for column, value in zip(table.columns, row.values, strict=True):
-                was = before.get((table.title, row.text, column))
-                if not was or not value:
+                old_value = before.get((table.title, row.text, column))
+                if not old_value or not value:
                     continue
-                factor = was / value if row.more_is_better else value / was
+                factor = old_value / value if row.more_is_better else value / old_value
                 if row.unit in ("s", "/s"):
-                    factor /= pace
+                    factor /= pace_ratio
                 where = f"{new.name}: {table.title}: {row.text}, {column}"
-                yield Change(where, factor, reading(was, row.unit), reading(value, row.unit))
+                yield Change(where, factor, reading(old_value, row.unit), reading(value, row.unit))

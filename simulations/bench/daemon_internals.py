@@ -69,10 +69,10 @@ class Served:
 def measure(bench: Bench) -> list[Table]:
     """Measures requests without a socket, requests through each socket, and joins of large clusters."""
     served, cold_s = uvloop.run(_serve(bench.directory, bench.rounds(REQUESTS), bench.rounds(ROUNDS)))
-    return [_requests(served, cold_s), _sockets(bench, 2 * served[0].request_s), _merges()]
+    return [_requests_table(served, cold_s), _sockets_table(bench, 2 * served[0].request_s), _merges_table()]
 
 
-def _requests(served: Sequence[Served], cold_s: float) -> Table:
+def _requests_table(served: Sequence[Served], cold_s: float) -> Table:
     rows = [
         Row(text="a request", unit="s", values=[load.request_s for load in served]),
         Row(text="of that in the store", unit="s", values=[load.writing_s for load in served]),
@@ -92,7 +92,7 @@ def _requests(served: Sequence[Served], cold_s: float) -> Table:
     return Table(title="Requests without a socket", text=text, columns=AT_ONCE, across="clients", rows=rows)
 
 
-def _sockets(bench: Bench, without_s: float) -> Table:
+def _sockets_table(bench: Bench, without_s: float) -> Table:
     with alone(bench.directory) as daemon:
         start(daemon)
 
@@ -104,10 +104,10 @@ def _sockets(bench: Bench, without_s: float) -> Table:
             "CNI socket": lambda: call(daemon, "ADD", "pod") + call(daemon, "DEL", "pod"),
             "HTTP": partial(seconds_of, by_http),
         }
-        taken = {name: median(each) for name, each in in_turn(jobs, bench.rounds(ROUNDS)).items()}
-    row = Row(text="an allocation and its release", unit="s", values=[without_s, *taken.values()])
+        medians = {name: median(each) for name, each in in_turn(jobs, bench.rounds(ROUNDS)).items()}
+    row = Row(text="an allocation and its release", unit="s", values=[without_s, *medians.values()])
     text = "One client, which opens a connection for each request."
-    return Table(title="The CNI socket and HTTP", text=text, columns=["none", *taken], rows=[row])
+    return Table(title="The CNI socket and HTTP", text=text, columns=["none", *medians], rows=[row])
 
 
 async def _serve(directory: Path, requests_count: int, cold_count: int) -> tuple[list[Served], float]:
@@ -119,14 +119,14 @@ async def _serve(directory: Path, requests_count: int, cold_count: int) -> tuple
     """
     inbox, store = Inbox(), Store.open(directory / "store.db").store
     transport = await Transport.open(Endpoint("127.0.0.1", 0), inbox.deliver)
-    told = replace(settings(), pools=(pool("p", RANGE),))
+    node_settings = replace(settings(), pools=(pool("p", RANGE),))
     with lasting():
-        node = Node(ME, told, Random(1), asyncio.get_running_loop().time())
+        node = Node(ME, node_settings, Random(1), asyncio.get_running_loop().time())
     driver = Driver(node, store, transport, lambda _report: None, inbox)
     driving = asyncio.ensure_future(driver.run())
-    await _client(driver, 0, 1)  # wait until the node is ready
-    cold_s = await _cold(driver, cold_count)
-    served = [await _crowd(driver, clients, requests_count) for clients in AT_ONCE]
+    await _run_client(driver, 0, 1)  # wait until the node is ready
+    cold_s = await _time_cold_allocations(driver, cold_count)
+    served = [await _run_clients(driver, clients, requests_count) for clients in AT_ONCE]
     driver.stop()
     await driving
     await transport.close()
@@ -134,27 +134,27 @@ async def _serve(directory: Path, requests_count: int, cold_count: int) -> tuple
     return served, cold_s
 
 
-async def _crowd(driver: Driver, clients: int, requests_count: int) -> Served:
+async def _run_clients(driver: Driver, clients: int, requests_count: int) -> Served:
     """Runs concurrent clients that share `requests_count` requests, and returns the cost."""
     turns = max(1, requests_count // 2 // clients)
     count = 2 * turns * clients
-    watching = asyncio.ensure_future(_watch(stalls := [0.0]))
-    commits, writing_s = _written(driver)
+    watching = asyncio.ensure_future(_record_stalls(stalls := [0.0]))
+    commits, writing_s = _commit_totals(driver)
     began = time.perf_counter()
-    await asyncio.gather(*(_client(driver, number, turns) for number in range(clients)))
+    await asyncio.gather(*(_run_client(driver, number, turns) for number in range(clients)))
     took_s = time.perf_counter() - began
     watching.cancel()
-    commits, writing_s = _written(driver)[0] - commits, _written(driver)[1] - writing_s
+    commits, writing_s = _commit_totals(driver)[0] - commits, _commit_totals(driver)[1] - writing_s
     return Served(took_s / count, writing_s / count, commits / count, max(stalls))
 
 
-def _written(driver: Driver) -> tuple[int, float]:
+def _commit_totals(driver: Driver) -> tuple[int, float]:
     """Returns the number of commits so far, and the total seconds that they took."""
     counts = driver.counters
     return counts["commits.process"] + counts["commits.host"], sum(driver.commit_seconds.values())
 
 
-async def _client(driver: Driver, number: int, turns: int) -> None:
+async def _run_client(driver: Driver, number: int, turns: int) -> None:
     """Allocates and releases an address `turns` times."""
     key = f"client-{number}"
     for _ in range(turns):
@@ -162,19 +162,19 @@ async def _client(driver: Driver, number: int, turns: int) -> None:
         assert isinstance(await driver.ask(Release(key)), Released)
 
 
-async def _cold(driver: Driver, count: int) -> float:
+async def _time_cold_allocations(driver: Driver, count: int) -> float:
     """Returns the median seconds of an allocation after another process has evicted the CPU caches."""
-    taken = []
+    durations = []
     for _ in range(count):
         await asyncio.to_thread(subprocess.run, ["true"], check=True)
         began = time.perf_counter()
         assert isinstance(await driver.ask(Allocate("cold")), Allocated)
-        taken.append(time.perf_counter() - began)
+        durations.append(time.perf_counter() - began)
         assert isinstance(await driver.ask(Release("cold")), Released)
-    return median(taken)
+    return median(durations)
 
 
-async def _watch(stalls: list[float]) -> None:
+async def _record_stalls(stalls: list[float]) -> None:
     """Appends the event loop's lag to `stalls` at every tick, until the task is cancelled."""
     while True:
         began = time.perf_counter()
@@ -182,7 +182,7 @@ async def _watch(stalls: list[float]) -> None:
         stalls.append(time.perf_counter() - began - TICK_S)
 
 
-class _Timed(Node):
+class _TimedNode(Node):
     """A node that records the CPU time that it spends on received packets."""
 
     busy_s: ClassVar[dict[float, float]] = {}
@@ -195,15 +195,15 @@ class _Timed(Node):
         return effects
 
 
-def _merges() -> Table:
-    whole, longest = [], []
+def _merges_table() -> Table:
+    totals, longest = [], []
     for count in NODES:
-        _Timed.busy_s.clear()
+        _TimedNode.busy_s.clear()
         _join(count)
-        whole.append(sum(_Timed.busy_s.values()))
-        longest.append(max(_Timed.busy_s.values()))
+        totals.append(sum(_TimedNode.busy_s.values()))
+        longest.append(max(_TimedNode.busy_s.values()))
     rows = [
-        Row(text="all that it is told", unit="s", values=whole),
+        Row(text="all that it is told", unit="s", values=totals),
         Row(text="longest stall of the event loop", unit="s", values=longest),
     ]
     text = (
@@ -219,22 +219,24 @@ def _join(count: int) -> None:
 
     Only one member actually runs. The others exist only in its membership table.
     """
-    ours = POLICIES["ours"]
-    fleet = Fleet(Shape(1, runs_count=count), ours, "inside")
+    policy = POLICIES["ours"]
+    fleet = Fleet(Shape(1, runs_count=count), policy, "inside")
     (member,) = fleet.running()
     others = [
         Rumour(Peer(f"member-{number}", 1), Endpoint(f"10.9.0.{number}", 1), MemberState.ALIVE, 0)
         for number in range(count - 1)
     ]
     member.kill()
-    member.know(ours, others)
+    member.know(policy, others)
     with lasting():
         member.start()
-    fresh = fleet.newcomer()
-    fresh.know(replace(ours, node=_Timed), ())
-    fresh.start()
-    told = fleet.run_until(
-        lambda: fresh.fingerprint == member.fingerprint and fresh.gossip.members.alive_count >= count - 1,
+    newcomer = fleet.newcomer()
+    newcomer.know(replace(policy, node=_TimedNode), ())
+    newcomer.start()
+    has_converged = fleet.run_until(
+        lambda: (
+            newcomer.fingerprint == member.fingerprint and newcomer.gossip.members.alive_count >= count - 1
+        ),
         MERGED_WITHIN_S,
     )
-    assert told, "the newcomer did not hear of all"
+    assert has_converged, "the newcomer did not hear of all"

@@ -141,11 +141,11 @@ def call(daemon: Daemon, verb: str, container: str) -> float:
 def give(daemon: Daemon, count: int) -> None:
     """Writes `count` pod allocations into the store of a stopped daemon that has run before."""
     store = Store.open(daemon.plan.directory / "data" / STORE_NAME).store
-    store.write([Persist(tuple(_leases(daemon.name, count)), (), Durability.HOST)])
+    store.write([Persist(tuple(_allocation_records(daemon.name, count)), (), Durability.HOST)])
     store.close()
 
 
-def _leases(pool: str, count: int) -> Iterator[Leased]:
+def _allocation_records(pool: str, count: int) -> Iterator[Leased]:
     _, first = parse_address(RANGE.partition("/")[0])
     for index in range(1, count + 1):
         assigned = Assigned(pool, Family.V4, Range(first + index, first + index + 1), PREFIX_LENGTH, None)

@@ -62,12 +62,12 @@ def round_s(ring: KeyRing, number: int) -> tuple[float, ...]:
 
 def measure(bench: Bench) -> list[Table]:
     """Times sealing, opening and rejecting a datagram with each key ring."""
-    taken: dict[str, list[tuple[float, ...]]] = {name: [] for name in RINGS}
+    timings: dict[str, list[tuple[float, ...]]] = {name: [] for name in RINGS}
     for number in range(bench.rounds(ROUNDS)):
         for name, ring in RINGS.items():
-            taken[name].append(round_s(ring, number))
+            timings[name].append(round_s(ring, number))
     rows = [
-        Row(text=work, unit="s", values=[median(times[index] for times in taken[name]) for name in RINGS])
+        Row(text=work, unit="s", values=[median(times[index] for times in timings[name]) for name in RINGS])
         for index, work in enumerate(WORK)
     ]
     text = f"A datagram of {len(CONTENT):,} bytes; medians. The refused one has one wrong bit."

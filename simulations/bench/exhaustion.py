@@ -35,18 +35,18 @@ def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
         start_all(daemons)
         fresh = rush(daemons, "ADD", count)
         rush(daemons, "DEL", count)
-        again = rush(daemons, "ADD", count, "other")
-    rushes = {"fresh": fresh, "just given back": again}
+        reused = rush(daemons, "ADD", count, "other")
+    bursts = {"fresh": fresh, "just given back": reused}
     rows = [
-        Row(text="pods refused", unit="", values=[len(each.refused) for each in rushes.values()], bar=0),
-        Row(text="half are served", unit="s", values=[each.served_s(count // 2) for each in rushes.values()]),
+        Row(text="pods refused", unit="", values=[len(each.refused) for each in bursts.values()], bar=0),
+        Row(text="half are served", unit="s", values=[each.served_s(count // 2) for each in bursts.values()]),
         Row(
-            text=f"all but {LAST}", unit="s", values=[each.served_s(count - LAST) for each in rushes.values()]
+            text=f"all but {LAST}", unit="s", values=[each.served_s(count - LAST) for each in bursts.values()]
         ),
-        Row(text="all", unit="s", values=[each.served_s(count) for each in rushes.values()]),
+        Row(text="all", unit="s", values=[each.served_s(count) for each in bursts.values()]),
     ]
     text = (
         f"{count:,} pods start on {daemons_count} real daemons, whose pool has {count:,} addresses."
         " Up to 100 wait at the same time, and none asks twice."
     )
-    return [Table(title="The last address", text=text, columns=[*rushes], rows=rows)]
+    return [Table(title="The last address", text=text, columns=[*bursts], rows=rows)]

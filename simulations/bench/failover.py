@@ -82,7 +82,7 @@ IDLE_TEXT = (
 )
 
 
-class _Site(NamedTuple):
+class _Testbed(NamedTuple):
     """A cluster that announces Services, and the keepalived process on each of its nodes."""
 
     cluster: AnnouncingCluster
@@ -116,25 +116,30 @@ def measure(bench: Bench, counts: Sequence[int] = NODES) -> list[Table]:
         raise FileNotFoundError("keepalived is missing: apt-get install keepalived")
     if why := why_unavailable():
         raise PermissionError(why)
-    taken, others = [], []
+    failovers, other_tables = [], []
     for count in counts:
         bench.tell(f"{count} nodes")
-        with _site(bench.directory / str(count), count) as site:
-            taken.append(_power_cuts(bench, site))
+        with _testbed(bench.directory / str(count), count) as testbed:
+            failovers.append(_measure_power_cuts(bench, testbed))
             if count == counts[-1]:
-                others = [_work_on_a_node(bench, site), _idle(bench, site)]
-    ours, theirs, fast = map(list, zip(*taken, strict=True))
+                other_tables = [_measure_disruptions(bench, testbed), _measure_idle(bench, testbed)]
+    weaveipam_s, keepalived_s, fast = map(list, zip(*failovers, strict=True))
     rows = [
-        Row(text="weaveipam, mean", unit="s", values=ours, bar=[wait_s + LONGER_S for wait_s in theirs]),
-        Row(text="keepalived, mean", unit="s", values=theirs),
+        Row(
+            text="weaveipam, mean",
+            unit="s",
+            values=weaveipam_s,
+            bar=[wait_s + LONGER_S for wait_s in keepalived_s],
+        ),
+        Row(text="keepalived, mean", unit="s", values=keepalived_s),
         Row(text="with `fast_failover`, slowest", unit="s", values=fast, bar=FAST_S),
     ]
     columns = [f"{count} nodes" for count in counts]
-    return [Table(title="Failover", text=CUT_TEXT, columns=columns, rows=rows), *others]
+    return [Table(title="Failover", text=CUT_TEXT, columns=columns, rows=rows), *other_tables]
 
 
 @contextmanager
-def _site(folder: Path, count: int) -> Iterator[_Site]:
+def _testbed(folder: Path, count: int) -> Iterator[_Testbed]:
     folder.mkdir()
     with ExitStack() as stack:
         server = stack.enter_context(ApiServer(folder))
@@ -142,141 +147,146 @@ def _site(folder: Path, count: int) -> Iterator[_Site]:
         cluster.allow(RIGHTS)
         cluster.add_service("web", [Announced(address, "local") for address in OURS], [LOST])
         cluster.proxy(OURS + THEIRS)
-        others = {}
+        keepalived = {}
         for name, daemon in cluster.daemons.items():
-            others[name] = stack.enter_context(Keepalived(daemon, THEIRS, is_first=name == LOST))
-            others[name].start()
+            keepalived[name] = stack.enter_context(Keepalived(daemon, THEIRS, is_first=name == LOST))
+            keepalived[name].start()
         cluster.start(*cluster.daemons)
-        yield _Site(cluster, others)
+        yield _Testbed(cluster, keepalived)
 
 
-def _power_cuts(bench: Bench, site: _Site) -> tuple[float, float, float]:
+def _measure_power_cuts(bench: Bench, testbed: _Testbed) -> tuple[float, float, float]:
     """
     Powers off the announcing node repeatedly, and returns the failover times in seconds.
 
     Returns:
         The mean for weaveipam, the mean for keepalived, and the maximum for weaveipam with `fast_failover`.
     """
-    ours, theirs = zip(*(_power_cut(site) for _ in range(bench.rounds(ROUNDS))), strict=True)
-    daemon = site.cluster.daemons[NEXT]
+    weaveipam_s, keepalived_s = zip(
+        *(_measure_power_cut(testbed) for _ in range(bench.rounds(ROUNDS))), strict=True
+    )
+    daemon = testbed.cluster.daemons[NEXT]
     daemon.ask(
         "POST",
         "/v1/pools?wait=60",
         {"name": "fast", "ranges": OURS, "services": "local", "fast_failover": True},
     )
-    fast = [_power_cut(site)[0] for _ in range(bench.rounds(FAST_ROUNDS))]
+    fast = [_measure_power_cut(testbed)[0] for _ in range(bench.rounds(FAST_ROUNDS))]
     daemon.ask("DELETE", "/v1/pools/fast?wait=60")
-    return mean(ours), mean(theirs), max(fast)
+    return mean(weaveipam_s), mean(keepalived_s), max(fast)
 
 
-def _power_cut(site: _Site) -> tuple[float, float]:
+def _measure_power_cut(testbed: _Testbed) -> tuple[float, float]:
     """Powers off the announcing node once, and returns the failover times of weaveipam and keepalived."""
-    cluster = site.cluster
+    cluster = testbed.cluster
 
     def reached_at(address: str) -> float:
         cluster.wait(partial(cluster.reach, address), f"the client reaches {address}")
         return time.monotonic()
 
-    site.settle()
+    testbed.settle()
     time.sleep(CALM_S + random.random())
-    site.settle()
+    testbed.settle()
     began = time.monotonic()
     cluster.kill(LOST)
-    site.keepalived[LOST].close()
+    testbed.keepalived[LOST].close()
     with ThreadPoolExecutor(len(OURS + THEIRS)) as pool:
         seconds = [at - began for at in pool.map(reached_at, OURS + THEIRS)]
     cluster.lab.heal(LOST)
-    site.keepalived[LOST].start()
+    testbed.keepalived[LOST].start()
     cluster.start(LOST)
     return max(seconds[: len(OURS)]), max(seconds[len(OURS) :])
 
 
-def _busy(site: _Site, away_s: float) -> None:
-    """Freezes the announcing node's processes for `away_s` seconds, as if the node were overloaded."""
-    with site.cluster.stopped(LOST):
-        site.keepalived[LOST].send(signal.SIGSTOP)
-        time.sleep(away_s)
-        site.keepalived[LOST].send(signal.SIGCONT)
-    site.settle()
+def _freeze(testbed: _Testbed, down_s: float) -> None:
+    """Freezes the announcing node's processes for `down_s` seconds, as if the node were overloaded."""
+    with testbed.cluster.stopped(LOST):
+        testbed.keepalived[LOST].send(signal.SIGSTOP)
+        time.sleep(down_s)
+        testbed.keepalived[LOST].send(signal.SIGCONT)
+    testbed.settle()
 
 
-def _upgrade(site: _Site, away_s: float) -> None:
-    """Stops the announcing node's processes, and restarts them after `away_s` seconds."""
-    site.cluster.set_pod(LOST, is_ready=False)
-    site.cluster.routes[LOST].close()
-    site.cluster.daemons[LOST].terminate()
-    site.keepalived[LOST].send(signal.SIGTERM)
-    time.sleep(away_s)
-    site.keepalived[LOST].start()
-    site.cluster.start(LOST)
-    site.settle()
-    site.cluster.set_pod(LOST, is_ready=True)
+def _upgrade(testbed: _Testbed, down_s: float) -> None:
+    """Stops the announcing node's processes, and restarts them after `down_s` seconds."""
+    testbed.cluster.set_pod(LOST, is_ready=False)
+    testbed.cluster.routes[LOST].close()
+    testbed.cluster.daemons[LOST].terminate()
+    testbed.keepalived[LOST].send(signal.SIGTERM)
+    time.sleep(down_s)
+    testbed.keepalived[LOST].start()
+    testbed.cluster.start(LOST)
+    testbed.settle()
+    testbed.cluster.set_pod(LOST, is_ready=True)
 
 
-def _gaps(site: _Site, _away_s: float) -> None:
+def _drop_packets_briefly(testbed: _Testbed, _down_s: float) -> None:
     """Makes the switch drop the announcing node's packets three times, for `GAP_S` seconds each."""
     for _ in range(3):
         time.sleep(CALM_S + random.random())
-        with site.cluster.lab.gap(LOST):
+        with testbed.cluster.lab.gap(LOST):
             time.sleep(GAP_S)
     time.sleep(CALM_S)
 
 
-def _another_cut_off(site: _Site, away_s: float) -> None:
-    with site.cluster.lab.gap(NEXT):
-        time.sleep(away_s)
-    time.sleep(away_s)
+def _isolate_other_node(testbed: _Testbed, down_s: float) -> None:
+    with testbed.cluster.lab.gap(NEXT):
+        time.sleep(down_s)
+    time.sleep(down_s)
 
 
-def _drain(site: _Site, _away_s: float) -> None:
-    site.cluster.move_endpoints("web", [NEXT])
-    site.keepalived[LOST].send(signal.SIGTERM)
-    with site.cluster.cordoned(LOST):
-        site.cluster.wait(
-            lambda: all(site.cluster.holders(text) == [NEXT] for text in OURS), "they have moved"
+def _drain(testbed: _Testbed, _down_s: float) -> None:
+    testbed.cluster.move_endpoints("web", [NEXT])
+    testbed.keepalived[LOST].send(signal.SIGTERM)
+    with testbed.cluster.cordoned(LOST):
+        testbed.cluster.wait(
+            lambda: all(testbed.cluster.holders(text) == [NEXT] for text in OURS), "they have moved"
         )
 
 
-def _work_on_a_node(bench: Bench, site: _Site) -> Table:
+def _measure_disruptions(bench: Bench, testbed: _Testbed) -> Table:
     """Counts the failed connections and the moved addresses during each kind of disruption."""
-    works: dict[str, Callable[[_Site, float], None]] = {
-        "busy": _busy,
+    disruptions: dict[str, Callable[[_Testbed, float], None]] = {
+        "busy": _freeze,
         "upgraded": _upgrade,
-        "in a gap": _gaps,
-        "beside a node that is cut off": _another_cut_off,
+        "in a gap": _drop_packets_briefly,
+        "beside a node that is cut off": _isolate_other_node,
         "drained": _drain,
     }
-    cluster, rows = site.cluster, []
-    for name, work in works.items():
+    cluster, rows = testbed.cluster, []
+    for name, disrupt in disruptions.items():
         bench.tell(f"a node is {name}")
-        site.settle()
-        with cluster.callers(OURS) as ours, cluster.callers(THEIRS) as theirs:
-            cluster.wait(partial(ours.are_answered, LOST), "connections are open")
-            cluster.wait(partial(theirs.are_answered, LOST), "connections are open")
-            work(site, AWAY_S * min(1.0, bench.share))
+        testbed.settle()
+        with cluster.callers(OURS) as weaveipam_clients, cluster.callers(THEIRS) as keepalived_clients:
+            cluster.wait(partial(weaveipam_clients.are_answered, LOST), "connections are open")
+            cluster.wait(partial(keepalived_clients.are_answered, LOST), "connections are open")
+            disrupt(testbed, AWAY_S * min(1.0, bench.share))
             time.sleep(2.0)
-        failed = [len(callers.failures) for callers in (ours, theirs)]
-        moved = [sum(len(names) > 1 for names in callers.responses.values()) for callers in (ours, theirs)]
+        failed = [len(callers.failures) for callers in (weaveipam_clients, keepalived_clients)]
+        moved = [
+            sum(len(names) > 1 for names in callers.responses.values())
+            for callers in (weaveipam_clients, keepalived_clients)
+        ]
         rows.append(Row(text=f"{name}: failed connections", unit="", values=failed, bar=[0, None]))
-        bar = None if work is _drain else [0, None]
+        bar = None if disrupt is _drain else [0, None]
         rows.append(Row(text=f"{name}: addresses that moved, of 2", unit="", values=moved, bar=bar))
     title = f"Connections through one of {len(cluster.daemons)} nodes"
     return Table(title=title, text=WORK_TEXT, columns=["weaveipam", "keepalived"], rows=rows)
 
 
-def _idle(bench: Bench, site: _Site) -> Table:
+def _measure_idle(bench: Bench, testbed: _Testbed) -> Table:
     """Measures the traffic and CPU usage of an idle node as the number of Services grows."""
-    cluster, rates = site.cluster, []
+    cluster, rates = testbed.cluster, []
     counts = [bench.rounds(count) for count in SERVICES]
-    for keepalived in site.keepalived.values():
+    for keepalived in testbed.keepalived.values():
         keepalived.send(signal.SIGTERM)
 
-    for have, count in zip([1, *counts], counts, strict=False):
+    for existing, count in zip([1, *counts], counts, strict=False):
         bench.tell(f"{count} Services")
-        for number in range(have, count):
+        for number in range(existing, count):
             cluster.add_service(f"web-{number}", [Announced(f"fd30::1:{number}", "local")], cluster.daemons)
         time.sleep(TOLD_S * min(1.0, bench.share))
-        rates.append(_rates(cluster, IDLE_S * min(1.0, bench.share)))
+        rates.append(_measure_rates(cluster, IDLE_S * min(1.0, bench.share)))
     arp, packets, size, core = map(list, zip(*rates, strict=True))
     rows = [
         Row(text="ARP packets", unit="/s", values=arp, bar=PROBES_MAX),
@@ -288,20 +298,20 @@ def _idle(bench: Bench, site: _Site) -> Table:
     return Table(title=title, text=IDLE_TEXT, columns=counts, rows=rows)
 
 
-def _rates(cluster: AnnouncingCluster, seconds: float) -> list[float]:
+def _measure_rates(cluster: AnnouncingCluster, seconds: float) -> list[float]:
     """Returns a node's average ARP packets, packets and bytes sent per second, and its CPU percentage."""
     pids = [process.pid for table in (cluster.daemons, cluster.routes) for process in table.values()]
     hosts = [daemon.plan.place.namespace for daemon in cluster.daemons.values()]
     before_s = sum(map(cpu_s, pids))
     with ThreadPoolExecutor(len(hosts)) as pool:
-        lists = pool.map(lambda host: within(host, partial(_sent, seconds)), hosts)
+        lists = pool.map(lambda host: within(host, partial(_capture_sent_frames, seconds)), hosts)
         sent = [frame for frames in lists for frame in frames]
     used_s = sum(map(cpu_s, pids)) - before_s
     totals = sum(kind == ARP for kind, _ in sent), len(sent), sum(size for _, size in sent), 100 * used_s
     return [total / seconds / len(hosts) for total in totals]
 
 
-def _sent(seconds: float) -> list[tuple[int, int]]:
+def _capture_sent_frames(seconds: float) -> list[tuple[int, int]]:
     """Captures outgoing frames for `seconds`, and returns the protocol and size of each frame."""
     sent, until = [], time.monotonic() + seconds
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0) as link, suppress(TimeoutError):

@@ -31,7 +31,7 @@ TELL_EVERY_S = 60.0
 def fleet_runs(
     measurements: Sequence[Measurement],
     sizes: Sequence[int],
-    tell: Callable[[str], None],
+    progress: Callable[[str], None],
     done: Collection[Key] = (),
 ) -> Iterator[FleetRun]:
     """
@@ -40,14 +40,14 @@ def fleet_runs(
     Args:
         measurements: The measurements to run. Those that use the same cluster shape must be adjacent.
         sizes: The numbers of nodes.
-        tell: Called with a progress message for each long step.
+        progress: Called with a progress message for each long step.
         done: The keys of the runs to skip.
 
     Raises:
         FailedError: a run failed.
     """
     for nodes in sizes:
-        held: tuple[Shape, Fleet] | None = None
+        cached: tuple[Shape, Fleet] | None = None
         for measurement in measurements:
             seeds = [
                 seed
@@ -55,47 +55,47 @@ def fleet_runs(
                 if (measurement.name, nodes, seed) not in done
             ]
             shape = measurement.shape(nodes)
-            if seeds and (held is None or held[0] != shape):
-                held = None  # free the old cluster first, because two may not fit in memory
-                held = shape, _build(shape, tell)
+            if seeds and (cached is None or cached[0] != shape):
+                cached = None  # free the old cluster first, because two may not fit in memory
+                cached = shape, _build(shape, progress)
             for seed in seeds:
-                assert held is not None
+                assert cached is not None
                 began = time.monotonic()
-                readings = _forked(measurement, held[1], seed)
+                readings = _run_forked(measurement, cached[1], seed)
                 wall_s = time.monotonic() - began
                 yield FleetRun(measurement.name, nodes, seed, commit(), wall_s, readings)
                 run = f"{seed + 1} of {measurement.seeds_count(nodes)}"
-                tell(f"{measurement.name}, {nodes} nodes, {run}: {wall_s:.1f} s")
+                progress(f"{measurement.name}, {nodes} nodes, {run}: {wall_s:.1f} s")
 
 
-def _build(shape: Shape, tell: Callable[[str], None]) -> Fleet:
+def _build(shape: Shape, progress: Callable[[str], None]) -> Fleet:
     began = time.monotonic()
     gc.collect()  # free the previous cluster
     gc.disable()
-    fleet = Fleet(shape, POLICIES[shape.policy], f"scale/{shape.nodes}", _told(tell))
+    fleet = Fleet(shape, POLICIES[shape.policy], f"scale/{shape.nodes}", _reporting_timeline(progress))
     gc.enable()
     gc.freeze()  # these objects are long-lived, and would slow down every collection
-    words = f"{shape.nodes} nodes" + (f" and {shape.runs_count} runs" if shape.runs_count else "")
-    tell(f"a cluster of {words}, {shape.policy}: built in {time.monotonic() - began:.1f} s")
+    description = f"{shape.nodes} nodes" + (f" and {shape.runs_count} runs" if shape.runs_count else "")
+    progress(f"a cluster of {description}, {shape.policy}: built in {time.monotonic() - began:.1f} s")
     return fleet
 
 
-def _told(tell: Callable[[str], None]) -> Timeline:
+def _reporting_timeline(progress: Callable[[str], None]) -> Timeline:
     """Returns a timeline that periodically reports its progress, including in forked runs."""
-    timeline, told = Timeline(), time.monotonic()
+    timeline, reported_at = Timeline(), time.monotonic()
 
-    def look() -> None:
-        nonlocal told
-        if time.monotonic() - told >= TELL_EVERY_S:
-            told = time.monotonic()
-            tell(f"  {timeline.now:.2f} virtual seconds")
-        timeline.after(LOOK_EVERY_S, look)
+    def report_progress() -> None:
+        nonlocal reported_at
+        if time.monotonic() - reported_at >= TELL_EVERY_S:
+            reported_at = time.monotonic()
+            progress(f"  {timeline.now:.2f} virtual seconds")
+        timeline.after(LOOK_EVERY_S, report_progress)
 
-    look()
+    report_progress()
     return timeline
 
 
-def _forked(one: Measurement, fleet: Fleet, seed: int) -> Readings:
+def _run_forked(measurement: Measurement, fleet: Fleet, seed: int) -> Readings:
     """
     Performs one run in a forked process, and returns its readings.
 
@@ -103,18 +103,20 @@ def _forked(one: Measurement, fleet: Fleet, seed: int) -> Readings:
     size of the cluster.
     """
     context = get_context("fork")
-    ours, theirs = context.Pipe(duplex=False)
-    process = context.Process(target=_send, args=(theirs, one, fleet, seed))
+    reader, writer = context.Pipe(duplex=False)
+    process = context.Process(target=_run_and_send, args=(writer, measurement, fleet, seed))
     process.start()
-    theirs.close()
+    writer.close()
     try:
-        readings: Readings = ours.recv()
+        readings: Readings = reader.recv()
     except EOFError:
-        raise FailedError(f"{one.name} with {fleet.shape.nodes} nodes, seed {seed}, ended early") from None
+        raise FailedError(
+            f"{measurement.name} with {fleet.shape.nodes} nodes, seed {seed}, ended early"
+        ) from None
     finally:
         process.join()
     return readings
 
 
-def _send(pipe: Connection, one: Measurement, fleet: Fleet, seed: int) -> None:
-    pipe.send(one.take(fleet, seed))
+def _run_and_send(pipe: Connection, measurement: Measurement, fleet: Fleet, seed: int) -> None:
+    pipe.send(measurement.take(fleet, seed))

@@ -69,33 +69,33 @@ def measure(bench: Bench) -> list[Table]:
     """Measures ADDs under each kind of flood, alternating between the kinds."""
     with alone(bench.directory) as daemon:
         start(daemon)
-        here = daemon.plan.place.bind
-        weathers = {
-            "quiet": FloodResult(here),
+        target = daemon.plan.place.bind
+        floods = {
+            "quiet": FloodResult(target),
             "sent elsewhere": FloodResult(f"127.0.0.1:{free_port()}", "noise"),
-            **{WORDS[kind]: FloodResult(here, kind) for kind in get_args(Kind)},
+            **{WORDS[kind]: FloodResult(target, kind) for kind in get_args(Kind)},
         }
         for _ in range(bench.rounds(ROUNDS)):
-            for sample in weathers.values():
+            for sample in floods.values():
                 sample.take(daemon, CALLS)
-    medians = [median(sample.seconds) for sample in weathers.values()]
+    medians = [median(sample.seconds) for sample in floods.values()]
     rows = [
         Row(text="ADD", unit="s", values=medians),
         Row(text="beside a quiet one", unit="x", values=[seconds / medians[0] for seconds in medians]),
         Row(
             text="ADD, p99",
             unit="s",
-            values=[percentile(sample.seconds, 0.99) for sample in weathers.values()],
+            values=[percentile(sample.seconds, 0.99) for sample in floods.values()],
         ),
         Row(
             text="the daemon's share of a processor",
             unit="%",
-            values=[mean(sample.shares) for sample in weathers.values()],
+            values=[mean(sample.shares) for sample in floods.values()],
         ),
         Row(
             text="datagrams",
             unit="/s",
-            values=[mean(sample.rates) for sample in weathers.values()],
+            values=[mean(sample.rates) for sample in floods.values()],
             more_is_better=True,
         ),
     ]
@@ -103,4 +103,4 @@ def measure(bench: Bench) -> list[Table]:
         "One process on this machine sends datagrams as fast as it can, while pods get addresses; medians."
         " The column `sent elsewhere` shows what the flood itself costs the machine."
     )
-    return [Table(title="ADD during a flood", text=text, columns=[*weathers], rows=rows)]
+    return [Table(title="ADD during a flood", text=text, columns=[*floods], rows=rows)]

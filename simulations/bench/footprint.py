@@ -45,7 +45,7 @@ def measure(bench: Bench) -> list[Table]:
 
 def idle(bench: Bench, sizes: Sequence[int] = MEMBERS) -> Table:
     """Measures the memory and CPU usage of a real daemon in idle clusters of the given sizes."""
-    one = Measurement(
+    measurement = Measurement(
         name="idle",
         run=partial(live.daemon, calm_s=bench.rounds(CALM_S), burst_s=1.0),
         seeds={0: 1},
@@ -56,7 +56,7 @@ def idle(bench: Bench, sizes: Sequence[int] = MEMBERS) -> Table:
     simulated = [members - 1 for members in sizes]
     for count in simulated:
         try:
-            (runs[count],) = fleet_runs([one], [count], bench.tell)
+            (runs[count],) = fleet_runs([measurement], [count], bench.tell)
         except FailedError as error:  # a thousand real-time nodes need an otherwise idle machine
             bench.tell(str(error))
     rows = [
@@ -71,30 +71,30 @@ def _reading(run: FleetRun | None, name: str) -> float | None:
     """Returns a reading of the run, or None if it could not be measured reliably."""
     if run is None:
         return None
-    value, late_s = run.readings[name], run.readings["lag_s"]
+    value, lag_s = run.readings[name], run.readings["lag_s"]
     assert isinstance(value, float)
-    assert isinstance(late_s, float)
-    return None if name == "cpu_share" and late_s > LATE_MAX_S else value
+    assert isinstance(lag_s, float)
+    return None if name == "cpu_share" and lag_s > LATE_MAX_S else value
 
 
 def starts(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
     """Measures the time from process start until a daemon can allocate, with more and more allocations."""
-    again = alone(bench.directory, "again")
+    restarted = alone(bench.directory, "again")
     full = {count: alone(bench.directory, f"full-{count}") for count in counts}
-    for daemon in (again, *full.values()):
+    for daemon in (restarted, *full.values()):
         with daemon:
             start(daemon)
     for count, daemon in full.items():
         give(daemon, count)
-    daemons = {"again": again} | {f"with {count:,} allocations": daemon for count, daemon in full.items()}
-    taken: dict[str, list[tuple[float, float, int]]] = {}
+    daemons = {"again": restarted} | {f"with {count:,} allocations": daemon for count, daemon in full.items()}
+    samples: dict[str, list[tuple[float, float, int]]] = {}
     for number in range(bench.rounds(STARTS)):
         for name, daemon in {"new": alone(bench.directory, f"first-{number}"), **daemons}.items():
             with daemon:
                 readings = (start(daemon), daemon.cpu_s, daemon.rss_bytes)
-            taken.setdefault(name, []).append(readings)
+            samples.setdefault(name, []).append(readings)
     ready_s, cpu_s, rss_bytes = (
-        [median(readings[index] for readings in each) for each in taken.values()] for index in range(3)
+        [median(readings[index] for readings in each) for each in samples.values()] for index in range(3)
     )
     rows = [
         Row(text="until it can allocate", unit="s", values=ready_s, bar=START_S_MAX),
@@ -106,15 +106,24 @@ def starts(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
         " include [six seconds](config.md#after-a-restart) in which such a daemon listens for others, and"
         f" its answers to a probe every {POLL_S * 1000:g} ms."
     )
-    return Table(title="A daemon starts", text=text, columns=[*taken], rows=rows)
+    return Table(title="A daemon starts", text=text, columns=[*samples], rows=rows)
 
 
 def files(bench: Bench) -> Table:
     """Measures the sizes of the wheel and of the installed CNI plugin."""
-    where = bench.directory / "dist"
-    command = [sys.executable, "-m", "build", "--wheel", "--no-isolation", "--outdir", str(where), str(HOME)]
+    out_dir = bench.directory / "dist"
+    command = [
+        sys.executable,
+        "-m",
+        "build",
+        "--wheel",
+        "--no-isolation",
+        "--outdir",
+        str(out_dir),
+        str(HOME),
+    ]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-    (wheel,) = where.glob("*.whl")
+    (wheel,) = out_dir.glob("*.whl")
     sizes = [wheel.stat().st_size, install(bench.directory).stat().st_size]
     text = (
         "The wheel has the CNI program for two architectures. It does not contain the packages that it needs."

@@ -53,25 +53,25 @@ class Talker:
     @contextmanager
     def talking(self) -> Iterator[None]:
         """Sends datagrams from a background thread for the duration of the `with` block."""
-        over = Event()
-        thread = Thread(target=self._talk, args=(over,))
+        stopped = Event()
+        thread = Thread(target=self._send_changes, args=(stopped,))
         thread.start()
         try:
             yield
         finally:
-            over.set()
+            stopped.set()
             thread.join()
 
-    def _talk(self, over: Event) -> None:
+    def _send_changes(self, stopped: Event) -> None:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
             sender.bind(("127.0.0.3", 0))
             header = Header(self._cluster_id, Peer("talker", 1), Endpoint(*sender.getsockname()))
             due = time.monotonic()
-            while not over.wait(max(0.0, due - time.monotonic())):
-                sender.sendto(encode_packet(header, [self._news()]), self._target)
+            while not stopped.wait(max(0.0, due - time.monotonic())):
+                sender.sendto(encode_packet(header, [self._next_change()]), self._target)
                 due += 1 / PER_S
 
-    def _news(self) -> Ownership:
+    def _next_change(self) -> Ownership:
         family, whole = parse_range(RANGE)
         number, places = next(self._numbers), whole.size // 2 // RUN_ADDRESSES
         start = whole.stop - (1 + number % places) * RUN_ADDRESSES
@@ -96,16 +96,16 @@ def measure(bench: Bench) -> list[Table]:
         talker = Talker(daemon)
         for _ in range(bench.rounds(ROUNDS)):
             for name in seconds:
-                with ExitStack() as weather:
+                with ExitStack() as gossip_load:
                     if name != "quiet":
-                        weather.enter_context(talker.talking())
+                        gossip_load.enter_context(talker.talking())
                     seconds[name] += program.call("ADD", 0, CALLS).seconds
                     program.call("DEL", 0, CALLS)
-    late = [percentile(second, 0.99) for second in seconds.values()]
+    p99_s = [percentile(durations, 0.99) for durations in seconds.values()]
     rows = [
-        Row(text="ADD", unit="s", values=[median(second) for second in seconds.values()]),
-        Row(text="ADD, p99", unit="s", values=late),
-        Row(text="beside a quiet one", unit="x", values=[each / late[0] for each in late], bar=GROWTH_MAX),
+        Row(text="ADD", unit="s", values=[median(durations) for durations in seconds.values()]),
+        Row(text="ADD, p99", unit="s", values=p99_s),
+        Row(text="beside a quiet one", unit="x", values=[each / p99_s[0] for each in p99_s], bar=GROWTH_MAX),
     ]
     text = (
         "One caller, from the start of the program to its exit. Each datagram changes the owner of an"

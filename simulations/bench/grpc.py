@@ -70,32 +70,32 @@ def measure(bench: Bench, held: int = HELD) -> list[Table]:
         command = ["weaveipam", "grpc", "--listen", str(path), "--socket", str(daemon.socket)]
         with subprocess.Popen([sys.executable, "-m", *command], stderr=subprocess.DEVNULL) as server:
             try:
-                taken = asyncio.run(_measure(bench, str(daemon.socket), path, held))
+                medians = asyncio.run(_measure(bench, str(daemon.socket), path, held))
             finally:
                 server.terminate()
     texts = ("allocate and release", f"the same, {AT_ONCE} clients at once", f"list {held:,} allocations")
     rows = []
-    for text, (http_s, grpc_s) in zip(texts, taken, strict=True):
+    for text, (http_s, grpc_s) in zip(texts, medians, strict=True):
         rows.append(Row(text=text, unit="s", values=[http_s, grpc_s]))
         rows.append(Row(text=f"{text}, beside HTTP", unit="x", values=[1.0, grpc_s / http_s]))
-    about = (
+    description = (
         "A client in Python with open connections, on unix sockets; medians. With several clients, the time"
         " is that of all, divided by their allocations. `weaveipam grpc` passes each call on over HTTP."
     )
-    return [Table(title="Calls", text=about, columns=["HTTP", "gRPC"], rows=rows)]
+    return [Table(title="Calls", text=description, columns=["HTTP", "gRPC"], rows=rows)]
 
 
 async def _measure(bench: Bench, socket: str, path: Path, held: int) -> list[tuple[float, float]]:
     """Returns the median seconds over HTTP and over gRPC, for each of the three workloads."""
     pairs = bench.rounds(PAIRS)
 
-    async def in_turn(client: _Http | _Grpc, prefix: str = "key") -> int:
+    async def sequential(client: _Http | _Grpc, prefix: str = "key") -> int:
         for number in range(pairs):
             await client.pair(f"{prefix}-{number}")
         return pairs
 
-    async def at_once(client: _Http | _Grpc) -> int:
-        return sum(await asyncio.gather(*(in_turn(client, f"c{number}") for number in range(AT_ONCE))))
+    async def concurrent(client: _Http | _Grpc) -> int:
+        return sum(await asyncio.gather(*(sequential(client, f"c{number}") for number in range(AT_ONCE))))
 
     async def listing(client: _Http | _Grpc) -> int:
         count = await client.count()
@@ -108,16 +108,17 @@ async def _measure(bench: Bench, socket: str, path: Path, held: int) -> list[tup
     ):
         await asyncio.wait_for(channel.channel_ready(), START_S_MAX)
         http, rpc = _Http(daemon), _Grpc(channel)
-        taken = []
-        for work in (in_turn, at_once, listing):
+        medians = []
+        for work in (sequential, concurrent, listing):
             rounds = [
-                (await _timed(work(http)), await _timed(work(rpc))) for _ in range(bench.rounds(ROUNDS))
+                (await _time_per_operation(work(http)), await _time_per_operation(work(rpc)))
+                for _ in range(bench.rounds(ROUNDS))
             ]
-            taken.append((median(pair[0] for pair in rounds), median(pair[1] for pair in rounds)))
-        return taken
+            medians.append((median(pair[0] for pair in rounds), median(pair[1] for pair in rounds)))
+        return medians
 
 
-async def _timed(work: Awaitable[int]) -> float:
+async def _time_per_operation(work: Awaitable[int]) -> float:
     """Awaits a workload that returns its number of operations, and returns the seconds per operation."""
     began = time.perf_counter()
     count = await work

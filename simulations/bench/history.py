@@ -34,11 +34,11 @@ def measure(bench: Bench) -> list[Table]:
     program, callers = install(directory), build(SOURCE, directory / "callers")
     (directory / "none.toml").write_text("history_days = 0\n")
     plan = replace(alone(directory, "none").plan, config=directory / "none.toml")
-    with alone(directory, "full") as full, Daemon(plan) as none:
+    with alone(directory, "full") as full, Daemon(plan) as disabled:
         bench.tell("filling the history")
         _fill(full, bench.rounds(PODS))
         programs = {}
-        for daemon in (full, none):
+        for daemon in (full, disabled):
             start(daemon)
             ipam = {"type": OURS, "socket": str(daemon.cni_socket)}
             programs[daemon.name, 0] = Program(
@@ -48,7 +48,7 @@ def measure(bench: Bench) -> list[Table]:
         for _ in range(bench.rounds(ROUNDS)):
             for name, in_use in programs:
                 times.take((name, in_use, 1), CALLS)
-        question_s = median(_question_s(full, _FIRST + number) for number in range(bench.rounds(ROUNDS)))
+        query_s = median(_time_query(full, _FIRST + number) for number in range(bench.rounds(ROUNDS)))
     rows = [
         Row(
             text=f"{verb}, beside no history",
@@ -58,7 +58,7 @@ def measure(bench: Bench) -> list[Table]:
         )
         for verb in VERBS
     ]
-    rows.append(Row(text="who had an address", unit="s", values=[question_s], bar=0.1))
+    rows.append(Row(text="who had an address", unit="s", values=[query_s], bar=0.1))
     text = f"Pods have used {ADDRESSES} addresses in turn. Calls of the CNI program, and over HTTP; medians."
     return [Table(title="A full history", text=text, columns=[f"{HISTORY_MB:g} MB"], rows=rows)]
 
@@ -73,13 +73,13 @@ def _fill(daemon: Daemon, count: int) -> None:
 def ended_pod(number: int, until: int) -> HistoryEntry:
     """Returns the history entry of a pod that ran for one minute and exited at the Unix time `until`."""
     address = _FIRST + number % ADDRESSES
-    given = Assigned("pods", Family.V4, Range(address, address + 1), PREFIX_LENGTH, None)
+    assigned = Assigned("pods", Family.V4, Range(address, address + 1), PREFIX_LENGTH, None)
     labels = (("namespace", "shop"), ("pod", f"web-{number}"), ("uid", f"{number:036x}"))
-    pod = Allocation(f"cni/pods/{number:064x}/eth0", "default", (given,), durable=False, labels=labels)
+    pod = Allocation(f"cni/pods/{number:064x}/eth0", "default", (assigned,), durable=False, labels=labels)
     return HistoryEntry(pod._replace(since=until - 60), until, Ending.RELEASED.value)
 
 
-def _question_s(daemon: Daemon, address: int) -> float:
+def _time_query(daemon: Daemon, address: int) -> float:
     began = time.perf_counter()
     daemon.ask("GET", f"/v1/cluster/history/{format_address(Family.V4, address)}")
     return time.perf_counter() - began

@@ -54,7 +54,7 @@ ROUNDS = 15
 PAUSE_S = 0.5
 """Seconds to wait after each new object. The controller then reads the pools, which is part of the cost."""
 PATIENCE_S = 900.0
-_NEW_CLAIMS = (CLAIMS, cluster_api.CLAIMS)
+_CLAIM_KINDS = (CLAIMS, cluster_api.CLAIMS)
 """The kinds of claim that are pending when a new leader starts: Nephio IPClaims and Cluster API claims."""
 
 
@@ -68,20 +68,20 @@ class Sizes:
 
 def new_leader(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
     """Measures how soon a newly elected controller serves pending claims."""
-    return _with_server(bench, lambda site: site.new_leader(sizes or Sizes()))
+    return _run_with_server(bench, lambda testbed: testbed.new_leader(sizes or Sizes()))
 
 
 def more_instances(bench: Bench, count: int = INSTANCES_MAX) -> list[Table]:
     """Compares the CPU cost of creating the first and the last of `count` NetworkInstances."""
-    return _with_server(bench, lambda site: site.more_instances(count))
+    return _run_with_server(bench, lambda testbed: testbed.more_instances(count))
 
 
 def more_pools(bench: Bench, count: int = POOLS_MAX) -> list[Table]:
     """Compares the CPU cost of creating the first and the last of `count` WeavePools."""
-    return _with_server(bench, lambda site: site.more_pools(count))
+    return _run_with_server(bench, lambda testbed: testbed.more_pools(count))
 
 
-def _with_server(bench: Bench, work: Callable[[_Site], Awaitable[Table]]) -> list[Table]:
+def _run_with_server(bench: Bench, benchmark: Callable[[_Testbed], Awaitable[Table]]) -> list[Table]:
     """
     Starts an API server, runs one benchmark against it, and returns the resulting table in a list.
 
@@ -93,16 +93,18 @@ def _with_server(bench: Bench, work: Callable[[_Site], Awaitable[Table]]) -> lis
         raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
     (bench.directory / "kubernetes").mkdir()
     with ApiServer(bench.directory / "kubernetes") as server:
-        return [asyncio.run(_measure(bench, server.kubeconfig, work))]
+        return [asyncio.run(_measure(bench, server.kubeconfig, benchmark))]
 
 
-async def _measure(bench: Bench, kubeconfig: Path, work: Callable[[_Site], Awaitable[Table]]) -> Table:
+async def _measure(
+    bench: Bench, kubeconfig: Path, benchmark: Callable[[_Testbed], Awaitable[Table]]
+) -> Table:
     """Installs the CRDs and the controller's manifests, and then runs the benchmark."""
     async with Client(from_kubeconfig([kubeconfig])) as client:
         await define(client, *definitions("v1beta2"))
         await apply(client, MANIFESTS / "objects.yaml", MANIFESTS / "controller.yaml")
         await apply(client, MANIFEST, INSTANCES_MANIFEST)
-        return await work(_Site(bench, client, kubeconfig))
+        return await benchmark(_Testbed(bench, client, kubeconfig))
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +122,7 @@ class _Leader:
         return time.clock_gettime(controller), time.clock_gettime(daemon)
 
 
-class _Site:
+class _Testbed:
     """An API server on which the benchmarks run their controllers, one at a time."""
 
     def __init__(self, bench: Bench, client: Client, kubeconfig: Path) -> None:
@@ -130,16 +132,16 @@ class _Site:
         self._numbers = itertools.count()
 
     @contextmanager
-    def _daemon(self, pools: int = 0) -> Iterator[Daemon]:
+    def _run_daemon(self, pools: int = 0) -> Iterator[Daemon]:
         """Runs a new single-node daemon with `pools` additional pools besides its default pool."""
         plan = alone(self._bench.directory, f"n{next(self._numbers)}").plan
-        more = (f"p{number}={_range(number)}" for number in range(pools))
-        with Daemon(replace(plan, pools=(*plan.pools, *more))) as daemon:
+        extra_pools = (f"p{number}={_pool_range(number)}" for number in range(pools))
+        with Daemon(replace(plan, pools=(*plan.pools, *extra_pools))) as daemon:
             start(daemon)
             yield daemon
 
     @contextmanager
-    def _leading(self, daemon: Daemon, *flags: str) -> Iterator[_Leader]:
+    def _run_controller(self, daemon: Daemon, *flags: str) -> Iterator[_Leader]:
         """Runs a controller process for the daemon, and yields once it has acquired the leader Lease."""
         command = [sys.executable, "-m", "weaveipam", "controller", f"--socket={daemon.socket}", *flags]
         log = daemon.plan.directory / "controller.log"
@@ -161,7 +163,7 @@ class _Site:
 
     async def new_leader(self, sizes: Sizes) -> Table:
         """
-        Measures two changes of leader: one to a daemon with old data, and one to an empty daemon.
+        Measures two leader changes: one where the daemon has old data, and one where it is empty.
 
         The first controller only reconciles the initial objects. The second controller reuses the first one's
         daemon, which already has their allocations. The third controller gets a new daemon, in which it must
@@ -169,27 +171,27 @@ class _Site:
         """
         self._bench.tell("the first leader")
         count = sizes.leader_instances
-        await for_each(range(count), self._add_instance)
-        await for_each(range(count), lambda number: self._add_claim(f"c{number}", number))
-        await for_each(range(sizes.leader_pools), self._add_machine_pool)
-        with self._daemon() as daemon:
-            with self._leading(daemon, "--only-claims"):
-                await self._until(CLAIMS, count)
-                await self._until(MACHINE_POOLS, sizes.leader_pools)
+        await for_each(range(count), self._create_instance)
+        await for_each(range(count), lambda number: self._create_claim(f"c{number}", number))
+        await for_each(range(sizes.leader_pools), self._create_machine_pool)
+        with self._run_daemon() as daemon:
+            with self._run_controller(daemon, "--only-claims"):
+                await self._wait_for(CLAIMS, count)
+                await self._wait_for(MACHINE_POOLS, sizes.leader_pools)
             self._bench.tell("new leaders")
-            async with self._taking_over(daemon, "second", sizes) as (_, _, outdated_s):
+            async with self._take_over(daemon, "second", sizes) as (_, _, with_old_data_s):
                 pass
-        with self._daemon() as daemon:
-            async with self._taking_over(daemon, "third", sizes) as (leader, began, empty_s):
+        with self._run_daemon() as daemon:
+            async with self._take_over(daemon, "third", sizes) as (leader, began, with_empty_daemon_s):
                 # Besides the initial claims, each of the two takeovers has added two.
-                await _allocations(daemon, count + 4)
-                all_s, (controller_s, daemon_s) = time.perf_counter() - began, leader.cpu_s()
+                await _wait_for_allocations(daemon, count + 4)
+                restored_s, (controller_s, daemon_s) = time.perf_counter() - began, leader.cpu_s()
         rows = [
-            Row(text=f"a new {kind.name} is served after", unit="s", values=taken, bar=SERVED_S_MAX)
-            for kind, *taken in zip(_NEW_CLAIMS, empty_s, outdated_s, strict=True)
+            Row(text=f"a new {kind.name} is served after", unit="s", values=served_s, bar=SERVED_S_MAX)
+            for kind, *served_s in zip(_CLAIM_KINDS, with_empty_daemon_s, with_old_data_s, strict=True)
         ]
         rows += [
-            Row(text="the daemon has all claims again after", unit="s", values=[all_s, None]),
+            Row(text="the daemon has all claims again after", unit="s", values=[restored_s, None]),
             Row(text="processor time of the controller until then", unit="s", values=[controller_s, None]),
             Row(text="processor time of the daemon until then", unit="s", values=[daemon_s, None]),
         ]
@@ -202,7 +204,7 @@ class _Site:
         return Table(title="A new leader", text=text, columns=columns, rows=rows)
 
     @asynccontextmanager
-    async def _taking_over(
+    async def _take_over(
         self, daemon: Daemon, name: str, sizes: Sizes
     ) -> AsyncIterator[tuple[_Leader, float, list[float]]]:
         """
@@ -214,34 +216,36 @@ class _Site:
             The leader, the `perf_counter` time at which it acquired the Lease, and the seconds from then
             until each of the two claims was served.
         """
-        await self._add_claim(name, sizes.leader_instances - 1)
+        await self._create_claim(name, sizes.leader_instances - 1)
         pool = {"apiGroup": MACHINE_POOLS.group, "kind": MACHINE_POOLS.name}
-        await self._add(cluster_api.CLAIMS, name, poolRef={**pool, "name": f"m{sizes.leader_pools - 1:05}"})
-        with self._leading(daemon, "--only-claims") as leader:
+        await self._create_object(
+            cluster_api.CLAIMS, name, poolRef={**pool, "name": f"m{sizes.leader_pools - 1:05}"}
+        )
+        with self._run_controller(daemon, "--only-claims") as leader:
             began = time.perf_counter()
 
-            async def seconds(kind: Kind) -> float:
-                await self._until(kind, name=name)
+            async def time_until_served(kind: Kind) -> float:
+                await self._wait_for(kind, name=name)
                 return time.perf_counter() - began
 
-            yield leader, began, await asyncio.gather(*map(seconds, _NEW_CLAIMS))
+            yield leader, began, await asyncio.gather(*map(time_until_served, _CLAIM_KINDS))
 
     async def more_instances(self, count: int) -> Table:
         """Measures the first few instances, creates most of the others in bulk, and measures the last few."""
         rounds = self._bench.rounds(ROUNDS)
 
-        async def add(number: int) -> None:
-            await self._add_instance(number)
-            await self._until(INSTANCES, name=f"i{number:05}")
+        async def create_and_wait(number: int) -> None:
+            await self._create_instance(number)
+            await self._wait_for(INSTANCES, name=f"i{number:05}")
 
-        with self._daemon() as daemon, self._leading(daemon) as leader:
-            await add(0)  # wait until the controller is ready
-            first = await _cost(leader, add, range(1, rounds + 1))
+        with self._run_daemon() as daemon, self._run_controller(daemon) as leader:
+            await create_and_wait(0)  # wait until the controller is ready
+            first_s = await _cpu_per_object(leader, create_and_wait, range(1, rounds + 1))
             self._bench.tell(f"creating {count:,} instances")
-            await for_each(range(rounds + 1, count - rounds), self._add_instance)
-            await self._until(INSTANCES, count - rounds)
-            last = await _cost(leader, add, range(count - rounds, count))
-        return _growth("network instance", "A NetworkInstance with one prefix", count, first, last)
+            await for_each(range(rounds + 1, count - rounds), self._create_instance)
+            await self._wait_for(INSTANCES, count - rounds)
+            last_s = await _cpu_per_object(leader, create_and_wait, range(count - rounds, count))
+        return _growth_table("network instance", "A NetworkInstance with one prefix", count, first_s, last_s)
 
     async def more_pools(self, count: int) -> Table:
         """
@@ -253,54 +257,61 @@ class _Site:
         rounds = self._bench.rounds(ROUNDS)
 
         def create(number: int) -> Awaitable[None]:
-            return self._add(POOLS, f"p{number}", ranges=[_range(number)])
+            return self._create_object(POOLS, f"p{number}", ranges=[_pool_range(number)])
 
-        async def add(number: int) -> None:
+        async def create_and_wait(number: int) -> None:
             await create(number)
-            await self._until(POOLS, name=f"p{number}")
+            await self._wait_for(POOLS, name=f"p{number}")
 
-        with self._daemon() as daemon, self._leading(daemon) as leader:
+        with self._run_daemon() as daemon, self._run_controller(daemon) as leader:
             # Wait until the controller has created the WeavePool for the daemon's default pool.
-            await self._until(POOLS, 1)
-            first = await _cost(leader, add, range(rounds))
+            await self._wait_for(POOLS, 1)
+            first_s = await _cpu_per_object(leader, create_and_wait, range(rounds))
         self._bench.tell(f"creating {count:,} pools")
-        await self._clear()
-        before = count - rounds - 1  # the daemon's default pool also counts
-        with self._daemon(before) as daemon, self._leading(daemon) as leader:
-            await self._until(POOLS, before + 1, lambda item: "used" in item.get("status", ()))
-            last = await _cost(leader, add, range(before, before + rounds))
-        return _growth("pool", "A WeavePool", count, first, last)
+        await self._reset()
+        existing = count - rounds - 1  # the daemon's default pool also counts
+        with self._run_daemon(existing) as daemon, self._run_controller(daemon) as leader:
+            await self._wait_for(POOLS, existing + 1, lambda item: "used" in item.get("status", ()))
+            last_s = await _cpu_per_object(leader, create_and_wait, range(existing, existing + rounds))
+        return _growth_table("pool", "A WeavePool", count, first_s, last_s)
 
-    async def _add(self, kind: Kind, name: str, /, **spec: object) -> None:
-        new = {"apiVersion": kind.api_version, "kind": kind.name, "metadata": {"name": name}, "spec": spec}
-        await self._client.create(kind, new, None if kind is POOLS else SPACE)
+    async def _create_object(self, kind: Kind, name: str, /, **spec: object) -> None:
+        manifest = {
+            "apiVersion": kind.api_version,
+            "kind": kind.name,
+            "metadata": {"name": name},
+            "spec": spec,
+        }
+        await self._client.create(kind, manifest, None if kind is POOLS else SPACE)
 
-    async def _add_instance(self, number: int) -> None:
-        await self._add(INSTANCES, f"i{number:05}", prefixes=[{"prefix": "10.0.0.0/8"}])
+    async def _create_instance(self, number: int) -> None:
+        await self._create_object(INSTANCES, f"i{number:05}", prefixes=[{"prefix": "10.0.0.0/8"}])
 
-    async def _add_claim(self, name: str, instance: int) -> None:
-        await self._add(CLAIMS, name, kind="loopback", networkInstance={"name": f"i{instance:05}"})
+    async def _create_claim(self, name: str, instance: int) -> None:
+        await self._create_object(CLAIMS, name, kind="loopback", networkInstance={"name": f"i{instance:05}"})
 
-    async def _add_machine_pool(self, number: int) -> None:
-        await self._add(MACHINE_POOLS, f"m{number:05}", addresses=[_range(number)], prefix=26)
+    async def _create_machine_pool(self, number: int) -> None:
+        await self._create_object(MACHINE_POOLS, f"m{number:05}", addresses=[_pool_range(number)], prefix=26)
 
-    async def _until(
-        self, kind: Kind, count: int = 1, holds: Callable[[Object], bool] | None = None, name: str = ""
+    async def _wait_for(
+        self, kind: Kind, count: int = 1, predicate: Callable[[Object], bool] | None = None, name: str = ""
     ) -> None:
         """
-        Waits until `count` objects of this kind satisfy `holds`, which by default tests for readiness.
+        Waits until `count` objects of this kind satisfy `predicate`, which by default tests for readiness.
 
         If `name` is given, only the object with that name is watched.
         """
         ready: set[str] = set()
-        changed = follow(self._client, kind, fields=f"metadata.name={name}" if name else "")
-        async with asyncio.timeout(PATIENCE_S), aclosing(changed):
-            async for changes in changed:
-                ready.update(item["metadata"]["name"] for item in filter(holds or _is_ready, changes.items))
+        watch = follow(self._client, kind, fields=f"metadata.name={name}" if name else "")
+        async with asyncio.timeout(PATIENCE_S), aclosing(watch):
+            async for changes in watch:
+                ready.update(
+                    item["metadata"]["name"] for item in filter(predicate or _is_ready, changes.items)
+                )
                 if len(ready) >= count:
                     return
 
-    async def _clear(self) -> None:
+    async def _reset(self) -> None:
         """
         Deletes all WeavePools, and resets the state that the controller has stored about its cluster.
 
@@ -312,7 +323,7 @@ class _Site:
             await self._client.delete(POOLS, item["metadata"]["name"])
 
 
-def _range(number: int) -> str:
+def _pool_range(number: int) -> str:
     """Returns one of 16,384 disjoint /26 ranges, none of which overlaps the daemon's default pool."""
     return f"172.{16 + number // 1024}.{number // 4 % 256}.{number % 4 * 64}/26"
 
@@ -322,7 +333,7 @@ def _is_ready(item: Object) -> bool:
     return condition_of(item, "Ready").get("status") == "True" or "addressRef" in item.get("status", ())
 
 
-async def _allocations(daemon: Daemon, count: int) -> None:
+async def _wait_for_allocations(daemon: Daemon, count: int) -> None:
     """Waits until the daemon has at least `count` allocations."""
     async with (
         asyncio.timeout(PATIENCE_S),
@@ -332,7 +343,9 @@ async def _allocations(daemon: Daemon, count: int) -> None:
             await asyncio.sleep(0.25)
 
 
-async def _cost(leader: _Leader, add: Callable[[int], Awaitable[None]], numbers: range) -> list[float]:
+async def _cpu_per_object(
+    leader: _Leader, create: Callable[[int], Awaitable[None]], numbers: range
+) -> list[float]:
     """
     Creates one object for each number, and measures the CPU time that each object costs.
 
@@ -340,24 +353,29 @@ async def _cost(leader: _Leader, add: Callable[[int], Awaitable[None]], numbers:
         The median seconds per object for the controller, and for the daemon.
     """
     await asyncio.sleep(PAUSE_S)
-    marks = [leader.cpu_s()]
+    cpu_times = [leader.cpu_s()]
     for number in numbers:
-        await add(number)
+        await create(number)
         await asyncio.sleep(PAUSE_S)
-        marks.append(leader.cpu_s())
-    return [median(b - a for a, b in itertools.pairwise(times)) for times in zip(*marks, strict=True)]
+        cpu_times.append(leader.cpu_s())
+    return [
+        median(after - before for before, after in itertools.pairwise(times))
+        for times in zip(*cpu_times, strict=True)
+    ]
 
 
-def _growth(noun: str, what: str, count: int, first: Sequence[float], last: Sequence[float]) -> Table:
+def _growth_table(
+    noun: str, kind: str, count: int, first_s: Sequence[float], last_s: Sequence[float]
+) -> Table:
     """Returns the table that compares the cost of the first objects with the cost of the last objects."""
     rows = []
-    for process, few_s, many_s in zip(("controller", "daemon"), first, last, strict=True):
+    for process, few_s, many_s in zip(("controller", "daemon"), first_s, last_s, strict=True):
         rows += [
             Row(text=f"processor time of the {process}", unit="s", values=[few_s, many_s]),
             Row(text=f"{process}, beside the first", unit="x", values=[1, many_s / few_s], bar=COSTLIER_MAX),
         ]
     text = (
-        f"{what} is created. All that a process does counts, until {PAUSE_S:g} s after the object is ready."
+        f"{kind} is created. All that a process does counts, until {PAUSE_S:g} s after the object is ready."
         f" Medians of the first and of the last {ROUNDS} objects, so they leave out periodic work."
     )
     return Table(title=f"One more {noun}", text=text, columns=[1, count], rows=rows, across=f"{noun}s")

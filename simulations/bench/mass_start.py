@@ -29,26 +29,26 @@ def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
         single = rush(daemons[-1:], "ADD", on_one)
         rush(daemons[-1:], "DEL", on_one)
         spread = rush(daemons, "ADD", on_all)
-        held = _held(daemons)
+        before_kill = _allocations(daemons)
         for daemon in daemons:
             daemon.kill()
-        back_s = start_all(daemons)
-        lost_count = len(held - _held(daemons))
-        again = rush(daemons, "ADD", on_all)
-        moved_count = len(_held(daemons) - held)
-    sizes, rushes = (on_one, on_all, on_all), (single, spread, again)
+        restarted_s = start_all(daemons)
+        lost_count = len(before_kill - _allocations(daemons))
+        repeated = rush(daemons, "ADD", on_all)
+        moved_count = len(_allocations(daemons) - before_kill)
+    sizes, bursts = (on_one, on_all, on_all), (single, spread, repeated)
     rows = [
-        Row(text="all daemons ready", unit="s", values=[None, formed_s, back_s]),
-        Row(text="pods refused", unit="", values=[len(rush.refused) for rush in rushes], bar=0),
+        Row(text="all daemons ready", unit="s", values=[None, formed_s, restarted_s]),
+        Row(text="pods refused", unit="", values=[len(burst.refused) for burst in bursts], bar=0),
         Row(
             text="half have their address",
             unit="s",
-            values=[rush.served_s(-(-size // 2)) for rush, size in zip(rushes, sizes, strict=True)],
+            values=[burst.served_s(-(-size // 2)) for burst, size in zip(bursts, sizes, strict=True)],
         ),
         Row(
             text="all have",
             unit="s",
-            values=[rush.served_s(size) for rush, size in zip(rushes, sizes, strict=True)],
+            values=[burst.served_s(size) for burst, size in zip(bursts, sizes, strict=True)],
         ),
         Row(text="allocations lost", unit="", values=[None, None, lost_count], bar=0),
         Row(text="pods with another address", unit="", values=[None, None, moved_count], bar=0),
@@ -61,7 +61,7 @@ def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
     return [Table(title="Pods at once", text=text, columns=columns, rows=rows)]
 
 
-def _held(daemons: Sequence[Daemon]) -> set[tuple[str, str]]:
+def _allocations(daemons: Sequence[Daemon]) -> set[tuple[str, str]]:
     """Returns the key and the addresses of every allocation on these daemons."""
     return {
         (allocation["key"], str(allocation["addresses"]))

@@ -53,10 +53,10 @@ def measure(bench: Bench, counts: Sequence[int] = COUNTS) -> list[Table]:
     (bench.directory / "kubernetes").mkdir()
     with ApiServer(bench.directory / "kubernetes") as server, alone(bench.directory) as daemon:
         start(daemon)
-        taken = asyncio.run(_measure(bench, server, str(daemon.socket), counts))
-    ratios = [each / taken[0] for each in taken]
+        timings = asyncio.run(_measure(bench, server, str(daemon.socket), counts))
+    ratios = [each / timings[0] for each in timings]
     rows = [
-        Row(text="processor time", unit="s", values=taken),
+        Row(text="processor time", unit="s", values=timings),
         Row(text=f"beside {counts[0]:,}", unit="x", values=ratios, bar=SLOWER_MAX),
     ]
     text = (
@@ -89,26 +89,26 @@ async def _measure(bench: Bench, server: ApiServer, socket: str, counts: Sequenc
         (queue,) = running["network"].queues
         versions = itertools.count(1 << 40)
 
-        async def take(changes: Changes) -> None:
+        async def apply_changes(changes: Changes) -> None:
             informer.take(changes)
             while not queue.is_idle:  # noqa: ASYNC110 - a timer would add to the measured time
                 await asyncio.sleep(0)
 
-        taken: list[list[float]] = [[] for _ in counts]
+        timings: list[list[float]] = [[] for _ in counts]
         for _ in range(bench.rounds(ROUNDS)):
-            for count, times in zip(counts, taken, strict=True):
+            for count, times in zip(counts, timings, strict=True):
                 items = [_node(number, next(versions)) for number in range(count)]
-                await take(Changes(items, version=str(next(versions))))
+                await apply_changes(Changes(items, version=str(next(versions))))
                 began = time.thread_time()
                 for number in range(CHANGES):
-                    await take(Changes([_node(number % count, next(versions))]))
+                    await apply_changes(Changes([_node(number % count, next(versions))]))
                 times.append((time.thread_time() - began) / CHANGES)
-        return [median(times) for times in taken]
+        return [median(times) for times in timings]
 
 
 def _node(number: int, version: int) -> Object:
     name = f"node-{number}"
-    about = {"name": name, "uid": name, "creationTimestamp": "2026-01-01T00:00:00Z"}
+    metadata = {"name": name, "uid": name, "creationTimestamp": "2026-01-01T00:00:00Z"}
     addresses = [{"type": "InternalIP", "address": f"198.18.{number // 250}.{number % 250 + 1}"}]
     status = {"addresses": addresses, "conditions": [{"type": "Ready", "status": "True"}]}
-    return ALL_NODES.keep({"metadata": {**about, "resourceVersion": str(version)}, "status": status})
+    return ALL_NODES.keep({"metadata": {**metadata, "resourceVersion": str(version)}, "status": status})

@@ -58,7 +58,7 @@ def outage(count: int, *, durable: bool) -> tuple[int, float]:
     for machine in machines:
         machine.start()
     world.timeline.run(SETTLE_S)
-    given = _allocate(world, machines, count, durable=durable)
+    allocated = _allocate(world, machines, count, durable=durable)
     for machine in machines:
         machine.lose_power()
     began = world.now
@@ -67,37 +67,41 @@ def outage(count: int, *, durable: bool) -> tuple[int, float]:
     while not all(map(_is_ready, machines)) and world.now < began + READY_S_MAX:
         world.timeline.run(world.now + STEP_S)
     ready_s = world.now - began
-    back = {allocation.key: allocation for machine in machines for allocation in _held(machine)}
-    return sum(back.get(allocation.key) != allocation for allocation in given), ready_s
+    recovered = {
+        allocation.key: allocation for machine in machines for allocation in _allocations_of(machine)
+    }
+    return sum(recovered.get(allocation.key) != allocation for allocation in allocated), ready_s
 
 
 def _allocate(world: World, machines: Sequence[Machine], count: int, *, durable: bool) -> list[Allocation]:
     """Spreads `count` requests over the machines, and returns the allocations once all have been made."""
-    given: list[Allocation] = []
+    allocated: list[Allocation] = []
 
-    def heard(answered: Answered | None) -> None:
+    def on_response(answered: Answered | None) -> None:
         assert answered is not None
         assert isinstance(answered.response, Allocated), answered.response
-        given.append(answered.response.allocation)
+        allocated.append(answered.response.allocation)
 
     rng = Random("clients")
     for number in range(count):
-        wanted = Allocate(f"pod-{number}", durable=durable)
+        request = Allocate(f"pod-{number}", durable=durable)
         machine = machines[number % len(machines)]
-        world.timeline.after(rng.uniform(0, WITHIN_S), machine.ask, world.next_request(), wanted, heard)
-    while len(given) < count:
+        world.timeline.after(
+            rng.uniform(0, WITHIN_S), machine.ask, world.next_request(), request, on_response
+        )
+    while len(allocated) < count:
         world.timeline.run(world.now + STEP_S)
-    return given
+    return allocated
 
 
 def _is_ready(machine: Machine) -> bool:
     if not machine.idle:
         return False
-    shown = machine.show(GetStatus())
-    return isinstance(shown, Status) and shown.ready
+    response = machine.show(GetStatus())
+    return isinstance(response, Status) and response.ready
 
 
-def _held(machine: Machine) -> Sequence[Allocation]:
-    shown = machine.show(GetAllocations())
-    assert isinstance(shown, Allocations)
-    return shown.allocations
+def _allocations_of(machine: Machine) -> Sequence[Allocation]:
+    response = machine.show(GetAllocations())
+    assert isinstance(response, Allocations)
+    return response.allocations

@@ -79,8 +79,8 @@ class Page:
         """
         rows = {(table.title, row.text): (table, row) for table in tables for row in table.rows}
         parts = [self.introduction]
-        if said := "".join(f"- {sentence}\n" for sentence in self._sentences(rows)):
-            parts.append(said)
+        if summary := "".join(f"- {sentence}\n" for sentence in self._sentences(rows)):
+            parts.append(summary)
         for excerpt in self.excerpts:
             if found := [key for key in excerpt.rows if key in rows]:
                 first, _ = rows[found[0]]
@@ -107,7 +107,7 @@ def section(table: Table) -> str:
         index for index in range(len(table.columns)) if any(row.values[index] is not None for row in rows)
     ]
     lines = [
-        [table.across, *(_head(table.columns[index]) for index in filled)],
+        [table.across, *(_heading(table.columns[index]) for index in filled)],
         ["---", *["---:"] * len(filled)],
         *([row.text, *(reading(row.values[index], row.unit) for index in filled)] for row in rows),
     ]
@@ -117,13 +117,15 @@ def section(table: Table) -> str:
 def missed(table: Table) -> list[str]:
     """Returns a line for each value that misses its target. Targets are for developers, and not published."""
     return [
-        f"{table.title}: {row.text}, {_head(column)}: {reading(value, row.unit)},"
+        f"{table.title}: {row.text}, {_heading(column)}: {reading(value, row.unit)},"
         f" bar {reading(bar, row.unit)}"
         for row in table.rows
-        for column, value, bar, wrong in zip(table.columns, row.values, row.bars(), row.missed(), strict=True)
-        if wrong
+        for column, value, bar, is_missed in zip(
+            table.columns, row.values, row.bars(), row.missed(), strict=True
+        )
+        if is_missed
     ]
 
 
-def _head(column: Column) -> str:
+def _heading(column: Column) -> str:
     return column if isinstance(column, str) else f"{column:,}"

@@ -42,7 +42,7 @@ def peers(bench: Bench, held: Sequence[int]) -> Iterator[Peers]:
     directory = bench.directory
     callers = build(SOURCE, directory / "callers")
     ours = install(directory)
-    made: dict[tuple[str, int], Program] = {}
+    programs: dict[tuple[str, int], Program] = {}
     with ExitStack() as stack:
         for count in held:
             bench.tell(f"filling with {count:,} addresses")
@@ -55,24 +55,24 @@ def peers(bench: Bench, held: Sequence[int]) -> Iterator[Peers]:
             config = configuration(
                 directory / f"ours-{count}", {"type": OURS, "socket": str(daemon.cni_socket)}
             )
-            made[OURS, count] = Program(ours, config, callers)
+            programs[OURS, count] = Program(ours, config, callers)
             config = configuration(
-                directory / f"theirs-{count}", _host_local(directory / f"files-{count}", count)
+                directory / f"theirs-{count}", _prepare_host_local(directory / f"files-{count}", count)
             )
-            made[HOST_LOCAL, count] = Program(host_local, config, callers)
+            programs[HOST_LOCAL, count] = Program(host_local, config, callers)
         socket = directory / "echo.sock"
-        stack.enter_context(_echo(socket))
+        stack.enter_context(_run_echo_server(socket))
         config = configuration(directory / "echo", {"type": OURS, "socket": str(socket)})
-        made[ECHO, 0] = Program(ours, config, callers)
+        programs[ECHO, 0] = Program(ours, config, callers)
         (directory / "nothing.c").write_text("int main(void) { return 0; }\n")
-        made[NOTHING, 0] = Program(build(directory / "nothing.c", directory / "nothing"), config, callers)
-        yield made
+        programs[NOTHING, 0] = Program(build(directory / "nothing.c", directory / "nothing"), config, callers)
+        yield programs
 
 
 def install(directory: Path) -> Path:
     """Installs weaveipam's CNI plugin with `weaveipam cni install`, and returns the path of the binary."""
-    where = [f"--bin-dir={directory / 'bin'}", f"--conf-dir={directory / 'net.d'}"]
-    command = [sys.executable, "-m", "weaveipam", "cni", "install", *where]
+    options = [f"--bin-dir={directory / 'bin'}", f"--conf-dir={directory / 'net.d'}"]
+    command = [sys.executable, "-m", "weaveipam", "cni", "install", *options]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     return directory / "bin" / OURS
 
@@ -83,12 +83,12 @@ def version(program: Path) -> str:
 
     Debian's plugins print no version, so they are described by their directory instead.
     """
-    said = subprocess.run([program], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
-    words = said.stderr.partition("\n")[0].split()
+    result = subprocess.run([program], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    words = result.stderr.partition("\n")[0].split()
     return words[-1] if words and words[-1] != "unknown" else f"of {program.parent}"
 
 
-def _host_local(directory: Path, count: int) -> Mapping[str, object]:
+def _prepare_host_local(directory: Path, count: int) -> Mapping[str, object]:
     """Writes host-local's state files for `count` addresses in use, and returns its IPAM configuration."""
     network = directory / "bench"
     network.mkdir(parents=True)
@@ -101,7 +101,7 @@ def _host_local(directory: Path, count: int) -> Mapping[str, object]:
 
 
 @contextmanager
-def _echo(socket: Path) -> Iterator[None]:
+def _run_echo_server(socket: Path) -> Iterator[None]:
     command = [sys.executable, "-m", "simulations.bench.echo", str(socket)]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as server:
         assert server.stdout is not None

@@ -37,7 +37,7 @@ def rush(daemons: Sequence[Daemon], verb: str, count: int, name: str = "pod") ->
     """Sends one CNI request for each of `count` pods, round-robin across the daemons and without retries."""
     began = time.perf_counter()
 
-    def one(number: int) -> float | str:
+    def request(number: int) -> float | str:
         try:
             call(daemons[number % len(daemons)], verb, f"{name}-{number}")
         except DaemonError as error:
@@ -45,6 +45,6 @@ def rush(daemons: Sequence[Daemon], verb: str, count: int, name: str = "pod") ->
         return time.perf_counter() - began
 
     with ThreadPoolExecutor(min(count, CALLERS_MAX)) as pods:
-        responses = [*pods.map(one, range(count))]
+        responses = [*pods.map(request, range(count))]
     served = sorted(response for response in responses if isinstance(response, float))
     return BurstResult(tuple(served), tuple(response for response in responses if isinstance(response, str)))

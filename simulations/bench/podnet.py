@@ -96,14 +96,14 @@ def measure(bench: Bench) -> list[Table]:
         (programs / name).symlink_to(find_plugin(name, PLUGIN_DIRECTORIES))
     callers = build(SOURCE, bench.directory / "callers")
     build(SOURCE.with_name("floor.c"), programs / "floor")
-    with alone(bench.directory) as daemon, _crowded(bench) as crowded:
+    with alone(bench.directory) as daemon, _daemon_with_many_pools(bench) as crowded:
         start(daemon)
         start(crowded)
-        bridge = _bridge(bench, daemon, programs, callers)
-        return [_chains(bench, {OURS: daemon, CROWDED: crowded}, programs, callers), bridge]
+        bridge = _measure_bridge(bench, daemon, programs, callers)
+        return [_measure_chains(bench, {OURS: daemon, CROWDED: crowded}, programs, callers), bridge]
 
 
-def _crowded(bench: Bench) -> Daemon:
+def _daemon_with_many_pools(bench: Bench) -> Daemon:
     """Returns a daemon with the maximum number of pools, all of which are eligible for pods."""
     config = bench.directory / "pools.json"
     numbers = range(min(POOLS_MAX, bench.rounds(POOLS_MAX)))
@@ -112,7 +112,7 @@ def _crowded(bench: Bench) -> Daemon:
     return Daemon(replace(alone(bench.directory, "crowded").plan, pools=(), config=config))
 
 
-def _standard(directory: Path) -> dict[str, Any]:
+def _standard_conflist(directory: Path) -> dict[str, Any]:
     """Returns a configuration of standard plugins that is equivalent to weaveipam's default install."""
     ranges, routes = [[{"subnet": RANGE}]], [{"dst": "0.0.0.0/0"}]
     ipam = {"type": HOST_LOCAL, "ranges": ranges, "routes": routes, "dataDir": str(directory)}
@@ -120,14 +120,14 @@ def _standard(directory: Path) -> dict[str, Any]:
     return {"cniVersion": "0.4.0", "name": "standard", "plugins": plugins}
 
 
-def _chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path, callers: Path) -> Table:
+def _measure_chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path, callers: Path) -> Table:
     documents = {
         name: Example(daemon.cni_socket, network=NetworkKind.VETH, mtu=MTU).document()
         for name, daemon in daemons.items()
     }
-    documents[STANDARD] = _standard(bench.directory / "files")
+    documents[STANDARD] = _standard_conflist(bench.directory / "files")
     documents[FLOOR] = {**documents[STANDARD], "plugins": [{"type": "floor"}]}
-    taken: dict[tuple[str, str, int], list[float]] = {}
+    timings: dict[tuple[str, str, int], list[float]] = {}
     with Lab() as lab:
         nodes = {name: Node(lab, programs, callers, document) for name, document in documents.items()}
         for present in PRESENT:
@@ -141,31 +141,31 @@ def _chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path, callers
                 for name, node in nodes.items():
                     time.sleep(PAUSE_S / len(nodes))
                     for verb, took_s in node.try_pod(lab.add_pod()).items():
-                        taken.setdefault((verb, name, present), []).append(took_s)
+                        timings.setdefault((verb, name, present), []).append(took_s)
     rows = [
-        Row(text=f"{verb}, {name}", unit="s", values=[median(taken[verb, name, pods]) for pods in PRESENT])
+        Row(text=f"{verb}, {name}", unit="s", values=[median(timings[verb, name, pods]) for pods in PRESENT])
         for verb in VERBS
         for name in (documents if verb == "ADD" else (OURS, STANDARD))
     ]
 
-    def times(name: str, other: str) -> list[float]:
-        return [median(taken["ADD", name, pods]) / median(taken["ADD", other, pods]) for pods in PRESENT]
+    def ratios(name: str, other: str) -> list[float]:
+        return [median(timings["ADD", name, pods]) / median(timings["ADD", other, pods]) for pods in PRESENT]
 
     rows += [
         Row(
             text="ADD, standard plugins beside ours",
             unit="x",
-            values=times(STANDARD, OURS),
+            values=ratios(STANDARD, OURS),
             bar=TIMES_MIN,
             more_is_better=True,
         ),
         Row(
             text="ADD, ours beside the kernel's work",
             unit="x",
-            values=times(OURS, FLOOR),
+            values=ratios(OURS, FLOOR),
             bar=ABOVE_FLOOR_MAX,
         ),
-        Row(text="ADD, many pools beside one", unit="x", values=times(CROWDED, OURS), bar=1.1),
+        Row(text="ADD, many pools beside one", unit="x", values=ratios(CROWDED, OURS), bar=1.1),
     ]
     text = (
         "Once a second, a new pod without host ports gets an interface, an IPv4 address and routes; medians."
@@ -175,9 +175,9 @@ def _chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path, callers
     return Table(title="The whole chain", text=text, columns=PRESENT, across="pods on the node", rows=rows)
 
 
-def _bridge(bench: Bench, daemon: Daemon, programs: Path, callers: Path) -> Table:
+def _measure_bridge(bench: Bench, daemon: Daemon, programs: Path, callers: Path) -> Table:
     """Times `bridge` with each IPAM plugin, and each IPAM plugin on its own, one pod at a time."""
-    taken: dict[tuple[str, str, str], list[float]] = {}
+    timings: dict[tuple[str, str, str], list[float]] = {}
     with Lab() as lab:
         host, pod = lab.add_pod(), lab.add_pod()
         ipams: Mapping[str, Mapping[str, object]] = {
@@ -189,21 +189,21 @@ def _bridge(bench: Bench, daemon: Daemon, programs: Path, callers: Path) -> Tabl
             },
         }
         configs = {name: configuration(bench.directory / name, ipam) for name, ipam in ipams.items()}
-        called = {
+        programs_by_load = {
             (ipam, name): Program(programs / name, config, callers, netns=pod)
             for ipam, config in configs.items()
             for name in (BRIDGE, ipam)
         }
         for _ in range(bench.rounds(ROUNDS)):
-            for load, program in called.items():
+            for load, program in programs_by_load.items():
                 for verb in VERBS:
-                    spell = within(Path(host).name, partial(program.call, verb, 0, PODS))
-                    taken.setdefault((verb, *load), []).extend(spell.seconds)
+                    series = within(Path(host).name, partial(program.call, verb, 0, PODS))
+                    timings.setdefault((verb, *load), []).extend(series.seconds)
     rows: list[Row] = []
     for verb in VERBS:
-        whole = [median(taken[verb, ipam, BRIDGE]) for ipam in ipams]
-        own = [median(taken[verb, ipam, ipam]) for ipam in ipams]
-        shares = [share / all_of_it for share, all_of_it in zip(own, whole, strict=True)]
+        whole = [median(timings[verb, ipam, BRIDGE]) for ipam in ipams]
+        own = [median(timings[verb, ipam, ipam]) for ipam in ipams]
+        shares = [ipam_s / total_s for ipam_s, total_s in zip(own, whole, strict=True)]
         bar = [SHARE_MAX, None] if verb == "ADD" else None
         rows += [
             Row(text=f"{verb}, bridge and IPAM", unit="s", values=whole),

@@ -79,16 +79,16 @@ def _block(first: int, number: int) -> str:
     return format_range(Family.V4, Range(first + (number << 8), first + (number + 1 << 8)))
 
 
-def _plain(number: int) -> dict[str, Any]:
+def _plain_pool(number: int) -> dict[str, Any]:
     return {"name": f"p{number}", "ranges": _block(_PLAIN, 2 * number)}
 
 
-def _nested(number: int) -> dict[str, Any]:
+def _nested_pool(number: int) -> dict[str, Any]:
     table = {"name": f"n{number}", "ranges": _block(_NESTED, 2 * number), "kind": "network"}
     return table | {"manual": True, "order": "sequential"}
 
 
-def _of_instance(number: int) -> Iterator[dict[str, Any]]:
+def _instance_pools(number: int) -> Iterator[dict[str, Any]]:
     """Yields the definitions of the three pools that a network instance with one aggregate needs."""
     for index, ranges in enumerate(("100::/64", "100:0:0:1::/64", "10.0.0.0/8")):
         table = {"name": f"i{number}-{index}", "network": f"i{number}", "ranges": ranges, "gateway": "none"}
@@ -98,7 +98,7 @@ def _of_instance(number: int) -> Iterator[dict[str, Any]]:
 
 
 def _create(daemon: Daemon, number: int) -> None:
-    daemon.ask("POST", "/v1/pools", _plain(number))
+    daemon.ask("POST", "/v1/pools", _plain_pool(number))
 
 
 def _change(daemon: Daemon, number: int) -> None:
@@ -114,13 +114,13 @@ def _delete(daemon: Daemon, number: int) -> None:
     daemon.ask("DELETE", f"/v1/pools/p{number}")
 
 
-def _nest(daemon: Daemon, number: int) -> None:
-    daemon.ask("POST", "/v1/pools", _nested(number))
+def _create_nested(daemon: Daemon, number: int) -> None:
+    daemon.ask("POST", "/v1/pools", _nested_pool(number))
 
 
-def _open(daemon: Daemon, number: int) -> None:
+def _create_network(daemon: Daemon, number: int) -> None:
     daemon.ask("POST", "/v1/networks", {"name": f"i{number}"})
-    for table in _of_instance(number):
+    for table in _instance_pools(number):
         daemon.ask("POST", "/v1/pools", table)
 
 
@@ -129,8 +129,8 @@ WORK: Mapping[str, Callable[[Daemon, int], None]] = {
     "change it": _change,
     "allocate and release": _allocate,
     "delete it": _delete,
-    "create a prefix in an aggregate": _nest,
-    "create a network with three pools": _open,
+    "create a prefix in an aggregate": _create_nested,
+    "create a network with three pools": _create_network,
 }
 
 
@@ -158,9 +158,9 @@ def with_many_pools(daemons: Sequence[Daemon], share: float) -> float:
     """
     networks = range(BATCH, BATCH + round((NETWORKS_MAX - BATCH) * share))
     others = range(BATCH, BATCH + round((POOLS_MAX - 3 * NETWORKS_MAX - 2 * BATCH - 2) * share) // 2)
-    apart = [*map(parse_pool, map(_plain, others))]
-    apart += [parse_pool(table) for number in networks for table in _of_instance(number)]
-    pools = (*apart, *map(parse_pool, map(_nested, others)))
+    top_level = [*map(parse_pool, map(_plain_pool, others))]
+    top_level += [parse_pool(table) for number in networks for table in _instance_pools(number)]
+    pools = (*top_level, *map(parse_pool, map(_nested_pool, others)))
     for daemon in daemons:
         daemon.terminate()
     opened = [Store.open(daemon.plan.directory / "data" / STORE_NAME) for daemon in daemons]
@@ -171,7 +171,7 @@ def with_many_pools(daemons: Sequence[Daemon], share: float) -> float:
     put: list[Record] = [ConfigRecord(replace(config, networks=tuple(sorted(f"i{n}" for n in networks))))]
     # Divide the pools one by one. Otherwise adjacent pools would be divided as a single range, and the
     # members would spend minutes requesting their shares.
-    for span in (span for pool in apart for span in added_ranges((), [pool])):
+    for span in (span for pool in top_level for span in added_ranges((), [pool])):
         put += [Owned(span.ring, run) for addresses in span.ranges for run in divide(addresses, members)]
     for each in opened:
         each.store.write([Persist(tuple(put), (), Durability.HOST)])
@@ -199,7 +199,7 @@ def _sent_bytes(daemons: Sequence[Daemon]) -> float:
     return sum(float(value) for text in texts for value in _SENT.findall(text))
 
 
-def _cost(daemons: Sequence[Daemon], work: Callable[[], object], count: float) -> Cost:
+def _measure_cost(daemons: Sequence[Daemon], work: Callable[[], object], count: float) -> Cost:
     """Calls `work`, and returns the resources that the daemons used meanwhile, divided by `count`."""
     cpu_s, written = sum(map(_cpu_s, daemons)), sum(map(_written_bytes, daemons))
     work()
@@ -207,12 +207,12 @@ def _cost(daemons: Sequence[Daemon], work: Callable[[], object], count: float) -
     return Cost(cpu_s / count, written / count)
 
 
-def _batch(daemon: Daemon, work: Callable[[Daemon, int], None], first: int) -> None:
+def _run_batch(daemon: Daemon, work: Callable[[Daemon, int], None], first: int) -> None:
     for number in range(first, first + BATCH):
         work(daemon, number)
 
 
-def _undo(daemon: Daemon, first: int) -> None:
+def _clean_up(daemon: Daemon, first: int) -> None:
     """Deletes the pools and networks that a round has left, so that all rounds start alike."""
     for number in range(first, first + BATCH):
         for name in (f"n{number}", *(f"i{number}-{index}" for index in range(3))):
@@ -230,21 +230,21 @@ def growth(bench: Bench, members: int) -> Table:
         restart_s = with_many_pools(full, min(1.0, bench.share))
         time.sleep(bench.rounds(CALM_S))
         idle = [
-            _cost(each, partial(time.sleep, bench.rounds(IDLE_S)), bench.rounds(IDLE_S))
+            _measure_cost(each, partial(time.sleep, bench.rounds(IDLE_S)), bench.rounds(IDLE_S))
             for each in (new, full)
         ]
         sent = [_sent_bytes(each) for each in (new, full)]
         costs: dict[str, tuple[list[Cost], list[Cost]]] = {text: ([], []) for text in WORK}
         for _ in range(rounds):
             for text, work in WORK.items():
-                for daemons, taken in zip((new, full), costs[text], strict=True):
-                    taken.append(_cost(daemons, partial(_batch, daemons[0], work, 0), BATCH))
+                for daemons, samples in zip((new, full), costs[text], strict=True):
+                    samples.append(_measure_cost(daemons, partial(_run_batch, daemons[0], work, 0), BATCH))
             for daemons in (new, full):
-                _undo(daemons[0], 0)
+                _clean_up(daemons[0], 0)
         sent = [(_sent_bytes(each) - before) / rounds for each, before in zip((new, full), sent, strict=True)]
     rows = [row for text in WORK for row in _rows(text, *costs[text])]
     rows += _rows("an idle second", idle[:1], idle[1:])[:2]
-    rows += _beside("all changes of a round", "bytes gossiped", "B", *sent) if members > 1 else ()
+    rows += _comparison_rows("all changes of a round", "bytes gossiped", "B", *sent) if members > 1 else ()
     rows.append(
         Row(text="a start of all daemons, until they can allocate", unit="s", values=[None, restart_s])
     )
@@ -261,10 +261,13 @@ def growth(bench: Bench, members: int) -> Table:
 def _rows(text: str, new: Sequence[Cost], full: Sequence[Cost]) -> list[Row]:
     cpu_s = (median(cost.cpu_s for cost in costs) for costs in (new, full))
     written = (median(cost.written_bytes for cost in costs) for costs in (new, full))
-    return [*_beside(text, "processor time", "s", *cpu_s), *_beside(text, "bytes written", "B", *written)[1:]]
+    return [
+        *_comparison_rows(text, "processor time", "s", *cpu_s),
+        *_comparison_rows(text, "bytes written", "B", *written)[1:],
+    ]
 
 
-def _beside(text: str, reading: str, unit: str, new: float, full: float) -> list[Row]:
+def _comparison_rows(text: str, reading: str, unit: str, new: float, full: float) -> list[Row]:
     """Returns a row with the values of both clusters, and a row with their ratio."""
     ratio = [1.0, full / new] if new else [None, None]
     return [
@@ -276,7 +279,7 @@ def _beside(text: str, reading: str, unit: str, new: float, full: float) -> list
 # The `fill` command
 
 
-def _package(count: int) -> str:
+def _instance_yaml(count: int) -> str:
     """Returns the YAML for a network instance with `count` prefixes, alternately static and claimed."""
     head = "apiVersion: ipam.resource.nephio.org/v1alpha1\nkind: {}\nmetadata: {{name: {}}}\nspec: {}\n"
     documents = [head.format("NetworkInstance", "vpc", "{prefixes: [{prefix: 64.0.0.0/8}]}")]
@@ -298,24 +301,25 @@ def filling(bench: Bench, counts: Sequence[int] = PREFIXES) -> Table:
     daemon_s, own_s = [], []
     for count in (0, *counts):
         file = bench.directory / f"plan{count}.yaml"
-        file.write_text(_package(count and bench.rounds(count)))
+        file.write_text(_instance_yaml(count and bench.rounds(count)))
         with alone(bench.directory, f"fill{count}") as daemon:
             start(daemon)
             command = [sys.executable, "-m", "weaveipam", "fill", "--socket", str(daemon.socket), str(file)]
             before = _children_cpu_s()
             run = partial(subprocess.run, command, check=True, stdout=subprocess.DEVNULL)
-            daemon_s.append(_cost([daemon], run, 1).cpu_s)
+            daemon_s.append(_measure_cost([daemon], run, 1).cpu_s)
             own_s.append(_children_cpu_s() - before)
     rows: list[Row] = []
-    for who, (empty_s, *taken) in (("the daemon", daemon_s), ("`fill`", own_s)):
-        each = [whole / bench.rounds(count) for whole, count in zip(taken, counts, strict=True)]
+    for process, (empty_s, *totals) in (("the daemon", daemon_s), ("`fill`", own_s)):
+        per_prefix = [total_s / bench.rounds(count) for total_s, count in zip(totals, counts, strict=True)]
         net = [
-            max(whole - empty_s, 0) / bench.rounds(count) for whole, count in zip(taken, counts, strict=True)
+            max(total_s - empty_s, 0) / bench.rounds(count)
+            for total_s, count in zip(totals, counts, strict=True)
         ]
-        rows.append(Row(text=f"{who}, for each prefix", unit="s", values=each))
-        rows.append(Row(text=f"{who}, without the cost of an empty instance", unit="s", values=net))
-        ratios = [value / each[0] for value in each]
-        rows.append(Row(text=f"{who}, beside {counts[0]}", unit="x", values=ratios, bar=GROWTH_MAX))
+        rows.append(Row(text=f"{process}, for each prefix", unit="s", values=per_prefix))
+        rows.append(Row(text=f"{process}, without the cost of an empty instance", unit="s", values=net))
+        ratios = [value / per_prefix[0] for value in per_prefix]
+        rows.append(Row(text=f"{process}, beside {counts[0]}", unit="x", values=ratios, bar=GROWTH_MAX))
     text = "Processor time. Half of the prefixes are static, and the others are claimed by their length."
     return Table(title="fill", text=text, columns=counts, across="prefixes", rows=rows)
 
@@ -323,7 +327,9 @@ def filling(bench: Bench, counts: Sequence[int] = PREFIXES) -> Table:
 # Changes to large pools
 
 
-def _pause_s(daemon: Daemon, method: str, target: str, body: Mapping[str, Any] | None = None) -> float:
+def _longest_pause_s(
+    daemon: Daemon, method: str, target: str, body: Mapping[str, Any] | None = None
+) -> float:
     """Sends a request, and returns the longest allocation latency during it and for `AFTER_S` afterwards."""
     allocate = partial(daemon.ask, "POST", "/v1/allocations", {"key": "waiting", "pool": daemon.name})
     longest_s, until = 0.0, math.inf
@@ -339,7 +345,7 @@ def _pause_s(daemon: Daemon, method: str, target: str, body: Mapping[str, Any] |
 
 def pauses(bench: Bench, counts: Sequence[int] = RANGES) -> Table:
     """Measures how long allocations from another pool are delayed while a large pool changes."""
-    taken: dict[str, list[float]] = {}
+    pauses_s: dict[str, list[float]] = {}
     with alone(bench.directory, "pauses") as daemon:
         start(daemon)
         for count in map(bench.rounds, counts):
@@ -358,7 +364,7 @@ def pauses(bench: Bench, counts: Sequence[int] = RANGES) -> Table:
                 "delete that": ("DELETE", "/v1/pools/x"),
             }
             for text, request in steps.items():
-                taken.setdefault(text, []).append(_pause_s(daemon, *request))
-    rows = [Row(text=text, unit="s", values=values, bar=PAUSE_S_MAX) for text, values in taken.items()]
+                pauses_s.setdefault(text, []).append(_longest_pause_s(daemon, *request))
+    rows = [Row(text=text, unit="s", values=values, bar=PAUSE_S_MAX) for text, values in pauses_s.items()]
     text = "The longest time that a client waits for an address of another pool meanwhile. One daemon."
     return Table(title="A large change", text=text, columns=counts, across="ranges", rows=rows)

@@ -161,9 +161,9 @@ class Results(Generic[Entry]):
         """Adds or replaces a run, and rewrites the file atomically."""
         self._entries[entry.key] = entry
         lines = [json.dumps(_rounded(asdict(each)), ensure_ascii=False) for each in self]
-        written = self._path.with_suffix(".tmp")
-        written.write_text(f'{{"{entry.LIST}": [\n' + ",\n".join(lines) + "\n]}\n")
-        written.replace(self._path)
+        temporary = self._path.with_suffix(".tmp")
+        temporary.write_text(f'{{"{entry.LIST}": [\n' + ",\n".join(lines) + "\n]}\n")
+        temporary.replace(self._path)
 
 
 def _rounded(value: Any) -> Any:

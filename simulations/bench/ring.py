@@ -35,17 +35,17 @@ PEERS = [Peer(f"node-{index}", 1) for index in range(100)]
 def ring_of(runs_count: int) -> Ring:
     """Returns a ring with `runs_count` runs, which are assigned to the owners round-robin."""
     return Ring.of(
-        Run(at * RUN_ADDRESSES, (at + 1) * RUN_ADDRESSES, Token(0, 0), peer, peer)
-        for at, peer in ((at, PEERS[at % len(PEERS)]) for at in range(runs_count))
+        Run(index * RUN_ADDRESSES, (index + 1) * RUN_ADDRESSES, Token(0, 0), peer, peer)
+        for index, peer in ((index, PEERS[index % len(PEERS)]) for index in range(runs_count))
     )
 
 
 def granted(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
     """Returns an operation that grants half of a random run to another peer, and merges the grant."""
-    at = rng.randrange(runs_count)
-    what = Range(at * RUN_ADDRESSES, at * RUN_ADDRESSES + RUN_ADDRESSES // 2)
-    owner = PEERS[at % len(PEERS)]
-    return lambda: merge(ring, grant(ring, what, owner, PEERS[(at + 1) % len(PEERS)]))
+    index = rng.randrange(runs_count)
+    addresses = Range(index * RUN_ADDRESSES, index * RUN_ADDRESSES + RUN_ADDRESSES // 2)
+    owner = PEERS[index % len(PEERS)]
+    return lambda: merge(ring, grant(ring, addresses, owner, PEERS[(index + 1) % len(PEERS)]))
 
 
 def looked_up(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
@@ -68,8 +68,14 @@ def looked_up_cold(ring: Ring, runs_count: int, rng: Random) -> Callable[[], obj
 def merged(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
     """Returns an operation that merges ownership changes for ten random runs."""
     delta = Ring.of(
-        Run(at * RUN_ADDRESSES, (at + 1) * RUN_ADDRESSES, Token(0, 1), PEERS[at % 7], PEERS[at % 100])
-        for at in sorted(rng.sample(range(runs_count), 10))
+        Run(
+            index * RUN_ADDRESSES,
+            (index + 1) * RUN_ADDRESSES,
+            Token(0, 1),
+            PEERS[index % 7],
+            PEERS[index % 100],
+        )
+        for index in sorted(rng.sample(range(runs_count), 10))
     )
     return lambda: merge(ring, delta)
 
@@ -93,10 +99,10 @@ def measure(bench: Bench) -> list[Table]:
         return seconds_of(WORK[name](rings[runs_count], runs_count, rng))
 
     jobs = {(name, count): partial(timed, name, count) for name in WORK for count in RUNS}
-    taken = {job: median(times) for job, times in in_turn(jobs, bench.rounds(ROUNDS)).items()}
+    medians = {job: median(times) for job, times in in_turn(jobs, bench.rounds(ROUNDS)).items()}
     rows: list[Row] = []
     for name in WORK:
-        values = [taken[name, count] for count in RUNS]
+        values = [medians[name, count] for count in RUNS]
         bar = None if name == UNBARRED else GROWTH_MAX
         growth = [value / values[0] for value in values]
         rows.append(Row(text=name, unit="s", values=values))

@@ -18,17 +18,17 @@ from simulations.testbeds.hosts.conflist import PluginError
 from simulations.testbeds.hosts.processes import DaemonError
 
 
-def take(name: str, part: Part, share: float, tell: Callable[[str], None]) -> Taken:
+def take(name: str, part: Part, share: float, progress: Callable[[str], None]) -> Taken:
     """
     Runs one benchmark, and returns its results.
 
     Raises:
         FailedError: a required binary is missing, or a plugin, command or daemon failed.
     """
-    tell(f"{name}: {part.title}")
+    progress(f"{name}: {part.title}")
     began = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="bench-") as directory:
-        bench = Bench(Path(directory), lambda line: tell(f"{name}: {line}"), share)
+        bench = Bench(Path(directory), lambda line: progress(f"{name}: {line}"), share)
         pace = pace_s()
         try:
             tables = part.measure(bench)

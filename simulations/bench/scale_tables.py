@@ -41,13 +41,13 @@ class Summary:
         An event that never happened, and a missing sample, count as infinity.
         """
         values: list[float] = []
-        for read in (
+        for result in (
             run.readings[self.reading] for run in runs if (run.name, run.nodes) == (self.name, nodes)
         ):
-            if isinstance(read, list):
-                values += [*read, *[inf] * (statements(nodes) - len(read))]
+            if isinstance(result, list):
+                values += [*result, *[inf] * (statements(nodes) - len(result))]
             else:
-                values.append(inf if read is None else read)
+                values.append(inf if result is None else result)
         return self.fold(values) if values else None
 
 
@@ -268,13 +268,13 @@ def scale_tables(runs: Sequence[FleetRun]) -> Iterator[Table]:
     for title, (text, summaries) in TABLES.items():
         rows = [
             Row(
-                text=each.text,
-                unit=each.unit,
-                values=[each.value(runs, nodes) for nodes in sizes],
-                bar=each.bar,
+                text=summary.text,
+                unit=summary.unit,
+                values=[summary.value(runs, nodes) for nodes in sizes],
+                bar=summary.bar,
             )
-            for each in summaries
-            if each.name in names
+            for summary in summaries
+            if summary.name in names
         ]
         if rows:
             yield Table(title=title, text=text, columns=sizes, across="nodes", rows=rows)

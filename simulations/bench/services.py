@@ -45,11 +45,11 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
     missing = {*PROGRAMS} - find_programs(os.environ).keys()
     if missing:
         raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
-    taken = asyncio.run(_measure(bench, in_use))
-    medians = [median(times) for times in taken]
+    timings = asyncio.run(_measure(bench, in_use))
+    medians = [median(times) for times in timings]
     rows = [
         Row(text="median", unit="s", values=medians),
-        Row(text="slowest", unit="s", values=[max(times) for times in taken], bar=LONGEST_S),
+        Row(text="slowest", unit="s", values=[max(times) for times in timings], bar=LONGEST_S),
         Row(
             text=f"median, beside {in_use[0]:,}",
             unit="x",
@@ -58,7 +58,7 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
         ),
     ]
     text = (
-        f"From the request that creates a Service until a watch shows its address; {len(taken[0])} rounds."
+        f"From the request that creates a Service until a watch shows its address; {len(timings[0])} rounds."
         " Each column has its own API server, controller and daemon, and they take turns."
     )
     return [Table(title="Services", text=text, columns=[*in_use], rows=rows, across="other Services")]
@@ -67,16 +67,16 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
 async def _measure(bench: Bench, in_use: Sequence[int]) -> list[list[float]]:
     """Returns the seconds that every round took, as one list for each entry of `in_use`."""
     async with AsyncExitStack() as stack:
-        clients = [await _cluster(bench, stack, count) for count in in_use]
+        clients = [await _start_cluster(bench, stack, count) for count in in_use]
         bench.tell("creating one Service at a time")
-        taken: list[list[float]] = [[] for _ in in_use]
+        timings: list[list[float]] = [[] for _ in in_use]
         for number in range(bench.rounds(ROUNDS)):
-            for client, times in zip(clients, taken, strict=True):
-                times.append(await _round(client, f"new-{number}"))
-        return taken
+            for client, times in zip(clients, timings, strict=True):
+                times.append(await _time_new_service(client, f"new-{number}"))
+        return timings
 
 
-async def _cluster(bench: Bench, stack: AsyncExitStack, count: int) -> Client:
+async def _start_cluster(bench: Bench, stack: AsyncExitStack, count: int) -> Client:
     """Starts a cluster with `count` Services, and returns its client once all of them have addresses."""
     folder = bench.directory / f"services-{count}"
     (folder / "kubernetes").mkdir(parents=True)
@@ -94,7 +94,7 @@ async def _cluster(bench: Bench, stack: AsyncExitStack, count: int) -> Client:
         served.update(item["metadata"]["name"] for item in changes.items)
         if len(served) == count:
             break
-    await _round(client, "first")  # wait until the controller has worked off its queue
+    await _time_new_service(client, "first")  # wait until the controller has worked off its queue
     return client
 
 
@@ -102,7 +102,7 @@ def _service(name: str) -> Object:
     return {"metadata": {"name": name}, "spec": {"type": "LoadBalancer", "ports": [{"port": 80}]}}
 
 
-async def _round(client: Client, name: str) -> float:
+async def _time_new_service(client: Client, name: str) -> float:
     """Creates a Service, and returns the seconds until it has an address. Deletes it afterwards."""
     changes = follow(client, SERVICES, SPACE, fields=f"metadata.name={name}")
     await anext(changes)  # skip the initial list, whose duration grows with the number of Services

@@ -65,7 +65,7 @@ def with_names(bench: Bench) -> Iterator[Row]:
     bench.tell(f"{count:,} names")
     with running_cluster(bench.directory / "names", 3) as daemons, _newcomer(daemons[0]) as newcomer:
         first, lost, former = daemons
-        _restart_with([lost, first, former], partial(_names, max(0, count - 3)))
+        _restart_with_allocations([lost, first, former], partial(_named_allocations, max(0, count - 3)))
 
         def replace_elector() -> None:
             first.ask("POST", "/v1/electors/replace", {"names": [former.name]})
@@ -80,14 +80,16 @@ def with_names(bench: Bench) -> Iterator[Row]:
             ask = partial(first.ask, "POST", f"/v1/peers/{lost.name}/remove")
             first.wait(lambda: bool(ask()["removed"]), f"without {lost.name}", PATIENCE_S)
 
-        yield _row(f"a member joins, with {count:,} names", daemons, partial(_join, newcomer))
-        yield _row("an elector is replaced, and a new name is served", [*daemons, newcomer], replace_elector)
+        yield _measure_stall(f"a member joins, with {count:,} names", daemons, partial(_join, newcomer))
+        yield _measure_stall(
+            "an elector is replaced, and a new name is served", [*daemons, newcomer], replace_elector
+        )
         others = [first, former, newcomer]
         for text, work in (
             ("the daemon with all these names is off, and a new name is served", serve_names),
             ("it is removed, and the others keep its names", remove),
         ):
-            yield replace(_row(text, others, work), bar=[LOSS_PAUSE_S_MAX, LOSS_PAUSE_S_MAX, None])
+            yield replace(_measure_stall(text, others, work), bar=[LOSS_PAUSE_S_MAX, LOSS_PAUSE_S_MAX, None])
 
 
 def with_pools(bench: Bench) -> Iterator[Row]:
@@ -98,11 +100,13 @@ def with_pools(bench: Bench) -> Iterator[Row]:
         get = partial(_get, daemons[0])
         pools = f"{round(len(daemons[0].ask('GET', '/v1/pools')), -2):,} pools"
         _wait_until_calm(daemons)
-        yield _row(f"the controller counts the addresses of {pools}", daemons, get("/v1/cluster/pools"))
-        yield _row(f"the controller reads {pools}", daemons, get("/v1/changes/pools?after=0"))
-        yield _row(f"a scrape of the metrics, with {pools}", daemons, get("/metrics"))
-        yield _row(f"`check --all`, with {pools}", daemons, get("/v1/cluster/check"))
-        yield _row(f"a member joins, with {pools}", daemons, partial(_join, newcomer))
+        yield _measure_stall(
+            f"the controller counts the addresses of {pools}", daemons, get("/v1/cluster/pools")
+        )
+        yield _measure_stall(f"the controller reads {pools}", daemons, get("/v1/changes/pools?after=0"))
+        yield _measure_stall(f"a scrape of the metrics, with {pools}", daemons, get("/metrics"))
+        yield _measure_stall(f"`check --all`, with {pools}", daemons, get("/v1/cluster/check"))
+        yield _measure_stall(f"a member joins, with {pools}", daemons, partial(_join, newcomer))
 
 
 def with_allocations(bench: Bench) -> Iterator[Row]:
@@ -111,16 +115,21 @@ def with_allocations(bench: Bench) -> Iterator[Row]:
     bench.tell(held := f"{count:,} allocations")
     with running_cluster(bench.directory / "held", 3) as daemons, _newcomer(daemons[0]) as newcomer:
         first, second, _ = daemons
-        _restart_with(daemons, lambda me, runs, like: _pods(count * (me.name == first.name), runs, like))
-        yield _row(f"a list of {held}", daemons, _get(first, "/v1/allocations"))
-        yield _row("the same at another daemon", daemons, _get(second, "/v1/cluster/allocations"))
-        yield _row(f"`check --all`, with {held}", daemons, _get(second, "/v1/cluster/check"))
-        yield _row(f"a member joins, with {held}", daemons, partial(_join, newcomer))
+        _restart_with_allocations(
+            daemons,
+            lambda me, runs, template: _pod_allocations(count * (me.name == first.name), runs, template),
+        )
+        yield _measure_stall(f"a list of {held}", daemons, _get(first, "/v1/allocations"))
+        yield _measure_stall("the same at another daemon", daemons, _get(second, "/v1/cluster/allocations"))
+        yield _measure_stall(f"`check --all`, with {held}", daemons, _get(second, "/v1/cluster/check"))
+        yield _measure_stall(f"a member joins, with {held}", daemons, partial(_join, newcomer))
         starts = (0x2000_0000 + 512 * number for number in range(bench.rounds(RANGES)))
         ranges = [f"{format_address(Family.V4, start)}/24" for start in starts]
         body = {"name": "wide", "ranges": ranges}
         create = partial(http_request, first.socket, "POST", "/v1/pools?wait=60", body, PATIENCE_S)
-        yield replace(_row(f"a pool of {len(ranges):,} ranges is created", daemons, create), bar=None)
+        yield replace(
+            _measure_stall(f"a pool of {len(ranges):,} ranges is created", daemons, create), bar=None
+        )
 
 
 # The expensive operations
@@ -150,8 +159,8 @@ def _join(newcomer: Daemon) -> None:
     newcomer.wait_ready(PATIENCE_S)
 
 
-def _is_elector(asked: Daemon, member: Daemon) -> bool:
-    return any(each["name"] == member.name for each in asked.ask("GET", "/v1/decisions")["electors"])
+def _is_elector(daemon: Daemon, member: Daemon) -> bool:
+    return any(each["name"] == member.name for each in daemon.ask("GET", "/v1/decisions")["electors"])
 
 
 def _allocate_name(daemon: Daemon, name: str) -> None:
@@ -162,15 +171,15 @@ def _allocate_name(daemon: Daemon, name: str) -> None:
 # Preparing the daemons' state
 
 
-def _restart_with(
-    daemons: Sequence[Daemon], more: Callable[[Peer, Sequence[Run], Allocation], Iterator[Allocation]]
+def _restart_with_allocations(
+    daemons: Sequence[Daemon], generate: Callable[[Peer, Sequence[Run], Allocation], Iterator[Allocation]]
 ) -> None:
     """
     Stops the daemons, writes additional allocations into their stores, and restarts them.
 
     Args:
         daemons: The members of the cluster.
-        more: Generates one member's allocations. It receives the member's identity, the ranges that the
+        generate: Generates one member's allocations. It receives the member's identity, the ranges that the
             member owns, and a sticky allocation to use as a template.
     """
     # The daemon that serves the first name becomes the owner of the addresses of all names.
@@ -178,11 +187,11 @@ def _restart_with(
     for daemon in daemons:
         daemon.terminate()
     opened = [Store.open(daemon.plan.directory / "data" / STORE_NAME) for daemon in daemons]
-    like = next(record.allocation for record in opened[0].records if isinstance(record, Leased))
+    template = next(record.allocation for record in opened[0].records if isinstance(record, Leased))
     for each in opened:
         me = next(record.peer for record in each.records if isinstance(record, Identity))
         runs = [record.run for record in each.records if isinstance(record, Owned) and record.run.owner == me]
-        put: tuple[Record, ...] = tuple(map(Leased, more(me, sorted(runs), like)))
+        put: tuple[Record, ...] = tuple(map(Leased, generate(me, sorted(runs), template)))
         each.store.write([Persist(put, (), Durability.HOST)])
         each.store.close()
     for daemon in daemons:
@@ -192,26 +201,28 @@ def _restart_with(
     _wait_until_calm(daemons)
 
 
-def _pods(count: int, runs: Sequence[Run], like: Allocation) -> Iterator[Allocation]:
+def _pod_allocations(count: int, runs: Sequence[Run], template: Allocation) -> Iterator[Allocation]:
     """Yields `count` allocations without names, using consecutive addresses from the first of `runs`."""
-    given = like.addresses[0]
-    free = (address for address in itertools.count(runs[0].start + 2) if address not in given.range)
+    first_address = template.addresses[0]
+    free = (address for address in itertools.count(runs[0].start + 2) if address not in first_address.range)
     for address in itertools.islice(free, count):
-        assigned = given._replace(range=Range(address, address + 1))
-        yield like._replace(key=f"held/{address:064x}/eth0", addresses=(assigned,), name="")
+        assigned = first_address._replace(range=Range(address, address + 1))
+        yield template._replace(key=f"held/{address:064x}/eth0", addresses=(assigned,), name="")
 
 
-def _names(count: int, _me: Peer, runs: Sequence[Run], like: Allocation) -> Iterator[Allocation]:
+def _named_allocations(
+    count: int, _me: Peer, runs: Sequence[Run], template: Allocation
+) -> Iterator[Allocation]:
     """
     Yields a sticky allocation for each of `count` names whose `name_address` is in one of `runs`.
 
     The daemon reports these names to the electors when it starts.
     """
-    pods = _pods(count, runs, like)
+    pods = _pod_allocations(count, runs, template)
     for name in (f"production/database-{number}" for number in range(count)):
         address = name_address(name)
         if any(run.range.covers(address) for run in runs):
-            pod, own = next(pods), like.addresses[-1]._replace(range=address)
+            pod, own = next(pods), template.addresses[-1]._replace(range=address)
             yield pod._replace(name=name, addresses=(*pod.addresses, own))
 
 
@@ -227,7 +238,7 @@ def _wait_until_calm(daemons: Sequence[Daemon]) -> None:
 # The clients that measure the stalls
 
 
-def _row(text: str, daemons: Sequence[Daemon], work: Callable[[], object]) -> Row:
+def _measure_stall(text: str, daemons: Sequence[Daemon], work: Callable[[], object]) -> Row:
     """
     Calls `work` while clients allocate from the daemons, and returns a row with the longest stall.
 
@@ -235,52 +246,58 @@ def _row(text: str, daemons: Sequence[Daemon], work: Callable[[], object]) -> Ro
     them.
     """
     context = multiprocessing.get_context("spawn")
-    here, there = context.Pipe()
-    clients = context.Process(target=_clients, args=(there, [(each.socket, each.pid) for each in daemons]))
+    connection, child_connection = context.Pipe()
+    clients = context.Process(
+        target=_run_clients, args=(child_connection, [(each.socket, each.pid) for each in daemons])
+    )
     clients.start()
-    there.close()
+    child_connection.close()
     try:
-        here.recv()
+        connection.recv()
         began = time.perf_counter()
         work()
         took_s = time.perf_counter() - began
         time.sleep(AFTER_S)
-        here.send("stop")
-        return Row(text=text, unit="s", values=[*here.recv(), took_s], bar=[PAUSE_S_MAX, PAUSE_S_MAX, None])
+        connection.send("stop")
+        return Row(
+            text=text, unit="s", values=[*connection.recv(), took_s], bar=[PAUSE_S_MAX, PAUSE_S_MAX, None]
+        )
     finally:
         clients.kill()
         clients.join()
-        here.close()
+        connection.close()
 
 
-def _clients(parent: Connection, daemons: Sequence[tuple[Path, int]]) -> None:
+def _run_clients(parent: Connection, daemons: Sequence[tuple[Path, int]]) -> None:
     """
     Allocates from every daemon until the parent sends a message.
 
     It then replies with the longest latency, and the most CPU time that a daemon used during one request.
     """
 
-    def steadily(daemon: tuple[Path, int]) -> list[tuple[float, float]]:
-        taken = []
+    def allocate_until_stopped(daemon: tuple[Path, int]) -> list[tuple[float, float]]:
+        samples = []
         while not parent.poll(BETWEEN_S):
-            taken += _allocate_and_release(*daemon)
-        return taken
+            samples += _allocate_and_release(*daemon)
+        return samples
 
     for daemon in daemons:
         _allocate_and_release(*daemon)
     parent.send("ready")
     with ThreadPoolExecutor(len(daemons)) as threads:
-        parent.send([*map(max, zip(*itertools.chain(*threads.map(steadily, daemons)), strict=True))])
+        parent.send(
+            [*map(max, zip(*itertools.chain(*threads.map(allocate_until_stopped, daemons)), strict=True))]
+        )
 
 
 def _allocate_and_release(socket: Path, pid: int) -> list[tuple[float, float]]:
     """Returns the latency and the daemon's CPU time, in seconds, for one allocation and for its release."""
-    taken, clock = [], ~pid << 3 | 2  # the daemon's CPU clock, as in clock_getcpuclockid(3)
+    samples, clock = [], ~pid << 3 | 2  # the daemon's CPU clock, as in clock_getcpuclockid(3)
     for method, target, body in (
         ("POST", "/v1/allocations", {"key": "steady", "pool": "pods", "durable": False}),
         ("DELETE", "/v1/allocations/steady", None),
     ):
         began, busy_s = time.perf_counter(), time.clock_gettime(clock)
         http_request(socket, method, target, body, PATIENCE_S)
-        taken.append((time.perf_counter() - began, time.clock_gettime(clock) - busy_s))
-    return taken
+        samples.append((time.perf_counter() - began, time.clock_gettime(clock) - busy_s))
+    return samples

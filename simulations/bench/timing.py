@@ -29,8 +29,8 @@ def in_turn(jobs: Mapping[K, Callable[[], float]], rounds: int) -> dict[K, list[
 
     Interleaving the jobs ensures that a noisy machine affects all of them equally.
     """
-    taken: dict[K, list[float]] = {name: [] for name in jobs}
+    results: dict[K, list[float]] = {name: [] for name in jobs}
     for _ in range(rounds):
         for name, job in jobs.items():
-            taken[name].append(job())
-    return taken
+            results[name].append(job())
+    return results

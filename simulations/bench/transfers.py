@@ -50,7 +50,7 @@ class Clients:
         """Sends one ADD, and records the outcome when its response arrives."""
         began, number = self.world.now, self.world.next_request()
 
-        def heard(answered: Answered | None) -> None:
+        def on_response(answered: Answered | None) -> None:
             if answered is None or not isinstance(answered.response, Allocated):
                 self.refused += 1
             elif answered.immediate:
@@ -58,7 +58,7 @@ class Clients:
             else:
                 self.waited_s.append(self.world.now - began)
 
-        self.machine.ask(number, Allocate(f"pod-{number}"), heard)
+        self.machine.ask(number, Allocate(f"pod-{number}"), on_response)
 
     @property
     def waiting(self) -> float:
@@ -91,28 +91,30 @@ def served(round_trip_s: float, rate: float, count: int, *, ahead: bool = True) 
 def measure(bench: Bench) -> list[Table]:
     """Measures each request rate and round-trip time, with and without requesting addresses in advance."""
     count = bench.rounds(ADDS)
-    weathers = [(trip_s, rate) for rate in RATES for trip_s in ROUND_TRIPS_S]
-    ahead = [served(trip_s, rate, count) for trip_s, rate in weathers]
-    late = [served(trip_s, rate, count, ahead=False) for trip_s, rate in weathers]
-    bar = [WAITING_MAX if rate == RATES[0] else None for _, rate in weathers]
+    cases = [(trip_s, rate) for rate in RATES for trip_s in ROUND_TRIPS_S]
+    ahead = [served(trip_s, rate, count) for trip_s, rate in cases]
+    on_demand = [served(trip_s, rate, count, ahead=False) for trip_s, rate in cases]
+    bar = [WAITING_MAX if rate == RATES[0] else None for _, rate in cases]
     rows = [
         Row(text="refused", unit="", values=[clients.refused for clients in ahead], bar=0),
         Row(text="wait for another daemon", unit="%", values=[clients.waiting for clients in ahead], bar=bar),
-        Row(text="those wait, median", unit="s", values=_of_waits(median, ahead)),
-        Row(text="at most", unit="s", values=_of_waits(max, ahead)),
-        Row(text="without asking ahead: wait", unit="%", values=[clients.waiting for clients in late]),
-        Row(text="without: median", unit="s", values=_of_waits(median, late)),
-        Row(text="without: at most", unit="s", values=_of_waits(max, late)),
+        Row(text="those wait, median", unit="s", values=_wait_statistic(median, ahead)),
+        Row(text="at most", unit="s", values=_wait_statistic(max, ahead)),
+        Row(text="without asking ahead: wait", unit="%", values=[clients.waiting for clients in on_demand]),
+        Row(text="without: median", unit="s", values=_wait_statistic(median, on_demand)),
+        Row(text="without: at most", unit="s", values=_wait_statistic(max, on_demand)),
     ]
     text = (
         f"{count:,} pods start on one of {DAEMONS} daemons. It owns few addresses, and the others many."
         " Columns: pods in a second, and the time that a packet takes to another daemon and back."
         " Daemons ask for addresses ahead of need; the last rows are without that. In virtual time."
     )
-    columns = [f"{rate:,}/s, {1000 * trip_s:g} ms" for trip_s, rate in weathers]
+    columns = [f"{rate:,}/s, {1000 * trip_s:g} ms" for trip_s, rate in cases]
     return [Table(title="One daemon needs what others have", text=text, columns=columns, rows=rows)]
 
 
-def _of_waits(of: Callable[[Sequence[float]], float], crowds: Sequence[Clients]) -> list[float | None]:
+def _wait_statistic(
+    statistic: Callable[[Sequence[float]], float], simulations: Sequence[Clients]
+) -> list[float | None]:
     """Returns a statistic of the waiting times for each simulation, or None where no client waited."""
-    return [of(crowd.waited_s) if crowd.waited_s else None for crowd in crowds]
+    return [statistic(clients.waited_s) if clients.waited_s else None for clients in simulations]

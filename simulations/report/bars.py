@@ -63,19 +63,21 @@ def bar_rows(marks: Sequence[Mark], end: float) -> dict[str, list[Bar]]:
         by_group.setdefault(_GROUPS.get(mark.kind, "hosts"), []).append(bar)
     for name in _ONE_ROW:
         if name in by_group:
-            by_group[name] = _after_each_other(by_group[name], end)
+            by_group[name] = _extend_flags(by_group[name], end)
     ordered = [name for name in ("phase", "load", "network", "hosts") if name in by_group]
-    return {name: _packed(_fewer(by_group[name], end)) for name in ordered}
+    return {name: _assign_rows(_merge_adjacent(by_group[name], end)) for name in ordered}
 
 
-def _after_each_other(bars: Sequence[Bar], end: float) -> list[Bar]:
+def _extend_flags(bars: Sequence[Bar], end: float) -> list[Bar]:
     """Extends each flag up to the next bar. A flag is dropped if the next bar starts at the same time."""
-    nexts = [*(bar.at for bar in bars[1:]), end]
-    placed = [bar if bar.lasts else replace(bar, until=until) for bar, until in zip(bars, nexts, strict=True)]
+    next_starts = [*(bar.at for bar in bars[1:]), end]
+    placed = [
+        bar if bar.lasts else replace(bar, until=until) for bar, until in zip(bars, next_starts, strict=True)
+    ]
     return [bar for bar in placed if bar.until > bar.at] or placed[-1:]
 
 
-def _fewer(bars: Sequence[Bar], end: float) -> list[Bar]:
+def _merge_adjacent(bars: Sequence[Bar], end: float) -> list[Bar]:
     """Returns the bars, with adjacent ones merged if there are more than `BARS_MAX`."""
     if len(bars) <= BARS_MAX:
         return list(bars)
@@ -85,10 +87,10 @@ def _fewer(bars: Sequence[Bar], end: float) -> list[Bar]:
             joined[-1].append(bar)
         else:
             joined.append([bar])
-    return [_one(group) for group in joined]
+    return [_merge(group) for group in joined]
 
 
-def _one(group: Sequence[Bar]) -> Bar:
+def _merge(group: Sequence[Bar]) -> Bar:
     first, more = group[0], len(group) - 1
     if not more:
         return first
@@ -96,7 +98,7 @@ def _one(group: Sequence[Bar]) -> Bar:
     return replace(first, until=until, text=f"{first.text}, and {count(more)} more", lasts=True)
 
 
-def _packed(bars: Sequence[Bar]) -> list[Bar]:
+def _assign_rows(bars: Sequence[Bar]) -> list[Bar]:
     """Assigns each bar to the first free row or, if all rows are taken, to the row that is free soonest."""
     free: list[float] = []
     placed = []
@@ -126,12 +128,12 @@ def draw_bars(rows: dict[str, list[Bar]], scene: Scene, top: float) -> tuple[Mar
     names: list[Child] = []
     for name, bars in rows.items():
         names.append(el("text", name, y=f"{top + 12:g}"))
-        drawn += [_bar(bar, scene, top + bar.row * BAR_PX) for bar in bars]
+        drawn += [_draw_bar(bar, scene, top + bar.row * BAR_PX) for bar in bars]
         top += _height(bars)
     return many(drawn), many(names)
 
 
-def _bar(bar: Bar, scene: Scene, top: float) -> Markup:
+def _draw_bar(bar: Bar, scene: Scene, top: float) -> Markup:
     left, right = scene.axis.x(bar.at), scene.axis.x(bar.until)
     when = moment(bar.at)
     if bar.lasts:

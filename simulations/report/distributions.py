@@ -67,7 +67,7 @@ class LogAxis:
         """A tick at each power of ten, and at some of their multiples if the axis spans few decades."""
         edges = self.edges
         decades = (self.last - self.first) / BINS_PER_DECADE
-        factors = next((some for most, some in _FACTORS if decades <= most), (1,))
+        factors = next((candidates for decades_max, candidates in _FACTORS if decades <= decades_max), (1,))
         powers = range(math.floor(math.log10(edges[0])), math.ceil(math.log10(edges[-1])) + 1)
         times = [factor * 10.0**power for power in powers for factor in factors]
         inside = [seconds for seconds in times if edges[0] * 0.999 <= seconds <= edges[-1] * 1.001]
@@ -87,7 +87,7 @@ def draw_convergences(times_s: Sequence[float], shares: Mapping[str, float], ide
         shares: Their `p50`, `p99` and `max` in seconds, as in `Outcome.convergence_seconds`.
         ident: An element ID that is unique within the page.
     """
-    spells = noun(len(times_s), "spell of disagreement", "spells of disagreement")
+    periods = noun(len(times_s), "spell of disagreement", "spells of disagreement")
     title = "Time until all agree"
     if not times_s:
         note = el("p", "Daemons that reached each other always held the same rings.", class_="note")
@@ -99,7 +99,7 @@ def draw_convergences(times_s: Sequence[float], shares: Mapping[str, float], ide
     area = Area(
         ident=ident,
         title=title,
-        text=f"{spells}; {', '.join(f'{name} {duration(seconds)}' for name, seconds in named)}.",
+        text=f"{periods}; {', '.join(f'{name} {duration(seconds)}' for name, seconds in named)}.",
         height_px=HEIGHT_PX,
         ticks=axis.ticks,
         stretched=many([bars, shape(_distribution(ordered, axis), "line-ecdf")]),
@@ -107,14 +107,14 @@ def draw_convergences(times_s: Sequence[float], shares: Mapping[str, float], ide
         values=value_marks(scale),
         kind="spread",
     )
-    key = el(
+    legend = el(
         "span",
         el("span", el("i", class_="swatch column"), "spells"),
         el("span", el("i", class_="swatch line-ecdf"), "share of them so far, 0 to 100 %"),
         class_="key",
         aria_hidden="true",
     )
-    return el("figure", el("figcaption", el("b", title), " ", el("span", spells), key), draw(area))
+    return el("figure", el("figcaption", el("b", title), " ", el("span", periods), legend), draw(area))
 
 
 def _histogram(ordered: Sequence[float], axis: LogAxis) -> tuple[Markup, Scale]:
@@ -164,10 +164,10 @@ def _quantile(name: str, seconds: float, axis: LogAxis, row: int) -> Markup:
     return many([el("line", x1=x, x2=x, y2=HEIGHT_PX, class_="quantile"), text])
 
 
-def _column(left: int, right: int, y: float, kind: str, told: str) -> Markup:
+def _column(left: int, right: int, y: float, kind: str, tooltip: str) -> Markup:
     gap = GAP if right - left > 4 * GAP else 0
     path = f"M{left + gap} {HEIGHT_PX}V{y:g}H{right - gap}V{HEIGHT_PX}z"
-    return el("path", d=path, class_=kind, data_t=told)
+    return el("path", d=path, class_=kind, data_t=tooltip)
 
 
 def draw_totals(chart: Chart, palette: Palette, ident: str) -> Markup:

@@ -18,7 +18,7 @@ def verdict(violations: int, held: str = "all invariants held") -> Markup:
 def tiles(outcome: Outcome) -> Markup:
     """Returns the key figures of a run as tiles."""
     refusals = sum(outcome.failures_by_reason.values())
-    spells = outcome.convergence_seconds
+    convergence = outcome.convergence_seconds
     speed = outcome.virtual_seconds / outcome.wall_seconds if outcome.wall_seconds > 0 else 0.0
     shown: list[tuple[str, str, str]] = [
         ("nodes", count(outcome.nodes), ""),
@@ -27,9 +27,9 @@ def tiles(outcome: Outcome) -> Markup:
         ("allocations", count(outcome.allocations), f"{count(refusals)} refused"),
         (
             "until all agree, p99",
-            duration(spells["p99"]) if "p99" in spells else "none",
-            f"p50 {duration(spells['p50'])}, max {duration(spells['max'])}"
-            if {"p50", "max"} <= spells.keys()
+            duration(convergence["p99"]) if "p99" in convergence else "none",
+            f"p50 {duration(convergence['p50'])}, max {duration(convergence['max'])}"
+            if {"p50", "max"} <= convergence.keys()
             else "they always agreed",
         ),
         ("ring runs, most", count(outcome.ring_runs_max), f"{count(outcome.ring_runs_final)} at the end"),
@@ -64,10 +64,10 @@ def command(text: str) -> Markup | None:
 
 def origin(outcome: Outcome) -> Markup:
     """Returns a line with the commit and the trace hash that identify the run."""
-    said = [("commit", outcome.commit or "not known")]
+    items = [("commit", outcome.commit or "not known")]
     if outcome.trace_hash:
-        said.append(("trace", outcome.trace_hash))
-    return el("p", many(el("span", f"{name} ", el("code", text)) for name, text in said), class_="origin")
+        items.append(("trace", outcome.trace_hash))
+    return el("p", many(el("span", f"{name} ", el("code", text)) for name, text in items), class_="origin")
 
 
 def violated(violations: Sequence[Violation]) -> Markup | None:
@@ -127,19 +127,21 @@ def reached(states: Mapping[str, int], runs: Mapping[str, int] | None = None) ->
     """
     if not states:
         return el("p", "None are counted.", class_="note")
-    came = sorted(name for name, often in states.items() if often)
-    never = sorted(name for name, often in states.items() if not often)
+    occurred = sorted(name for name, occurrences in states.items() if occurrences)
+    never = sorted(name for name, occurrences in states.items() if not occurrences)
     rows = [
         (
             name,
             f"{count(states[name])} in {noun(runs[name], 'run')}" if runs else times(states[name]),
             "came",
         )
-        for name in came
+        for name in occurred
     ]
     rows += [(name, "never", "never") for name in never]
-    note = el("p", f"{count(len(came))} of {count(len(states))} came about.", class_="note")
-    items = (el("div", el("dt", name), el("dd", often), class_=kind) for name, often, kind in rows)
+    note = el("p", f"{count(len(occurred))} of {count(len(states))} came about.", class_="note")
+    items = (
+        el("div", el("dt", name), el("dd", occurrences), class_=kind) for name, occurrences, kind in rows
+    )
     return many([note, el("dl", many(items), class_="pairs states")])
 
 
@@ -152,16 +154,21 @@ def failures(by_reason: Mapping[str, int]) -> Markup:
     return el(
         "dl",
         many(
-            el("div", el("dt", reason), el("dd", count(often)), style=f"--part:{100 * often / most:.1f}%")
-            for reason, often in ordered
+            el(
+                "div",
+                el("dt", reason),
+                el("dd", count(occurrences)),
+                style=f"--part:{100 * occurrences / most:.1f}%",
+            )
+            for reason, occurrences in ordered
         ),
         class_="pairs bars",
     )
 
 
-def _pairs(pairs: Sequence[tuple[str, str]], otherwise: str) -> Markup:
+def _pairs(pairs: Sequence[tuple[str, str]], empty_text: str) -> Markup:
     if not pairs:
-        return el("p", otherwise, class_="note")
+        return el("p", empty_text, class_="note")
     return el("dl", many(el("div", el("dt", name), el("dd", text)) for name, text in pairs), class_="pairs")
 
 

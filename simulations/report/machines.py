@@ -66,27 +66,27 @@ def draw_timeline(chart: Chart, scene: Scene, palette: Palette) -> Markup:
     area = Area(
         ident=f"{scene.ident}-machines",
         title="Timeline of the machines",
-        text=_in_words(chart),
+        text=_describe(chart),
         height_px=height,
         ticks=scene.axis.ticks,
-        stretched=many([context.stretched, *(_lane(chart, lane, scene, palette) for lane in lanes)]),
-        upright=many([bars, context.upright, signs, _numbers(scene)]),
-        names=many([bar_names, *(_name(lane) for lane in lanes)]),
+        stretched=many([context.stretched, *(_draw_lane(chart, lane, scene, palette) for lane in lanes)]),
+        upright=many([bars, context.upright, signs, _draw_violation_numbers(scene)]),
+        names=many([bar_names, *(_draw_name(lane) for lane in lanes)]),
         data=(("plot", "machines"), ("end", f"{scene.axis.end:g}")),
         kind="lanes",
     )
     paused = any(mark.kind == "pause" and mark.until is not None for mark in scene.marks)
-    key = _key(kinds, grouped=len(chart.machines) > LANES_MAX, paused=paused)
+    key = _draw_legend(kinds, grouped=len(chart.machines) > LANES_MAX, paused=paused)
     return many([key, draw(area), table(chart.marks)])
 
 
 def lanes_of(machines: Sequence[str], top: float) -> list[Lane]:
     """Lays out the lanes from `top` downwards: one per machine, or one per group if there are many."""
-    each = 1 if len(machines) <= LANES_MAX else -(-len(machines) // GROUPS_MAX)
-    height = LANE_PX if len(machines) <= LANES_TALL_MAX or each > 1 else LOW_LANE_PX
+    per_lane = 1 if len(machines) <= LANES_MAX else -(-len(machines) // GROUPS_MAX)
+    height = LANE_PX if len(machines) <= LANES_TALL_MAX or per_lane > 1 else LOW_LANE_PX
     lanes = []
-    for row, first in enumerate(range(0, len(machines), each)):
-        members = tuple(range(first, min(first + each, len(machines))))
+    for row, first in enumerate(range(0, len(machines), per_lane)):
+        members = tuple(range(first, min(first + per_lane, len(machines))))
         ends = dict.fromkeys((machines[members[0]], machines[members[-1]]))
         lanes.append(Lane(" to ".join(ends), members, top + row * height, height))
     return lanes
@@ -100,53 +100,53 @@ def running_spans(chart: Chart, place: int, end: float) -> list[tuple[float, flo
     change, its exact time is used, and otherwise the time of the later sample.
     """
     name = chart.machines[place]
-    mine = [mark for mark in chart.marks if name in mark.machines or not mark.machines]
-    ends = [mark.at for mark in mine if mark.kind in _ENDS_RUN]
-    begins = [mark.at for mark in mine if mark.kind in _BEGINS_RUN]
+    marks = [mark for mark in chart.marks if name in mark.machines or not mark.machines]
+    ends = [mark.at for mark in marks if mark.kind in _ENDS_RUN]
+    begins = [mark.at for mark in marks if mark.kind in _BEGINS_RUN]
     # A pause mark without a duration can stand for either the start or the end of the pause.
-    begins += [mark.at if mark.until is None else mark.until for mark in mine if mark.kind == "pause"]
+    begins += [mark.at if mark.until is None else mark.until for mark in marks if mark.kind == "pause"]
     spans: list[tuple[float, float]] = []
     since: float | None = None
     before = 0.0
     for sample in chart.samples:
         runs = place < len(sample.running) and sample.running[place]
         if runs and since is None:
-            since = _explained(begins, before, sample.at)
+            since = _time_of_change(begins, before, sample.at)
         elif not runs and since is not None:
-            spans.append((since, _explained(ends, before, sample.at)))
+            spans.append((since, _time_of_change(ends, before, sample.at)))
             since = None
         before = sample.at
     return spans if since is None else [*spans, (since, end)]
 
 
-def _explained(moments: Iterable[float], before: float, at: float) -> float:
+def _time_of_change(moments: Iterable[float], before: float, at: float) -> float:
     """Returns the earliest of the moments between `before` and `at`, or `at` if there is none."""
     return next((moment for moment in sorted(moments) if before <= moment <= at), at)
 
 
-def _lane(chart: Chart, lane: Lane, scene: Scene, palette: Palette) -> Markup:
-    whole = el(
+def _draw_lane(chart: Chart, lane: Lane, scene: Scene, palette: Palette) -> Markup:
+    hover_area = el(
         "rect", width=WIDTH, height=f"{lane.height:g}", y=f"{lane.top:g}", class_="hit", data_t=lane.name
     )
     if len(lane.members) > 1:
-        return many([whole, _crowd(chart, lane, scene)])
+        return many([hover_area, _draw_group(chart, lane, scene)])
     place = lane.members[0]
     name = chart.machines[place]
     spans = running_spans(chart, place, scene.axis.end)
     joined = any(mark.kind == "join" and name in mark.machines for mark in chart.marks)
-    born = spans[0][0] if joined and spans else 0.0
+    joined_at = spans[0][0] if joined and spans else 0.0
     alive = "".join(lane.box(scene.axis.x(begin), scene.axis.x(end)) for begin, end in spans)
     return many(
         [
-            whole,
-            shape(f"M{scene.axis.x(born)} {lane.middle:g}H{WIDTH}", "dead"),
+            hover_area,
+            shape(f"M{scene.axis.x(joined_at)} {lane.middle:g}H{WIDTH}", "dead"),
             el("path", d=alive, class_=f"alive {palette.of_machine(name)}") if alive else None,
-            *_lasting(name, lane, scene),
+            *_draw_lasting_events(name, lane, scene),
         ]
     )
 
 
-def _lasting(name: str, lane: Lane, scene: Scene) -> list[Markup]:
+def _draw_lasting_events(name: str, lane: Lane, scene: Scene) -> list[Markup]:
     """Draws a machine's pauses as hollow bars, and its other lasting events as lines below its bar."""
     drawn = []
     for mark in scene.marks:
@@ -161,38 +161,38 @@ def _lasting(name: str, lane: Lane, scene: Scene) -> list[Markup]:
     return drawn
 
 
-def _crowd(chart: Chart, lane: Lane, scene: Scene) -> Markup:
+def _draw_group(chart: Chart, lane: Lane, scene: Scene) -> Markup:
     """Draws the number of running machines in a group as an area, which fills the lane if all are running."""
     points: list[tuple[int, float]] = []
     bottom = lane.top + lane.height - 1
     for index in thinned([sample.at for sample in chart.samples], WIDTH // 4):
         sample = chart.samples[index]
         running = sum(sample.running[place] for place in lane.members if place < len(sample.running))
-        tall = (lane.height - 3) * running / len(lane.members)
-        points.append((scene.axis.x(sample.at), round(bottom - tall, 1)))
+        height = (lane.height - 3) * running / len(lane.members)
+        points.append((scene.axis.x(sample.at), round(bottom - height, 1)))
     path = stairs_between(points, [(x, bottom) for x, _ in points], WIDTH)
     return el("path", d=path, class_="crowd") if path else NOTHING
 
 
-def _name(lane: Lane) -> Markup:
+def _draw_name(lane: Lane) -> Markup:
     return el("text", lane.name, x="100%", dx=-6, y=f"{lane.middle + 3.5:g}", class_="end name")
 
 
-def _numbers(scene: Scene) -> Markup:
+def _draw_violation_numbers(scene: Scene) -> Markup:
     """Draws the violations' numbers above their lines, merging labels that would overlap."""
     drawn = []
-    for _, same in groupby(
+    for _, in_slot in groupby(
         scene.violations, key=lambda place: int(NUMBERS_PLACES * place[0] / scene.axis.end)
     ):
-        group = list(same)
-        numbers = [number for _, some in group for number in some]
+        group = list(in_slot)
+        numbers = [number for _, numbers_at in group for number in numbers_at]
         text = str(numbers[0]) if len(numbers) == 1 else f"{min(numbers)} to {max(numbers)}"
         x = scene.axis.percent(group[0][0])
         drawn.append(el("text", f"▼ {text}", x=x, y=11, dx=-4, class_="violated-number"))
     return many(drawn)
 
 
-def _key(kinds: Sequence[str], *, grouped: bool, paused: bool) -> Markup:
+def _draw_legend(kinds: Sequence[str], *, grouped: bool, paused: bool) -> Markup:
     states = [("crowd", "share of the group that runs")] if grouped else [("up", "runs"), ("none", "down")]
     if paused and not grouped:
         states.append(("held", "paused"))
@@ -200,7 +200,7 @@ def _key(kinds: Sequence[str], *, grouped: bool, paused: bool) -> Markup:
     return el("div", many(entries), sign_key(kinds), class_="key", aria_hidden="true")
 
 
-def _in_words(chart: Chart) -> str:
+def _describe(chart: Chart) -> str:
     """Returns a text description of the timeline for screen readers."""
     kinds = dict.fromkeys(mark.kind for mark in chart.marks)
     happened = (noun(sum(mark.kind == kind for mark in chart.marks), f"{kind} mark") for kind in kinds)

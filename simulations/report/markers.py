@@ -58,32 +58,32 @@ def draw_signs(marks: Sequence[Mark], heights: Mapping[str, float], scene: Scene
         heights: The centre of each machine's lane in pixels from the top, keyed by machine name.
         scene: The run's scene, which provides the time axis.
     """
-    together: dict[tuple[float, int], dict[str, list[Mark]]] = {}
+    slots: dict[tuple[float, int], dict[str, list[Mark]]] = {}
     for mark in marks:
         if is_bar(mark):
             continue
         kind = mark.kind if mark.kind in KINDS else "other"
         place = scene.axis.x(mark.at) * PLACES // WIDTH
         for middle in dict.fromkeys(heights[name] for name in mark.machines or heights if name in heights):
-            together.setdefault((middle, place), {}).setdefault(kind, []).append(mark)
+            slots.setdefault((middle, place), {}).setdefault(kind, []).append(mark)
     drawn = many(
         el(
             "use",
             href=f"#sign-{kind}",
-            x=scene.axis.percent(same[0].at),
+            x=scene.axis.percent(merged[0].at),
             y=f"{middle:g}",
             transform=f"translate({SIGN_PX * rank})" if rank else None,
             class_=f"sign {kind}",
-            data_t=_told(same),
+            data_t=_tooltip(merged),
         )
-        for (middle, _), by_kind in together.items()
-        for rank, (kind, same) in enumerate(by_kind.items())
+        for (middle, _), by_kind in slots.items()
+        for rank, (kind, merged) in enumerate(by_kind.items())
     )
-    seen = {kind for by_kind in together.values() for kind in by_kind}
+    seen = {kind for by_kind in slots.values() for kind in by_kind}
     return drawn, [kind for kind in KINDS if kind in seen]
 
 
-def _told(marks: Sequence[Mark]) -> str:
+def _tooltip(marks: Sequence[Mark]) -> str:
     lines = [f"{moment(mark.at)} {mark.kind}: {mark.text}" for mark in marks[:TOLD_MAX]]
     if len(marks) > TOLD_MAX:
         lines.append(f"and {count(len(marks) - TOLD_MAX)} more")

@@ -26,13 +26,13 @@ Child: TypeAlias = "Markup | str | int | None"
 
 def escape(text: str) -> Markup:
     """Escapes text for use in an element or a quoted attribute, and replaces invalid characters."""
-    sound = text.translate(_UNPRINTABLE).encode("utf-8", "replace").decode("utf-8")
-    return Markup(html.escape(sound, quote=True))
+    cleaned = text.translate(_UNPRINTABLE).encode("utf-8", "replace").decode("utf-8")
+    return Markup(html.escape(cleaned, quote=True))
 
 
 def many(children: Iterable[Child]) -> Markup:
     """Concatenates the children into one piece of markup."""
-    return Markup("".join(_shown(child) for child in children))
+    return Markup("".join(_to_markup(child) for child in children))
 
 
 def el(name: str, /, *children: Child, **attributes: str | int | None) -> Markup:
@@ -45,17 +45,17 @@ def el(name: str, /, *children: Child, **attributes: str | int | None) -> Markup
         attributes: The element's attributes. In a name, trailing underscores are dropped and other
             underscores become hyphens. An attribute whose value is None is omitted.
     """
-    said = "".join(
+    rendered = "".join(
         f' {key.rstrip("_").replace("_", "-")}="{escape(str(value))}"'
         for key, value in attributes.items()
         if value is not None
     )
     if name in VOID:
-        return Markup(f"<{name}{said}>")
-    return Markup(f"<{name}{said}>{many(children)}</{name}>")
+        return Markup(f"<{name}{rendered}>")
+    return Markup(f"<{name}{rendered}>{many(children)}</{name}>")
 
 
-def _shown(child: Child) -> str:
+def _to_markup(child: Child) -> str:
     if child is None:
         return ""
     return child if isinstance(child, Markup) else escape(str(child))

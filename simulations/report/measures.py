@@ -85,7 +85,7 @@ class Measures:
         both = [a + b for a, b in zip(used, free, strict=True)]
         scale = scale_for(both, HEIGHT_PX)
         below, above = self._points(used, scale), self._points(both, scale)
-        return self._framed(
+        return self._render(
             Sketch(
                 plot="space",
                 title="Space in the cluster",
@@ -94,7 +94,9 @@ class Measures:
                 lines=[Line("used", used), Line("free", free)],
                 height_px=HEIGHT_PX,
                 values=value_marks(scale),
-                shapes=many([_between(above, below, "area-free"), _between(below, HEIGHT_PX, "area-used")]),
+                shapes=many(
+                    [_area_between(above, below, "area-free"), _area_between(below, HEIGHT_PX, "area-used")]
+                ),
                 key=(("area-used", "used"), ("area-free", "free")),
             )
         )
@@ -102,7 +104,7 @@ class Measures:
     def machines(self) -> Markup:
         """Draws a small chart of each machine's used and free addresses, or one summary for many machines."""
         if len(self._chart.machines) > SMALL_MACHINES_MAX:
-            return self._spread_of_free()
+            return self._draw_free_summary()
         samples = picked(self._chart, SMALL_POINTS_MAX)
         self.readings.clock("small", samples)
         top = max(
@@ -115,11 +117,11 @@ class Measures:
         for place in range(len(self._chart.machines)):
             used = Line("used", [at(sample.used, place) for sample in samples])
             free = Line("free", [at(sample.free, place) for sample in samples])
-            charts.append(self._small(place, edges, used, free, scale))
+            charts.append(self._draw_machine(place, edges, used, free, scale))
         unit = f"addresses; each is {count(scale.top)} high"
         return el("figure", _caption("Space by machine", unit), el("div", many(charts), class_="smalls"))
 
-    def _small(self, place: int, edges: Sequence[int], used: Line, free: Line, scale: Scale) -> Markup:
+    def _draw_machine(self, place: int, edges: Sequence[int], used: Line, free: Line, scale: Scale) -> Markup:
         name, plot = self._chart.machines[place], f"m{place}"
         colour = self._palette.of_machine(name)
         self.readings.add(plot, "small", [used, free])
@@ -134,8 +136,8 @@ class Measures:
             ticks=(),
             stretched=many(
                 [
-                    _between(above, below, f"small-free {colour}"),
-                    _between(below, SMALL_PX, f"small-used {colour}"),
+                    _area_between(above, below, f"small-free {colour}"),
+                    _area_between(below, SMALL_PX, f"small-used {colour}"),
                 ]
             ),
             data=(("plot", plot), ("end", f"{self._scene.axis.end:g}"), ("head", name)),
@@ -144,10 +146,10 @@ class Measures:
         last = count(free.values[-1]) + " free" if free.values else ""
         return el("div", el("b", name), " ", el("span", last), draw(area))
 
-    def _spread_of_free(self) -> Markup:
+    def _draw_free_summary(self) -> Markup:
         spread = Spread.of([of_running(sample, sample.free) for sample in self._samples])
-        return self._framed(
-            self._range(
+        return self._render(
+            self._spread_sketch(
                 spread,
                 plot="free",
                 title="Free space by machine",
@@ -158,32 +160,32 @@ class Measures:
 
     def answers(self) -> Markup:
         """Draws allocations per second above the axis, and rejections per second below it."""
-        given = rates([sample.given for sample in self._samples], self._samples)
+        allocated = rates([sample.given for sample in self._samples], self._samples)
         refused = rates([sample.refused for sample in self._samples], self._samples)
-        up, down = scale_for(given, HEIGHT_PX), scale_for(refused, 0)
+        up, down = scale_for(allocated, HEIGHT_PX), scale_for(refused, 0)
         if any(refused):
-            share = down.top / (up.top + down.top) if any(given) else 0.8
+            share = down.top / (up.top + down.top) if any(allocated) else 0.8
             up, down = Scale(up.top, HEIGHT_PX), Scale(down.top, max(round(HEIGHT_PX * share), HALF_PX_MIN))
         zero, low = up.height_px, down.height_px
-        above = self._points(given, up)
+        above = self._points(allocated, up)
         below = [(x, round(zero + low - y, 1)) for x, y in self._points(refused, down)]
         base = [(x, zero) for x, _ in above]
         lower = [(zero + low - y, text) for y, text in value_marks(down, 1)[1:]] if low else []
         shapes = many(
             [
-                _between(above, base, "area-given"),
-                _between(below, base, "area-refused") if low else None,
+                _area_between(above, base, "area-given"),
+                _area_between(below, base, "area-refused") if low else None,
                 shape(f"M0 {zero:g}H{WIDTH}", "zero"),
             ]
         )
-        most, worst = max(given, default=0), max(refused, default=0)
-        return self._framed(
+        most, worst = max(allocated, default=0), max(refused, default=0)
+        return self._render(
             Sketch(
                 plot="answers",
                 title="Answers",
                 unit="each second",
                 text=f"At most {number(most)} allocations and {number(worst)} refusals a second, by sample.",
-                lines=[Line("allocations", given, "/s"), Line("refusals", refused, "/s")],
+                lines=[Line("allocations", allocated, "/s"), Line("refusals", refused, "/s")],
                 height_px=round(zero + low),
                 values=[*value_marks(up), *lower],
                 shapes=shapes,
@@ -198,7 +200,7 @@ class Measures:
         points = self._points(values, scale)
         agreed = sum(sample.opinions == 1 for sample in self._chart.samples)
         base = [(x, max(scale.y(1), y)) for x, y in points]
-        return self._framed(
+        return self._render(
             Sketch(
                 plot="opinions",
                 title="Different opinions",
@@ -207,9 +209,12 @@ class Measures:
                 f"there were at most {count(max(values, default=0))} different rings.",
                 lines=[Line("different rings", values)],
                 height_px=LOW_PX,
-                values=_whole_marks(scale),
+                values=_integer_marks(scale),
                 shapes=many(
-                    [_between(points, base, "area-opinions"), shape(stairs(points, WIDTH), "line-opinions")]
+                    [
+                        _area_between(points, base, "area-opinions"),
+                        shape(stairs(points, WIDTH), "line-opinions"),
+                    ]
                 ),
             )
         )
@@ -218,7 +223,7 @@ class Measures:
         """Draws the number of contiguous ranges (runs) in the largest ring."""
         values = peaks(self._chart, self._samples, "runs")
         scale = scale_for(values, LOW_PX)
-        return self._framed(
+        return self._render(
             Sketch(
                 plot="runs",
                 title="Runs of the largest ring",
@@ -226,7 +231,7 @@ class Measures:
                 text=course("Runs", values),
                 lines=[Line("runs", values)],
                 height_px=LOW_PX,
-                values=_whole_marks(scale),
+                values=_integer_marks(scale),
                 shapes=shape(stairs(self._points(values, scale), WIDTH), "line-plain"),
             )
         )
@@ -234,8 +239,8 @@ class Measures:
     def traffic(self) -> Markup:
         """Draws the minimum, median and maximum bytes per second that the running nodes send."""
         spread = sending(self._chart, self._samples)
-        return self._framed(
-            self._range(
+        return self._render(
+            self._spread_sketch(
                 spread,
                 plot="traffic",
                 title="Bytes sent by a node",
@@ -245,17 +250,17 @@ class Measures:
             )
         )
 
-    def _range(self, spread: Spread, *, line_unit: str = "", **words: str) -> Sketch:
+    def _spread_sketch(self, spread: Spread, *, line_unit: str = "", **labels: str) -> Sketch:
         """Returns a chart with a line for the median, over a band from the minimum to the maximum."""
         scale = scale_for(spread.most, HEIGHT_PX)
         most, least = self._points(spread.most, scale), self._points(spread.least, scale)
         middle = shape(stairs(self._points(spread.middle, scale), WIDTH), "line-plain")
         return Sketch(
-            **words,
+            **labels,
             lines=spread.lines(line_unit),
             height_px=HEIGHT_PX,
             values=value_marks(scale),
-            shapes=many([_between(most, least, "area-range"), middle]),
+            shapes=many([_area_between(most, least, "area-range"), middle]),
             key=(("line-plain", "median"), ("area-range", "least to most")),
         )
 
@@ -263,7 +268,7 @@ class Measures:
         places = (self._scene.axis.x(sample.at) for sample in self._samples)
         return [(x, scale.y(value)) for x, value in zip(places, values, strict=True)]
 
-    def _framed(self, sketch: Sketch) -> Markup:
+    def _render(self, sketch: Sketch) -> Markup:
         """Renders a sketch as a complete figure, and records its values for the tooltips."""
         self.readings.add(sketch.plot, "full", sketch.lines)
         context = self._scene.context(sketch.height_px)
@@ -292,7 +297,7 @@ def _caption(title: str, unit: str, key: Sequence[tuple[str, str]] = ()) -> Mark
     )
 
 
-def _between(
+def _area_between(
     upper: Sequence[tuple[int, float]], lower: Sequence[tuple[int, float]] | int, kind: str
 ) -> Markup:
     """Draws the area between two step lines, or between a line and a baseline at `lower` pixels."""
@@ -301,5 +306,5 @@ def _between(
     return el("path", d=path, class_=kind) if path else Markup()
 
 
-def _whole_marks(scale: Scale) -> list[tuple[float, str]]:
+def _integer_marks(scale: Scale) -> list[tuple[float, str]]:
     return [(y, text) for y, text in value_marks(scale, 2) if "." not in text]

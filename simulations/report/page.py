@@ -66,7 +66,7 @@ def render(outcomes: Sequence[Outcome]) -> str:
         el(
             "main",
             draw_summary(outcomes, idents) if len(outcomes) > 1 else None,
-            _left_out(outcomes, idents),
+            _omitted_runs_note(outcomes, idents),
             many(sections),
         ),
         el("div", id="tip", role="status", hidden=""),
@@ -88,7 +88,7 @@ def _sections(outcomes: Sequence[Outcome]) -> tuple[list[Markup], list[str | Non
     return [drawn[place] for place in sorted(drawn)], idents
 
 
-def _left_out(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> Markup | None:
+def _omitted_runs_note(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> Markup | None:
     hidden = idents.count(None)
     if not hidden:
         return None
@@ -124,7 +124,7 @@ def _charts(outcome: Outcome, ident: str) -> Markup:
     scene = Scene.of(outcome, ident)
     colours = Palette(chart.machines, chart.owners)
     measures = Measures(chart, scene, colours)
-    spreads = many(
+    distributions = many(
         [
             draw_convergences(chart.convergences, outcome.convergence_seconds, f"{ident}-agree"),
             draw_totals(chart, colours, f"{ident}-totals"),
@@ -143,7 +143,7 @@ def _charts(outcome: Outcome, ident: str) -> Markup:
         measures.opinions(),
         measures.runs(),
         measures.traffic(),
-        el("div", spreads, class_="pair"),
+        el("div", distributions, class_="pair"),
     ]
     return many([*parts, _readings(measures.readings.document())])
 

@@ -68,7 +68,7 @@ class TimeAxis:
         """The ticks of the axis, at round times that divide it into at most twelve steps."""
         step = next((step for step in _STEPS_S if 1 <= self.end / step <= _TICKS_MAX), self.end / _TICKS_MAX)
         places = (place * step for place in range(int(self.end / step) + 1))
-        return tuple(Tick(seconds / self.end, _clock(seconds, step)) for seconds in places)
+        return tuple(Tick(seconds / self.end, _tick_label(seconds, step)) for seconds in places)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,12 +87,12 @@ class Scale:
 def scale_for(values: Iterable[float], height_px: float) -> Scale:
     """Returns a scale that starts at 0 and includes all these values."""
     top = max(values, default=0.0)
-    return Scale(_nice(top * 1.02) if top > LEAST else 1.0, height_px)
+    return Scale(_round_up(top * 1.02) if top > LEAST else 1.0, height_px)
 
 
 def round_values(scale: Scale, ticks: int = 3) -> list[float]:
     """Returns about `ticks` round values between 0 and the top of the scale."""
-    step = _nice(scale.top / ticks)
+    step = _round_up(scale.top / ticks)
     return [place * step for place in range(math.floor(scale.top / step + 1e-9) + 1)]
 
 
@@ -133,7 +133,7 @@ class Area:
 def draw(area: Area) -> Markup:
     """Draws a chart: the gutter, the plot area, and the labels of the x axis."""
     height = area.height_px
-    whole = height + (AXIS_PX if area.ticks else 0)
+    total_height = height + (AXIS_PX if area.ticks else 0)
     gutter = el(
         "svg",
         many(
@@ -141,7 +141,7 @@ def draw(area: Area) -> Markup:
         ),
         area.names,
         class_="gutter",
-        height=whole,
+        height=total_height,
         aria_hidden="true",
     )
     lines = many(el("line", x2="100%", y1=_px(y), y2=_px(y), class_="rule") for y, _ in area.values)
@@ -164,7 +164,7 @@ def draw(area: Area) -> Markup:
         area.upright,
         el("line", y2=height, class_="cross"),
         class_="area",
-        height=whole,
+        height=total_height,
         role="img",
         aria_labelledby=f"{area.ident}-t {area.ident}-d",
     )
@@ -249,7 +249,7 @@ def _px(value: float) -> str:
     return shown.removesuffix(".0")
 
 
-def _nice(value: float) -> float:
+def _round_up(value: float) -> float:
     """Rounds up to 1, 1.5, 2, 2.5, 3, 4, 5, 6, 8 or 10 times a power of ten."""
     power = 10.0 ** math.floor(math.log10(value))
     return next(
@@ -257,7 +257,7 @@ def _nice(value: float) -> float:
     )
 
 
-def _clock(seconds: float, step: float) -> str:
+def _tick_label(seconds: float, step: float) -> str:
     """Formats a tick label, in a unit that suits the `step` between ticks."""
     if step < 60 and seconds < 180:  # noqa: PLR2004 - use seconds in short runs
         return f"{number(seconds)} s" if seconds == 0 or step < 1 else f"{seconds:.0f} s"

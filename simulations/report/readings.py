@@ -62,8 +62,8 @@ class Readings:
 
     def add(self, plot: str, clock: str, lines: Sequence[Line]) -> None:
         """Registers the series of one chart, whose values belong to the times of `clock`."""
-        told = [[line.label, line.unit, [_rounded(value) for value in line.values]] for line in lines]
-        self.plots[plot] = {"clock": clock, "lines": told}
+        series = [[line.label, line.unit, [_rounded(value) for value in line.values]] for line in lines]
+        self.plots[plot] = {"clock": clock, "lines": series}
 
     def document(self) -> dict[str, Any]:
         """Returns the data in a form that can be serialized as JSON."""

@@ -85,22 +85,24 @@ def rectangles(columns: Sequence[Column]) -> dict[int, list[Rectangle]]:
     """
     found: dict[int, list[Rectangle]] = {}
     # The left edge of each unfinished rectangle, keyed by its owner, top and bottom.
-    growing: dict[tuple[int, int, int], int] = {}
+    left_edges: dict[tuple[int, int, int], int] = {}
     reached = 0
     for column in columns:
         runs = dict.fromkeys(_runs(column.cells))
         joined = column.left == reached
-        for run in [run for run in growing if not joined or run not in runs]:
-            _end(found, run, growing.pop(run), reached)
+        for run in [run for run in left_edges if not joined or run not in runs]:
+            _close_rectangle(found, run, left_edges.pop(run), reached)
         for run in runs:
-            growing.setdefault(run, column.left)
+            left_edges.setdefault(run, column.left)
         reached = column.right
-    for run, left in growing.items():
-        _end(found, run, left, reached)
+    for run, left in left_edges.items():
+        _close_rectangle(found, run, left, reached)
     return found
 
 
-def _end(found: dict[int, list[Rectangle]], run: tuple[int, int, int], left: int, right: int) -> None:
+def _close_rectangle(
+    found: dict[int, list[Rectangle]], run: tuple[int, int, int], left: int, right: int
+) -> None:
     owner, top, bottom = run
     if owner != NOBODY:
         found.setdefault(owner, []).append(Rectangle(left, top, right, bottom))
@@ -134,21 +136,24 @@ def draw_rings(chart: Chart, scene: Scene, palette: Palette) -> Markup:
         key=lambda owner: (machines.get(machine_of(chart.owners[owner]), len(machines)), owner),
     )
     key = el(
-        "div", many(_key(chart, owner, palette) for owner in seen), class_="key owners", aria_hidden="true"
+        "div",
+        many(_legend_entry(chart, owner, palette) for owner in seen),
+        class_="key owners",
+        aria_hidden="true",
     )
     charts = (
-        _draw(chart, ring, place, by_owner, scene, palette)
+        _draw_ring(chart, ring, place, by_owner, scene, palette)
         for place, (ring, by_owner) in enumerate(found.items())
     )
     return many([key, *charts])
 
 
-def _key(chart: Chart, owner: int, palette: Palette) -> Markup:
+def _legend_entry(chart: Chart, owner: int, palette: Palette) -> Markup:
     name = chart.owners[owner]
     return el("span", el("i", class_=f"swatch {palette.of_owner(name)}"), name, data_owner=machine_of(name))
 
 
-def _draw(
+def _draw_ring(
     chart: Chart, ring: str, place: int, found: dict[int, list[Rectangle]], scene: Scene, palette: Palette
 ) -> Markup:
     height = HEIGHT_PX if len(chart.rings) <= RINGS_TALL_MAX else HEIGHT_PX // 2
@@ -177,7 +182,7 @@ def _draw(
         Area(
             ident=f"{scene.ident}-ring{place}",
             title=f"Owners of the ring {ring} over time",
-            text=_in_words(chart, ring),
+            text=_describe(chart, ring),
             height_px=height,
             ticks=scene.axis.ticks,
             stretched=many([_background(chart, ring, scene, height), scaled, context.stretched]),
@@ -208,21 +213,21 @@ def _background(chart: Chart, ring: str, scene: Scene, height: int) -> Markup:
 def _label(owner: str, found: Sequence[Rectangle], height: int, palette: Palette) -> Markup | None:
     """Draws the owner's name on its largest rectangle, clipped to fit. Returns None if that is too small."""
     largest = max(found, key=lambda rectangle: rectangle.size)
-    tall = (largest.bottom - largest.top) * height / BAND_CELLS
-    if tall < 11 or largest.right - largest.left < WIDTH / 25:  # noqa: PLR2004 - the height of the text
+    height_px = (largest.bottom - largest.top) * height / BAND_CELLS
+    if height_px < 11 or largest.right - largest.left < WIDTH / 25:  # noqa: PLR2004 - the height of the text
         return None
     return el(
         "svg",
-        el("text", owner, x=5, y=f"{tall / 2 + 3.5:g}"),
+        el("text", owner, x=5, y=f"{height_px / 2 + 3.5:g}"),
         x=percent(largest.left / WIDTH),
         y=f"{largest.top * height / BAND_CELLS:g}",
         width=percent((largest.right - largest.left) / WIDTH),
-        height=f"{tall:g}",
+        height=f"{height_px:g}",
         class_=f"label {palette.ink_on(owner)}",
     )
 
 
-def _in_words(chart: Chart, ring: str) -> str:
+def _describe(chart: Chart, ring: str) -> str:
     """Returns a description for screen readers, with the number of changes and each owner's final share."""
     last = next((sample.bands[ring] for sample in reversed(chart.samples) if ring in sample.bands), ())
     owners = sorted(set(last), key=lambda owner: (-last.count(owner), owner))

@@ -47,7 +47,7 @@ class Scene:
             moments += [mark.at for mark in chart.marks]
         axis = TimeAxis(max(moments) if max(moments) > 0 else 1.0)
         marks = ended(chart.marks if chart else (), axis.end)
-        return cls(ident, axis, marks, _together(marks), _places(outcome, axis))
+        return cls(ident, axis, marks, _partition_periods(marks), _group_violations(outcome, axis))
 
     def context(self, height_px: int, *, shaded: bool = True) -> Context:
         """Returns the background for a chart of this height. Partitions are shaded or only outlined."""
@@ -72,23 +72,23 @@ def ended(marks: Sequence[Mark], end: float) -> tuple[Mark, ...]:
     A `cut` mark without machines and without an end time stands for a repair of the network, and is omitted
     from the result. A fault that has no end time and is never repaired lasts until `end`.
     """
-    healings = sorted(mark.at for mark in marks if _heals(mark))
+    healings = sorted(mark.at for mark in marks if _is_repair(mark))
     kept = []
     for mark in marks:
-        if mark.kind in ("cut", "slow") and not _heals(mark):
+        if mark.kind in ("cut", "slow") and not _is_repair(mark):
             healed = next((at for at in healings if at > mark.at), end)
             until = healed if mark.until is None else min(mark.until, healed)
             kept.append(replace(mark, until=until))
-        elif not _heals(mark):
+        elif not _is_repair(mark):
             kept.append(mark)
     return tuple(kept)
 
 
-def _heals(mark: Mark) -> bool:
+def _is_repair(mark: Mark) -> bool:
     return mark.kind == "cut" and not mark.machines and mark.until is None
 
 
-def _together(marks: Sequence[Mark]) -> tuple[tuple[float, float], ...]:
+def _partition_periods(marks: Sequence[Mark]) -> tuple[tuple[float, float], ...]:
     """Returns the periods of all network partitions, with overlapping and adjacent periods merged."""
     times = sorted((mark.at, mark.until) for mark in marks if mark.kind == "cut" and mark.until is not None)
     joined: list[tuple[float, float]] = []
@@ -100,7 +100,7 @@ def _together(marks: Sequence[Mark]) -> tuple[tuple[float, float], ...]:
     return tuple(joined)
 
 
-def _places(outcome: Outcome, axis: TimeAxis) -> tuple[tuple[float, tuple[int, ...]], ...]:
+def _group_violations(outcome: Outcome, axis: TimeAxis) -> tuple[tuple[float, tuple[int, ...]], ...]:
     """Numbers the violations, and groups those that fall on the same position of the axis."""
     numbered = sorted((violation.at, number) for number, violation in enumerate(outcome.violations, 1))
     places = []

@@ -66,7 +66,7 @@ def _lists(outcomes: Sequence[Outcome]) -> Markup:
     for outcome in outcomes:
         # Counter.update keeps keys with a count of 0, so the list also shows states that were never reached.
         states.update(outcome.reached)
-        in_runs.update(name for name, often in outcome.reached.items() if often)
+        in_runs.update(name for name, occurrences in outcome.reached.items() if occurrences)
         reasons.update(outcome.failures_by_reason)
         broken.update(violation.checker for violation in outcome.violations)
         faults.update(outcome.faults.keys())
@@ -82,19 +82,26 @@ def _lists(outcomes: Sequence[Outcome]) -> Markup:
 
 
 def _missing(sentences: Counter[str]) -> Markup:
-    items = many(el("li", f"{text} ({noun(often, 'run')})") for text, often in sorted(sentences.items()))
+    items = many(
+        el("li", f"{text} ({noun(occurrences, 'run')})") for text, occurrences in sorted(sentences.items())
+    )
     return el("div", el("h3", "Could not be done here"), el("ul", items))
 
 
 def _agreement(outcomes: Sequence[Outcome]) -> Markup | None:
     """Draws the convergence times of all runs that have chart data, or returns None if there are none."""
-    spells = [seconds for outcome in outcomes if outcome.chart for seconds in outcome.chart.convergences]
-    return draw_convergences(spells, percentiles(spells), "all-agree") if spells else None
+    times_s = [seconds for outcome in outcomes if outcome.chart for seconds in outcome.chart.convergences]
+    return draw_convergences(times_s, percentiles(times_s), "all-agree") if times_s else None
 
 
 def _table(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> Markup:
     head = many(
-        el("th", el("button", name, type="button"), scope="col", class_="" if name in _TEXTS else "num")
+        el(
+            "th",
+            el("button", name, type="button"),
+            scope="col",
+            class_="" if name in _TEXT_COLUMNS else "num",
+        )
         for name in _COLUMNS
     )
     rows = many(_row(outcome, ident) for outcome, ident in zip(outcomes, idents, strict=True))
@@ -106,7 +113,7 @@ def _table(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> Markup:
     )
 
 
-_TEXTS = ("scenario", "verdict")
+_TEXT_COLUMNS = ("scenario", "verdict")
 
 
 def _row(outcome: Outcome, ident: str | None) -> Markup:

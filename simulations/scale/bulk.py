@@ -26,7 +26,7 @@ def split(fleet: Fleet, rng: Random, seconds: float) -> Readings:
     fleet.network.cut(sides[1], sides[0])
     for side in sides:
         for name in rng.sample(side, ceil(CHANGED * len(side))):
-            fleet.timeline.after(rng.uniform(0.0, seconds), _state, fleet, fleet.hosts[name])
+            fleet.timeline.after(rng.uniform(0.0, seconds), _publish_change, fleet, fleet.hosts[name])
     fleet.run(seconds)
     fleet.run(1.0)  # let the last changes spread within their side
     differing = len({host.fingerprint for host in hosts})
@@ -35,38 +35,38 @@ def split(fleet: Fleet, rng: Random, seconds: float) -> Readings:
     fleet.network.heal()
     equal = fleet.run_until(lambda: len({host.fingerprint for host in hosts}) == 1, EQUAL_WITHIN_S)
     equal_s = fleet.now - began
-    state = fleet.network.total.since(before)
-    most = max(fleet.network.accounts[name].sent.since(accounts[name]).all_bytes for name in names)
+    sync_traffic = fleet.network.total.since(before)
+    sent_bytes_max = max(fleet.network.accounts[name].sent.since(accounts[name]).all_bytes for name in names)
     seen = fleet.run_until(
         lambda: all(host.gossip.members.alive_count == len(hosts) - 1 for host in hosts), EQUAL_WITHIN_S, 0.1
     )
-    members = fleet.network.total.since(before)
+    total_traffic = fleet.network.total.since(before)
     return {
         "seconds": seconds,
         "differing": float(differing),
         "equal_s": equal_s if equal else None,
-        "sent_bytes_per_node": state.all_bytes / len(hosts),
-        "sent_bytes_max": float(most),
-        "streamed_bytes_per_node": state.streamed_bytes / len(hosts),
+        "sent_bytes_per_node": sync_traffic.all_bytes / len(hosts),
+        "sent_bytes_max": float(sent_bytes_max),
+        "streamed_bytes_per_node": sync_traffic.streamed_bytes / len(hosts),
         "all_see_all_s": fleet.now - began if seen else None,
-        "sent_bytes_per_node_until_seen": members.all_bytes / len(hosts),
+        "sent_bytes_per_node_until_seen": total_traffic.all_bytes / len(hosts),
     }
 
 
-def _state(fleet: Fleet, host: Host) -> None:
+def _publish_change(fleet: Fleet, host: Host) -> None:
     fleet.state(host)
 
 
 def newcomer(fleet: Fleet, _rng: Random) -> Readings:
     """Adds a node, and measures how long it takes to learn all owners and to become ready."""
-    pattern = next(iter(fleet.hosts.values()))
-    fresh = fleet.newcomer()
+    reference = next(iter(fleet.hosts.values()))
+    new_host = fleet.newcomer()
     began = fleet.now
-    fresh.start()
-    account = fleet.network.accounts[fresh.name]
-    equal = fleet.run_until(lambda: fresh.fingerprint == pattern.fingerprint, EQUAL_WITHIN_S)
+    new_host.start()
+    account = fleet.network.accounts[new_host.name]
+    equal = fleet.run_until(lambda: new_host.fingerprint == reference.fingerprint, EQUAL_WITHIN_S)
     equal_s, received = fleet.now - began, account.received.copy()
-    ready = fleet.run_until(lambda: fresh.reports["ready"] > 0, EQUAL_WITHIN_S)
+    ready = fleet.run_until(lambda: new_host.reports["ready"] > 0, EQUAL_WITHIN_S)
     ready_s = fleet.now - began
     fleet.run(5.0)
     return {
@@ -84,35 +84,35 @@ def mass_join(fleet: Fleet, _rng: Random, seconds: float) -> Readings:
 
     It then lets the cluster idle for `seconds`, and measures the transfers and traffic during that time.
     """
-    fresh = [fleet.newcomer() for _ in range(fleet.shape.joiners)]
-    pattern = next(iter(fleet.hosts.values()))
+    new_hosts = [fleet.newcomer() for _ in range(fleet.shape.joiners)]
+    reference = next(iter(fleet.hosts.values()))
     before, began = fleet.network.total.copy(), fleet.now
-    given: list[float] = []
+    served_s: list[float] = []
     refused: list[float] = []
 
-    def heard(answered: object) -> None:
+    def on_response(answered: object) -> None:
         allocated = isinstance(getattr(answered, "response", None), Allocated)
-        (given if allocated else refused).append(fleet.now - began)
+        (served_s if allocated else refused).append(fleet.now - began)
 
-    for number, host in enumerate(fresh, start=1):
+    for number, host in enumerate(new_hosts, start=1):
         host.start()
-        host.ask(number, Allocate("pod"), heard)
-    fleet.run_until(lambda: len(given) + len(refused) == len(fresh), SERVED_WITHIN_S)
-    served, served_runs, grants = fleet.network.total.since(before), pattern.runs_count, _grants(fleet)
+        host.ask(number, Allocate("pod"), on_response)
+    fleet.run_until(lambda: len(served_s) + len(refused) == len(new_hosts), SERVED_WITHIN_S)
+    served, served_runs, grants = fleet.network.total.since(before), reference.runs_count, _grants(fleet)
     fleet.run(seconds)
     quiet = fleet.network.total.since(before)
-    nodes, count = len(fleet.hosts), len(fresh)
+    nodes, count = len(fleet.hosts), len(new_hosts)
     return {
         "seconds": seconds,
-        "served": float(len(given)),
+        "served": float(len(served_s)),
         "refused": float(len(refused)),
-        "half_s": given[len(given) // 2] if given else None,
-        "all_s": given[-1] if len(given) == count else None,
+        "half_s": served_s[len(served_s) // 2] if served_s else None,
+        "all_s": served_s[-1] if len(served_s) == count else None,
         "grants_per_node": grants / count,
         "sent_bytes_per_node": served.all_bytes / nodes,
         "datagrams_per_node": served.datagrams / nodes,
         "runs": float(served_runs),
-        "runs_after_quiet": float(pattern.runs_count),
+        "runs_after_quiet": float(reference.runs_count),
         "grants_per_node_in_quiet": (_grants(fleet) - grants) / count,
         "sent_bytes_per_node_in_quiet": (quiet.all_bytes - served.all_bytes) / nodes,
     }

@@ -46,21 +46,21 @@ class Wave:
     def __init__(self, fleet: Fleet, author: Host) -> None:
         self._fleet = fleet
         self._began = fleet.now
-        self._had: set[str] = set()
+        self._reached: set[str] = set()
         self.times_s: list[float] = []
         """The seconds from publication until each node had the statement, in ascending order."""
         for host in fleet.hosts.values():
-            host.on_owned = self._owned
+            host.on_owned = self._on_owned
         self._statement = fleet.state(author)
 
-    def _owned(self, host: Host, owned: Owned) -> None:
-        if (owned.run.start, owned.run.token.epoch) == self._statement and host.name not in self._had:
-            self._had.add(host.name)
+    def _on_owned(self, host: Host, owned: Owned) -> None:
+        if (owned.run.start, owned.run.token.epoch) == self._statement and host.name not in self._reached:
+            self._reached.add(host.name)
             self.times_s.append(self._fleet.now - self._began)
 
     def has(self, host: Host) -> bool:
         """Returns whether the host has persisted the statement."""
-        return host.name in self._had
+        return host.name in self._reached
 
     def at(self, share: float) -> float | None:
         """Returns the seconds until this fraction of the running nodes had the statement, or None."""
@@ -83,16 +83,16 @@ def spread(fleet: Fleet, rng: Random, loss: float) -> Readings:
         fleet.run_until(lambda wave=wave: wave.at(1.0) is not None, WITHIN_S)  # type: ignore[misc]  # binds this wave
         fleet.run(PAUSE_S + rng.random())
         waves.append(wave)
-    sent, passed = fleet.network.total.since(before), (fleet.now - began) / BASELINE_S
-    each = statements(count) * count
+    sent, baseline_periods = fleet.network.total.since(before), (fleet.now - began) / BASELINE_S
+    divisor = statements(count) * count
     return {
         "half_s": _samples(waves, 0.5),
         "most_s": _samples(waves, 0.99),
         "last_s": _samples(waves, 1.0),
         "missed": float(sum(wave.at(1.0) is None for wave in waves)),
-        "copies": (sent.datagrams - passed * idle.datagrams) / each,
-        "copy_bytes": (sent.datagram_bytes - passed * idle.datagram_bytes) / each,
-        "streamed_bytes": sent.streamed_bytes / each,
+        "copies": (sent.datagrams - baseline_periods * idle.datagrams) / divisor,
+        "copy_bytes": (sent.datagram_bytes - baseline_periods * idle.datagram_bytes) / divisor,
+        "streamed_bytes": sent.streamed_bytes / divisor,
     }
 
 
@@ -103,28 +103,28 @@ def _samples(waves: list[Wave], share: float) -> list[float]:
 def missed(fleet: Fleet, rng: Random) -> Readings:
     """Withholds the pushes of a statement from one node, and measures the time and traffic of the repair."""
     hosts = list(fleet.hosts.values())
-    author, deaf = rng.sample(hosts, 2)
+    author, skipped = rng.sample(hosts, 2)
     for host in hosts:
         assert isinstance(host.gossip, SelectiveGossip)
-        host.gossip.push_past(deaf.settings.endpoint)
+        host.gossip.push_past(skipped.settings.endpoint)
     fleet.run(rng.random())
-    both = _Both(fleet, deaf)
+    counter = _ByteCounter(fleet, skipped)
     fleet.run(BASELINE_S)
-    idle_bytes_per_s = both.bytes() / BASELINE_S
-    before, began = both.bytes(), fleet.now
+    idle_bytes_per_s = counter.bytes() / BASELINE_S
+    before, began = counter.bytes(), fleet.now
     wave = Wave(fleet, author)
-    fleet.run_until(lambda: wave.has(deaf), WITHIN_S, 0.001)
-    repaired_bytes = both.bytes() - before - idle_bytes_per_s * (fleet.now - began)
+    fleet.run_until(lambda: wave.has(skipped), WITHIN_S, 0.001)
+    repaired_bytes = counter.bytes() - before - idle_bytes_per_s * (fleet.now - began)
     fleet.run(2 * PAUSE_S)
-    after_bytes = both.bytes() - before - idle_bytes_per_s * (fleet.now - began)
+    after_bytes = counter.bytes() - before - idle_bytes_per_s * (fleet.now - began)
     return {
-        "repaired_s": wave.times_s[-1] if wave.has(deaf) else None,
+        "repaired_s": wave.times_s[-1] if wave.has(skipped) else None,
         "repaired_bytes": max(0.0, repaired_bytes),
         "after_bytes": max(0.0, after_bytes),
     }
 
 
-class _Both:
+class _ByteCounter:
     """A counter of the bytes that one host sends and receives."""
 
     def __init__(self, fleet: Fleet, host: Host) -> None:

@@ -77,7 +77,7 @@ class Shape:
     """The number of additional nodes that the measurement starts."""
 
 
-class _Silence(Trace):
+class _NullTrace(Trace):
     """A trace that records nothing."""
 
     def note(self, machine: str, event: str, detail: object = "") -> None:
@@ -128,14 +128,14 @@ class Host(Machine):
         """Passes a packet to the node, after the delay that `delayed` returns."""
         delay_s = self.delayed()
         if delay_s > 0:
-            self._timeline.after(delay_s, self._late, packet, source)
+            self._timeline.after(delay_s, self._deliver_delayed, packet, source)
         else:
             super().deliver(packet, source)
 
     def know(self, policy: Policy, roster: Sequence[Rumour]) -> None:
         """Sets the gossip policy and the initially known members for future starts of this host's node."""
 
-        def made(  # takes the same arguments as `Gossip`
+        def make_gossip(  # takes the same arguments as `Gossip`
             me: Peer,
             endpoint: Endpoint,
             settings: GossipSettings,
@@ -149,9 +149,9 @@ class Host(Machine):
                 self.gossip.members.hear(rumour, now)
             return self.gossip
 
-        self._restore = partial(policy.node.restore, gossip=made)
+        self._restore = partial(policy.node.restore, gossip=make_gossip)
 
-    def _late(self, packet: bytes, source: Endpoint) -> None:
+    def _deliver_delayed(self, packet: bytes, source: Endpoint) -> None:
         if self.running:
             super().deliver(packet, source)
 
@@ -198,21 +198,21 @@ class Fleet:
         self._rng = Random(f"{seed}/network")
         self.network = CountingNetwork(self.timeline, self._rng, Quality())
         self.hosts: dict[str, Host] = {}
-        self._trace = _Silence(lambda: 0.0)
+        self._trace = _NullTrace(lambda: 0.0)
         self._seed = seed
         self._policy = policy
         self._seal = Seal(UNSEALED if shape.loopback else KEYRING, bytes(SESSION_BYTES))
         self._epochs: dict[str, int] = {}
         self._numbers: dict[str, int] = {}
-        self._lives = [Peer(f"node-{number:04}", _incarnation(number)) for number in range(shape.nodes)]
-        self._genesis = ClusterGenesis(Random(seed).randbytes(16), (self._lives[0],), _pools())
+        self._identities = [Peer(f"node-{number:04}", _incarnation(number)) for number in range(shape.nodes)]
+        self._genesis = ClusterGenesis(Random(seed).randbytes(16), (self._identities[0],), _pools())
         self.ring = RingId(self._genesis.pools[0].network, self._genesis.pools[0].ranges[0].family)
         self._stop = self._genesis.pools[0].ranges[0].range.stop
-        self._season()
+        self._start_settled()
 
-    def _season(self) -> None:
+    def _start_settled(self) -> None:
         """Starts all hosts from prepared disks, and lets the cluster settle."""
-        members = [(identity, self._endpoint(number)) for number, identity in enumerate(self._lives)]
+        members = [(identity, self._endpoint(number)) for number, identity in enumerate(self._identities)]
         settled = Settled(self._genesis, members, (Owned(self.ring, run) for run in self._runs()))
         rng = Random(f"{self._seed}/fleet")
         for identity, endpoint in members:
@@ -244,11 +244,11 @@ class Fleet:
 
     def _runs(self) -> Iterator[Run]:
         """Yields one run per node in the pool's lower half, and small runs of former members in the rest."""
-        (one,) = self._genesis.pools[0].ranges
-        whole, count = one.range, len(self._lives)
+        (pool_range,) = self._genesis.pools[0].ranges
+        whole, count = pool_range.range, len(self._identities)
         foreign = max(0, self.shape.runs_count - count)
         size = whole.size // 2 // count
-        for number, identity in enumerate(self._lives):
+        for number, identity in enumerate(self._identities):
             start = whole.start + number * size
             self._numbers[identity.name] = number
             self._epochs[identity.name] = 1
@@ -313,9 +313,9 @@ class Fleet:
         start = self._stop - (1 + self._numbers[name]) * FOREIGN_RUN_ADDRESSES
         gone = Peer(f"late-{name}", 1)
         run = Run(start, start + FOREIGN_RUN_ADDRESSES, Token(0, self._epochs[name]), gone, gone)
-        teller = next(other for other in self.hosts.values() if other is not host)
-        endpoint = teller.settings.endpoint
-        host.deliver(self.packet(teller.life, endpoint, (Ownership(self.ring, (run,)),)), endpoint)
+        sender = next(other for other in self.hosts.values() if other is not host)
+        endpoint = sender.settings.endpoint
+        host.deliver(self.packet(sender.life, endpoint, (Ownership(self.ring, (run,)),)), endpoint)
         return run.start, run.token.epoch
 
     def newcomer(self) -> Host:

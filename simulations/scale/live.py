@@ -57,7 +57,7 @@ class _Bridge:
         async with AsyncExitStack() as stack:
             for host in self._fleet.running():
                 endpoint = host.settings.endpoint
-                transport = await Transport.open(endpoint, partial(self._arrived, host))
+                transport = await Transport.open(endpoint, partial(self._on_packet, host))
                 stack.push_async_callback(transport.close)
                 self._transports[endpoint] = transport
             self._fleet.network.outside[HERE] = self._send
@@ -88,7 +88,7 @@ class _Bridge:
             self._fleet.timeline.run(due)
             await asyncio.sleep(TICK_S)
 
-    def _arrived(self, host: Host, packet: bytes, source: Endpoint) -> None:
+    def _on_packet(self, host: Host, packet: bytes, source: Endpoint) -> None:
         host.deliver(packet, source)
 
     def _send(self, source: Endpoint, effect: Send) -> None:
@@ -106,25 +106,25 @@ def daemon(
 
 async def _daemon(fleet: Fleet, seconds: float, calm_s: float, burst_s: float) -> Readings:
     bridge = _Bridge(fleet)
-    with _files_for(fleet), tempfile.TemporaryDirectory(prefix="scale-") as directory:
+    with _raised_file_limit(fleet), tempfile.TemporaryDirectory(prefix="scale-") as directory:
         async with bridge.opened():
-            with Daemon(_plan(fleet, Path(directory))) as one:
-                one.start()
-                await asyncio.to_thread(one.wait_ready)
+            with Daemon(_plan(fleet, Path(directory))) as process:
+                process.start()
+                await asyncio.to_thread(process.wait_ready)
                 await asyncio.sleep(calm_s)
-                began_s, bridge.lag_s = one.cpu_s, 0.0
+                began_s, bridge.lag_s = process.cpu_s, 0.0
                 await asyncio.sleep(seconds)
-                idle_s, lag_s = one.cpu_s - began_s, bridge.lag_s
-                rss_bytes = float(one.rss_bytes)
-                began_s = one.cpu_s
+                idle_s, lag_s = process.cpu_s - began_s, bridge.lag_s
+                rss_bytes = float(process.rss_bytes)
+                began_s = process.cpu_s
                 count = await bridge.burst(burst_s)
-                more_s = one.cpu_s - began_s - idle_s * burst_s / seconds
-                members = len(await asyncio.to_thread(one.ask, "GET", "/v1/members"))
+                burst_cpu_s = process.cpu_s - began_s - idle_s * burst_s / seconds
+                members = len(await asyncio.to_thread(process.ask, "GET", "/v1/members"))
     return {
         "members": float(members),
         "cpu_share": idle_s / seconds,
         "rss_bytes": rss_bytes,
-        "datagram_s": max(0.0, more_s / count),
+        "datagram_s": max(0.0, burst_cpu_s / count),
         "lag_s": lag_s,
     }
 
@@ -136,7 +136,7 @@ def _plan(fleet: Fleet, directory: Path) -> DaemonPlan:
 
 
 @contextmanager
-def _files_for(fleet: Fleet) -> Iterator[None]:
+def _raised_file_limit(fleet: Fleet) -> Iterator[None]:
     """Temporarily raises the limit on open files, so that every node can open its sockets."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = 256 + FILES_PER_NODE * len(fleet.hosts)

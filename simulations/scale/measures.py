@@ -56,7 +56,7 @@ class Measurement:
 
     def seeds_count(self, nodes: int) -> int:
         """Returns the number of runs with this many nodes, or 0 if that size is not measured."""
-        return int(_at(self.seeds, nodes)) if nodes <= self.nodes_max else 0
+        return int(_for_size(self.seeds, nodes)) if nodes <= self.nodes_max else 0
 
     def take(self, fleet: Fleet, seed: int) -> Readings:
         """Performs one run on the cluster, and returns its readings."""
@@ -65,25 +65,27 @@ class Measurement:
         if not self.seconds:
             return self.run(fleet, rng)
         shape = fleet.shape
-        return self.run(fleet, rng, _at(self.seconds, shape.nodes + shape.joiners))
+        return self.run(fleet, rng, _for_size(self.seconds, shape.nodes + shape.joiners))
 
 
-def _at(by_nodes: Mapping[int, float], nodes: int) -> float:
+def _for_size(by_nodes: Mapping[int, float], nodes: int) -> float:
     """Returns the entry for the largest size up to `nodes`, or the first entry if all sizes are larger."""
     return by_nodes[max(size for size in by_nodes if size <= max(nodes, min(by_nodes)))]
 
 
-_SPREADS = {0: 5, 1000: 2, 5000: 1}
+_SPREAD_SEEDS = {0: 5, 1000: 2, 5000: 1}
 LOSSES = {"0": 0.0, "5": 0.05, "25": 0.25}
 """The fractions of datagrams that are lost in the `spread` measurements, keyed by the percentage as text."""
 _HOUR_S = 3600.0
 
 
 def _all() -> tuple[Measurement, ...]:
-    once = {0: 5, 1000: 2, 5000: 1}
-    ours = [
+    default_seeds = {0: 5, 1000: 2, 5000: 1}
+    weaveipam = [
         *(
-            Measurement(name=f"spread-{name}", run=partial(dissemination.spread, loss=loss), seeds=_SPREADS)
+            Measurement(
+                name=f"spread-{name}", run=partial(dissemination.spread, loss=loss), seeds=_SPREAD_SEEDS
+            )
             for name, loss in LOSSES.items()
         ),
         Measurement(name="idle", run=members.idle, seeds={0: 1}, seconds={0: 120.0, 5000: 60.0}),
@@ -94,7 +96,7 @@ def _all() -> tuple[Measurement, ...]:
         Measurement(
             name="slowed", run=members.slowed, seeds={0: 1}, seconds={0: _HOUR_S, 1000: 300.0, 5000: 60.0}
         ),
-        Measurement(name="mass-restart", run=members.mass_restart, seeds=once),
+        Measurement(name="mass-restart", run=members.mass_restart, seeds=default_seeds),
         Measurement(name="reclaim", run=removals.reclaim, seeds={0: 5, 1000: 2}, nodes_max=1000),
         Measurement(name="reclaim-900", run=removals.reclaim_most, seeds={0: 3, 1000: 1}, nodes_max=1000),
         Measurement(name="new-pool", run=pools.new_pool, seeds={0: 3, 1000: 1}, nodes_max=1000),
@@ -103,12 +105,12 @@ def _all() -> tuple[Measurement, ...]:
             name="missed", run=dissemination.missed, policy="selective", seeds={0: 20, 1000: 5, 5000: 3}
         ),
     ]
-    theirs = [
+    memberlist = [
         *(
             Measurement(
                 name=f"memberlist-{name}",
                 run=partial(dissemination.spread, loss=loss),
-                seeds=_SPREADS,
+                seeds=_SPREAD_SEEDS,
                 policy="memberlist",
             )
             for name, loss in LOSSES.items()
@@ -122,8 +124,10 @@ def _all() -> tuple[Measurement, ...]:
             seconds={0: 300.0, 5000: 120.0},
         ),
     ]
-    joining = Measurement(name="newcomer", run=bulk.newcomer, seeds=once, runs_count=100_000, nodes_max=1000)
-    massed = Measurement(
+    joining = Measurement(
+        name="newcomer", run=bulk.newcomer, seeds=default_seeds, runs_count=100_000, nodes_max=1000
+    )
+    mass_join = Measurement(
         name="mass-join",
         run=bulk.mass_join,
         seeds={0: 1},
@@ -134,7 +138,7 @@ def _all() -> tuple[Measurement, ...]:
     real = Measurement(
         name="daemon", run=live.daemon, seeds={0: 1}, seconds={0: 60.0}, nodes_max=1000, loopback=True
     )
-    return (*ours, *theirs, joining, massed, real)
+    return (*weaveipam, *memberlist, joining, mass_join, real)
 
 
 ALL: Mapping[str, Measurement] = {measurement.name: measurement for measurement in _all()}

@@ -123,7 +123,7 @@ class MemberlistPush(Push):
         return [
             SendMessage(member.endpoint, queued.message)
             for member in chosen
-            for queued in self._taken(tick=True)
+            for queued in self._select(tick=True)
         ]
 
     def offered(self) -> list[tuple[Ownership, int]]:
@@ -132,33 +132,33 @@ class MemberlistPush(Push):
 
         Statements that the most recent tick transmitted are omitted.
         """
-        return [(queued.message, queued.size) for queued in self._taken(tick=False)]
+        return [(queued.message, queued.size) for queued in self._select(tick=False)]
 
     def _next_tick(self, now: float) -> float:
         """Returns the time of the first tick after `now`. Ticks keep their phase while the queue is empty."""
         missed = math.floor((now - self._tick_at) / GOSSIP_S) + 1
         return self._tick_at + max(1, missed) * GOSSIP_S
 
-    def _taken(self, *, tick: bool) -> list[_Queued]:
+    def _select(self, *, tick: bool) -> list[_Queued]:
         """
         Selects the statements for one datagram, and counts them as transmitted.
 
         Statements that have reached the transmission limit leave the queue.
         """
-        left = self._budget_bytes
-        taken: list[_Queued] = []
+        remaining_bytes = self._budget_bytes
+        selected: list[_Queued] = []
         for queued in self._queue:
-            if queued.size <= left and (tick or not queued.ticked):
-                left -= queued.size
+            if queued.size <= remaining_bytes and (tick or not queued.ticked):
+                remaining_bytes -= queued.size
                 queued.sent += 1
                 queued.ticked = tick
-                taken.append(queued)
+                selected.append(queued)
         times_max = transmissions(self._members_count)
         # The sort is stable, so among statements with equal counts the newest stays first.
         self._queue = sorted(
             (queued for queued in self._queue if queued.sent < times_max), key=lambda queued: queued.sent
         )
-        return taken
+        return selected
 
 
 class MemberlistGossip(Gossip):
@@ -195,9 +195,9 @@ class FullExchange(AntiEntropy):
 
     def begin(self, partner: Endpoint) -> list[SendMessage]:
         """Returns the messages that send this node's full state and request the partner's."""
-        told = (replace(table.share(0, table.places), asks=False) for _, table in self._tables())
+        shares = (replace(table.share(0, table.places), asks=False) for _, table in self._tables())
         # The partner responds to a `Sync` without outlines by sending its full state.
-        return [SendMessage(partner, message, stream=True) for message in (*told, Sync(0, ()))]
+        return [SendMessage(partner, message, stream=True) for message in (*shares, Sync(0, ()))]
 
 
 class MemberlistNode(Node):

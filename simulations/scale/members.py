@@ -33,7 +33,7 @@ STARTS_S = 1.0
 """Seconds over which the starts of a mass restart are spread."""
 
 
-class _Gone:
+class _DeathTracker:
     """Tracks which nodes consider which members dead, based on the nodes' log reports."""
 
     def __init__(self, fleet: Fleet) -> None:
@@ -44,9 +44,9 @@ class _Gone:
         self.told = 0
         """The number of times that any node has declared a member dead."""
         for host in fleet.hosts.values():
-            host.on_report = self._heard
+            host.on_report = self._on_report
 
-    def _heard(self, host: Machine, report: Report) -> None:
+    def _on_report(self, host: Machine, report: Report) -> None:
         if report.event not in {"member-dead", "member-alive", "member-joined"}:
             return
         name = str(dict(report.fields)["peer"]).partition("#")[0]
@@ -66,19 +66,21 @@ class _Gone:
 def idle(fleet: Fleet, _rng: Random, seconds: float) -> Readings:
     """Measures the traffic of an idle cluster, and the CPU time and memory needed to simulate it."""
     count = len(fleet.hosts)
-    before = {name: account.sent.copy() for name, account in fleet.network.accounts.items()}
-    heard = {name: account.received.copy() for name, account in fleet.network.accounts.items()}
+    sent_before = {name: account.sent.copy() for name, account in fleet.network.accounts.items()}
+    received_before = {name: account.received.copy() for name, account in fleet.network.accounts.items()}
     cpu_s = time.process_time()
     fleet.run(seconds)
     cpu_s = time.process_time() - cpu_s
-    sent = [account.sent.since(before[name]) for name, account in fleet.network.accounts.items()]
-    received = [account.received.since(heard[name]) for name, account in fleet.network.accounts.items()]
-    each = count * seconds
+    sent = [account.sent.since(sent_before[name]) for name, account in fleet.network.accounts.items()]
+    received = [
+        account.received.since(received_before[name]) for name, account in fleet.network.accounts.items()
+    ]
+    node_seconds = count * seconds
     return {
-        "sent_bytes_per_s": sum(traffic.all_bytes for traffic in sent) / each,
+        "sent_bytes_per_s": sum(traffic.all_bytes for traffic in sent) / node_seconds,
         "sent_bytes_per_s_max": max(traffic.all_bytes for traffic in sent) / seconds,
-        "received_bytes_per_s": sum(traffic.all_bytes for traffic in received) / each,
-        "packets_per_s": sum(traffic.packets for traffic in sent) / each,
+        "received_bytes_per_s": sum(traffic.all_bytes for traffic in received) / node_seconds,
+        "packets_per_s": sum(traffic.packets for traffic in sent) / node_seconds,
         "cpu_s_per_s": cpu_s / seconds,
         "rss_bytes_per_pair": resident_bytes() / count**2,
         "rss_bytes": float(resident_bytes()),
@@ -92,25 +94,27 @@ def resident_bytes() -> int:
 
 def crash(fleet: Fleet, rng: Random) -> Readings:
     """Crashes one node, restarts it once all others have noticed, and times the detection of both events."""
-    gone = _Gone(fleet)
+    deaths = _DeathTracker(fleet)
     host = rng.choice(list(fleet.hosts.values()))
     others = len(fleet.hosts) - 1
     fleet.run(rng.random())
     host.lose_power()
     began = fleet.now
-    first = fleet.run_until(lambda: bool(gone.of(host.name)), DEATH_WITHIN_S)
+    first = fleet.run_until(lambda: bool(deaths.of(host.name)), DEATH_WITHIN_S)
     first_s = fleet.now - began
-    known = fleet.run_until(lambda: len(gone.of(host.name)) == others, DEATH_WITHIN_S)
+    known = fleet.run_until(lambda: len(deaths.of(host.name)) == others, DEATH_WITHIN_S)
     known_s = fleet.now - began
-    false_deaths = gone.told - len(gone.of(host.name))
+    false_deaths = deaths.told - len(deaths.of(host.name))
     host.start()
     began = fleet.now
-    back = fleet.run_until(lambda: not gone.of(host.name) and _sees_all(fleet, host), RETURN_WITHIN_S)
+    has_returned = fleet.run_until(
+        lambda: not deaths.of(host.name) and _sees_all(fleet, host), RETURN_WITHIN_S
+    )
     return {
         "first_s": first_s if first else None,
         "dead_to_all_s": known_s if known else None,
         "false_deaths": float(false_deaths),
-        "alive_to_all_s": fleet.now - began if back else None,
+        "alive_to_all_s": fleet.now - began if has_returned else None,
     }
 
 
@@ -120,21 +124,21 @@ def _sees_all(fleet: Fleet, host: Host) -> bool:
 
 def lossy(fleet: Fleet, _rng: Random, seconds: float) -> Readings:
     """Counts false failure detections while a tenth of all datagrams are lost."""
-    gone = _Gone(fleet)
+    deaths = _DeathTracker(fleet)
     fleet.network.quality = replace(fleet.network.quality, loss=0.1)
-    return _false_deaths(fleet, gone, seconds)
+    return _false_deaths(fleet, deaths, seconds)
 
 
 def slowed(fleet: Fleet, rng: Random, seconds: float) -> Readings:
     """Counts false failure detections while some nodes receive some of their packets late."""
-    gone = _Gone(fleet)
+    deaths = _DeathTracker(fleet)
     hosts = list(fleet.hosts.values())
     for host in rng.sample(hosts, ceil(SLOWED * len(hosts))):
         host.delayed = lambda: rng.uniform(*SLOWED_S) if rng.random() < SLOWED_INPUTS else 0.0
-    return _false_deaths(fleet, gone, seconds)
+    return _false_deaths(fleet, deaths, seconds)
 
 
-def _false_deaths(fleet: Fleet, gone: _Gone, seconds: float) -> Readings:
+def _false_deaths(fleet: Fleet, deaths: _DeathTracker, seconds: float) -> Readings:
     before = fleet.network.total.copy()
     suspicions = sum(host.reports["member-suspect"] for host in fleet.hosts.values())
     fleet.run(seconds)
@@ -142,8 +146,8 @@ def _false_deaths(fleet: Fleet, gone: _Gone, seconds: float) -> Readings:
     suspicions = sum(host.reports["member-suspect"] for host in fleet.hosts.values()) - suspicions
     return {
         "seconds": seconds,
-        "false_deaths": float(len(gone.dead)),
-        "believed": float(gone.told),
+        "false_deaths": float(len(deaths.dead)),
+        "believed": float(deaths.told),
         "suspicions_per_node": suspicions / len(fleet.hosts),
         "sent_bytes_per_s": sent.all_bytes / seconds / len(fleet.hosts),
     }
@@ -160,21 +164,21 @@ def mass_restart(fleet: Fleet, rng: Random) -> Readings:
     for host in chosen:
         fleet.timeline.after(rng.uniform(0.0, STARTS_S), host.start)
     fleet.run(STARTS_S)
-    unseen = iter(hosts)
-    blind = next(unseen, None)
+    unchecked = iter(hosts)
+    lagging = next(unchecked, None)
 
     def done() -> bool:
         """Returns whether every node sees all others, resuming at the node that failed the last check."""
-        nonlocal blind, unseen
-        while blind is not None and _sees_all(fleet, blind):
-            blind = next(unseen, None)
-        if blind is None and not all(_sees_all(fleet, host) for host in hosts):
-            unseen = iter(hosts)
-            blind = next(unseen)
-        return blind is None
+        nonlocal lagging, unchecked
+        while lagging is not None and _sees_all(fleet, lagging):
+            lagging = next(unchecked, None)
+        if lagging is None and not all(_sees_all(fleet, host) for host in hosts):
+            unchecked = iter(hosts)
+            lagging = next(unchecked)
+        return lagging is None
 
-    back = fleet.run_until(done, RETURN_WITHIN_S, 0.1)
+    has_converged = fleet.run_until(done, RETURN_WITHIN_S, 0.1)
     return {
-        "all_see_all_s": fleet.now - began if back else None,
+        "all_see_all_s": fleet.now - began if has_converged else None,
         "sent_bytes_per_node": fleet.network.total.since(before).all_bytes / len(hosts),
     }

@@ -29,14 +29,14 @@ class _Command:
         self._fleet = fleet
         self._host = host
         self._request = RemovePeers(tuple(names), survivors=tuple(survivors))
-        self._asked = 0
+        self._request_count = 0
 
     def ask(self) -> None:
         """Sends the request, and repeats it every `POLL_S` seconds until the removal is complete."""
-        self._asked += 1
-        self._host.ask(self._asked, self._request, self._heard)
+        self._request_count += 1
+        self._host.ask(self._request_count, self._request, self._on_response)
 
-    def _heard(self, answered: Answered | None) -> None:
+    def _on_response(self, answered: Answered | None) -> None:
         assert answered is not None
         view = answered.response
         assert isinstance(view, DecisionProgress), view
@@ -47,21 +47,21 @@ class _Command:
 
 def reclaim(fleet: Fleet, rng: Random) -> Readings:
     """Crashes one node, and measures its removal until all others know of it and own its addresses."""
-    (victim,) = _victims(fleet, rng, 1)
+    (victim,) = _power_off(fleet, rng, 1)
     others = len(fleet.hosts) - 1
     dead = once_all(fleet.running(), lambda host: host.gossip.members.alive_count == others - 1)
     assert fleet.run_until(dead, DEATH_WITHIN_S, 0.1)
-    return _removed(fleet, rng, [victim])
+    return _measure_removal(fleet, rng, [victim])
 
 
 def reclaim_most(fleet: Fleet, rng: Random) -> Readings:
     """Crashes 90 % of the nodes and measures their removal, while many nodes still consider them alive."""
-    victims = _victims(fleet, rng, ceil(MASS * len(fleet.hosts)))
+    victims = _power_off(fleet, rng, ceil(MASS * len(fleet.hosts)))
     fleet.run(PAUSE_S)
-    return _removed(fleet, rng, victims)
+    return _measure_removal(fleet, rng, victims)
 
 
-def _victims(fleet: Fleet, rng: Random, count: int) -> Sequence[str]:
+def _power_off(fleet: Fleet, rng: Random, count: int) -> Sequence[str]:
     """Powers off `count` random hosts, and returns their names."""
     victims = rng.sample(list(fleet.hosts.values()), count)
     for host in victims:
@@ -69,31 +69,35 @@ def _victims(fleet: Fleet, rng: Random, count: int) -> Sequence[str]:
     return [host.name for host in victims]
 
 
-def _removed(fleet: Fleet, rng: Random, names: Sequence[str]) -> Readings:
+def _measure_removal(fleet: Fleet, rng: Random, names: Sequence[str]) -> Readings:
     """Removes the named nodes through a random survivor, and returns the time and traffic that it took."""
-    left = fleet.running()
-    before = [(_sent(fleet, host), _received(fleet, host)) for host in left]
-    began, asked = fleet.now, rng.choice(left)
-    command = _Command(fleet, asked, names, [host.name for host in left])
+    survivors = fleet.running()
+    before = [(_sent(fleet, host), _received(fleet, host)) for host in survivors]
+    began, proposer = fleet.now, rng.choice(survivors)
+    command = _Command(fleet, proposer, names, [host.name for host in survivors])
     command.ask()
     done = fleet.run_until(lambda: command.done, REMOVED_WITHIN_S)
     done_s = fleet.now - began
-    decisions = _view(asked).number
+    decisions = _decision_progress(proposer).number
     known = fleet.run_until(
-        once_all(left, lambda host: _view(host).number == decisions), REMOVED_WITHIN_S, 0.05
+        once_all(survivors, lambda host: _decision_progress(host).number == decisions), REMOVED_WITHIN_S, 0.05
     )
-    owners = {run.owner.name for run in fleet.runs(asked)}
-    same = fleet.run_until(lambda: len({host.fingerprint for host in left}) == 1, REMOVED_WITHIN_S, 0.05)
+    owners = {run.owner.name for run in fleet.runs(proposer)}
+    converged = fleet.run_until(
+        lambda: len({host.fingerprint for host in survivors}) == 1, REMOVED_WITHIN_S, 0.05
+    )
     usable_s = fleet.now - began
-    sent = [_sent(fleet, host).since(was) for host, (was, _) in zip(left, before, strict=True)]
-    received = [_received(fleet, host).since(was) for host, (_, was) in zip(left, before, strict=True)]
+    sent = [_sent(fleet, host).since(snapshot) for host, (snapshot, _) in zip(survivors, before, strict=True)]
+    received = [
+        _received(fleet, host).since(snapshot) for host, (_, snapshot) in zip(survivors, before, strict=True)
+    ]
     return {
         "removed_s": done_s if done else None,
-        "usable_s": usable_s if done and known and same and owners.isdisjoint(names) else None,
-        "ballots": float(asked.ballots),
-        "packets": sum(traffic.packets for traffic in sent) / len(left),
+        "usable_s": usable_s if done and known and converged and owners.isdisjoint(names) else None,
+        "ballots": float(proposer.ballots),
+        "packets": sum(traffic.packets for traffic in sent) / len(survivors),
         "packets_max": float(max(traffic.packets for traffic in sent)),
-        "sent_bytes": sum(traffic.all_bytes for traffic in sent) / len(left),
+        "sent_bytes": sum(traffic.all_bytes for traffic in sent) / len(survivors),
         "sent_bytes_max": float(max(traffic.all_bytes for traffic in sent)),
         "received_bytes_max": float(max(traffic.all_bytes for traffic in received)),
     }
@@ -105,17 +109,17 @@ def once_all(hosts: Sequence[Host], holds: Callable[[Host], bool]) -> Callable[[
 
     A host that has satisfied the condition is not checked again.
     """
-    open_ends = list(hosts)
+    pending = list(hosts)
 
     def done() -> bool:
-        while open_ends and holds(open_ends[-1]):
-            open_ends.pop()
-        return not open_ends
+        while pending and holds(pending[-1]):
+            pending.pop()
+        return not pending
 
     return done
 
 
-def _view(host: Host) -> DecisionProgress:
+def _decision_progress(host: Host) -> DecisionProgress:
     response = host.show(GetDecisionProgress())
     assert isinstance(response, DecisionProgress)
     return response

@@ -49,7 +49,7 @@ class Traffic:
 
     def since(self, before: Traffic) -> Traffic:
         """Returns the traffic since the snapshot `before` was taken."""
-        return Traffic(*(mine - theirs for mine, theirs in zip(astuple(self), astuple(before), strict=True)))
+        return Traffic(*(now - earlier for now, earlier in zip(astuple(self), astuple(before), strict=True)))
 
 
 @dataclass(slots=True)
@@ -108,11 +108,11 @@ class _CountingPort(Port):
         size_bytes, stream = len(effect.packet), effect.channel is Channel.STREAM
         for count in self._counts:
             count.note(size_bytes, stream=stream)
-        elsewhere = self._outside.get(effect.target)
-        if elsewhere is None:
+        handler = self._outside.get(effect.target)
+        if handler is None:
             self._port.send(effect)
         else:
-            elsewhere(self.endpoint, effect)
+            handler(self.endpoint, effect)
 
     def close(self) -> None:
         self._port.close()

@@ -26,7 +26,12 @@ def number(value: float) -> str:
     """Formats a number with up to two decimals below 10, up to one below 100, and otherwise none."""
     if value == 0 or not abs(value) < float("inf"):
         return "0" if value == 0 else str(value)
-    places = 0 if abs(value) >= 100 else 1 if abs(value) >= 10 else 2  # noqa: PLR2004 - digits
+    if abs(value) >= 100:  # noqa: PLR2004 - three digits before the point
+        places = 0
+    elif abs(value) >= 10:  # noqa: PLR2004 - two digits before the point
+        places = 1
+    else:
+        places = 2
     shown = f"{value:,.{places}f}"
     return shown.rstrip("0").rstrip(".") if "." in shown else shown
 

@@ -176,7 +176,12 @@ def _ticks(ticks: Sequence[Tick], height: int) -> Markup:
     drawn: list[Child] = []
     for place, tick in enumerate(ticks):
         x = percent(tick.share)
-        side = "start" if tick.share == 0 else "end" if tick.share > EDGE else "middle"
+        if tick.share == 0:
+            side = "start"
+        elif tick.share > EDGE:
+            side = "end"
+        else:
+            side = "middle"
         odd = " odd" if place % 2 else ""
         drawn += [
             el("line", x1=x, x2=x, y2=height, class_="rule" + odd),

@@ -1,8 +1,9 @@
 """
-Kubernetes nodes without kubelets on one segment, and a client beside them, for the addresses of Services.
+A test bed for Service announcements: several nodes and a client host on one layer 2 segment.
 
-Each node has a real daemon and routes process. A server that sends the node's name, and then echoes,
-stands for kube-proxy and the pods. This module writes the objects that controllers would.
+Each node runs a real daemon and a real routes process, but no kubelet. In place of kube-proxy and the pods, a
+small TCP server sends the node's name and then echoes its input. This module also writes the objects that
+Kubernetes' controllers normally would.
 """
 
 from __future__ import annotations
@@ -43,23 +44,24 @@ from weaveipam.kube.service_status import RECORD, SERVICES, Announced, text_of
 T = TypeVar("T")
 
 PORT = 80
+"""The port of every test Service."""
 OTHER_PORT = 22
-"""Of a program that listens at all addresses of each node. No Service has it."""
+"""A port that belongs to no Service, but on which every node listens at all its addresses."""
 PATIENCE_S = 90.0
 _SPACE = "default"
 _TRY_S = 0.1
-"""Seconds for one attempt of the client."""
+"""The timeout for one connection attempt by the client, in seconds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _PodPlan(DaemonPlan):
-    """A daemon that finds the API server and its account as in a pod."""
+    """The plan for a daemon that finds the API server and its service account as it would in a pod."""
 
     account: Path
     port: int
 
     def command(self) -> list[str]:
-        """The argument list."""
+        """Returns a command line that starts the daemon with its service account in a private /run."""
         script = f'mount -t tmpfs none /run && mkdir -p {ACCOUNT} && cp "$0"/* {ACCOUNT} && exec env "$@"'
         apart = ["unshare", "--mount", "--propagation", "private", "sh", "-c", script, str(self.account)]
         variables = ["KUBERNETES_SERVICE_HOST=127.0.0.1", f"KUBERNETES_SERVICE_PORT={self.port}"]
@@ -67,24 +69,28 @@ class _PodPlan(DaemonPlan):
 
 
 class AnnouncingCluster(Closable):
-    """Node N has 172.30.0.N and fd30:0::N. `close` removes everything but the objects."""
+    """
+    A cluster whose daemons announce Service addresses. Node N has 172.30.0.N and fd30:0::N.
+
+    `close` removes everything except the objects on the API server.
+    """
 
     def __init__(
         self, directory: Path, kubeconfig: Path, count: int, preset: str, arguments: Sequence[str] = ()
     ) -> None:
         """
-        Builds the nodes and their objects; no daemon runs yet.
+        Creates the nodes and their Kubernetes objects, without starting any daemon.
 
         Args:
-            directory: For all files.
-            kubeconfig: Of a `simulations.testbeds.apiserver.ApiServer` without Services.
-            count: Of the nodes.
-            preset: Of the daemons.
-            arguments: Of the routes processes, besides the pool.
+            directory: The directory for all of the cluster's files.
+            kubeconfig: The kubeconfig of a `simulations.testbeds.apiserver.ApiServer` that has no Services.
+            count: The number of nodes.
+            preset: The daemons' timing preset.
+            arguments: Extra arguments for the routes processes, in addition to `--pool`.
         """
         self._access = from_kubeconfig([kubeconfig])
         self.has_api_server = True
-        """Whether the nodes reach the API server."""
+        """Whether the nodes can reach the API server. Set it to False to simulate an outage."""
         names = [f"node-{number}" for number in range(1, count + 1)]
         port = int(self._access.server.rpartition(":")[2])
         with ExitStack() as stack:
@@ -118,7 +124,7 @@ class AnnouncingCluster(Closable):
         return account
 
     def administer(self, act: Callable[[Client], Awaitable[T]]) -> T:
-        """The result of an administrator's request."""
+        """Calls an async function with an administrator's API client, and returns its result."""
 
         async def run() -> T:
             async with Client(self._access) as client:
@@ -127,24 +133,24 @@ class AnnouncingCluster(Closable):
         return asyncio.run(run())
 
     def allow(self, manifest: Path) -> None:
-        """Applies the manifest with the rights to announce."""
+        """Applies the manifest that grants the daemons the RBAC permissions to announce Services."""
         self.administer(lambda client: apply(client, manifest))
 
     def add_service(
         self, name: str, addresses: Sequence[Announced], nodes: Iterable[str], policy: str = "Cluster"
     ) -> None:
-        """Creates a Service with its addresses, and a ready endpoint on each of these nodes."""
+        """Creates a Service with the given addresses, and a ready endpoint on each of the given nodes."""
         self.administer(lambda client: create_service(client, name, addresses, nodes, policy))
 
     def move_endpoints(self, name: str, nodes: Iterable[str]) -> None:
-        """Replaces the endpoints of a Service."""
+        """Replaces a Service's endpoints with one on each of the given nodes."""
         self.administer(
             lambda client: client.patch(SLICES[0], name, {"endpoints": _endpoints(nodes)}, _SPACE)
         )
 
     @contextmanager
     def cordoned(self, *names: str) -> Iterator[None]:
-        """Cordons these nodes meanwhile, so that they hand over the addresses without an endpoint there."""
+        """Cordons nodes inside a `with` block, so that they hand over Services with no local endpoint."""
 
         async def write(client: Client, *, is_cordoned: bool) -> None:
             for name in names:
@@ -157,7 +163,11 @@ class AnnouncingCluster(Closable):
             self.administer(partial(write, is_cordoned=False))
 
     def wait_for_profiles(self) -> None:
-        """Waits until all nodes are candidates. An earlier Service stays on the node that started first."""
+        """
+        Waits until every daemon knows the profile of every node, so that all nodes can be elected.
+
+        A Service that is created earlier stays on whichever node started first.
+        """
 
         def knows_all(daemon: Daemon) -> bool:
             members = daemon.ask("GET", "/v1/members")
@@ -166,7 +176,7 @@ class AnnouncingCluster(Closable):
         self.wait(lambda: all(map(knows_all, self.daemons.values())), "each daemon has all profiles")
 
     def proxy(self, addresses: Iterable[str]) -> None:
-        """Makes all nodes translate these addresses, as kube-proxy does also if a node does not have them."""
+        """Adds DNAT rules for the addresses on all nodes, as kube-proxy does whichever node has them."""
         for address in addresses:
             for number, host in enumerate(self._hosts.values(), 1):
                 program, own = ("ip6tables", "fd30::") if ":" in address else ("iptables", "172.30.0.")
@@ -174,7 +184,11 @@ class AnnouncingCluster(Closable):
                 subprocess.run(["ip", "netns", "exec", host, program, "-w", *rule.split()], check=True)
 
     def set_pod(self, name: str, *, is_ready: bool) -> None:
-        """Writes the pod of a node's daemon, which counts as ready while there is none."""
+        """
+        Sets the readiness of a node's daemon pod, creating the pod if necessary.
+
+        A daemon that has no pod counts as ready.
+        """
         about = {"name": f"weaveipam-{name}", "labels": dict([DAEMON_LABEL])}
         containers = [{"name": "weaveipam", "image": "weaveipam"}]
         spec = {
@@ -193,7 +207,7 @@ class AnnouncingCluster(Closable):
         self.administer(write)
 
     def start(self, *names: str) -> None:
-        """Connects these nodes, starts their processes, and waits until the daemons are ready."""
+        """Connects the given nodes, starts their processes, and waits until the daemons are ready."""
         for name in names:
             self.lab.heal(name)
             self.daemons[name].start()
@@ -202,14 +216,14 @@ class AnnouncingCluster(Closable):
             self.daemons[name].wait_ready(PATIENCE_S)
 
     def kill(self, name: str) -> None:
-        """Takes a node off the network and kills its processes, as a power cut does."""
+        """Simulates a power failure by disconnecting a node and killing its processes."""
         self.lab.cut(name)
         self.daemons[name].kill()
         self.routes[name].kill()
 
     @contextmanager
     def stopped(self, name: str) -> Iterator[None]:
-        """Stops both processes of a node meanwhile, as if it had no time for them."""
+        """Suspends a node's daemon and routes process inside a `with` block, to simulate CPU starvation."""
         with ExitStack() as stack:
             for pid in (self.daemons[name].pid, self.routes[name].pid):
                 assert pid is not None
@@ -218,16 +232,20 @@ class AnnouncingCluster(Closable):
             yield
 
     def drop_ip(self, name: str) -> None:
-        """Makes a node drop all IPv4 packets from the segment. It still answers ARP."""
+        """Makes a node drop all IPv4 packets from the segment. The node still responds to ARP."""
         rule = f"-w -t raw -I PREROUTING -i {UPLINK} -j DROP"
         subprocess.run(["ip", "netns", "exec", self._hosts[name], "iptables", *rule.split()], check=True)
 
     def callers(self, addresses: Sequence[str]) -> Callers:
-        """Begins to use the Service at these addresses from the client."""
+        """Starts sending continuous traffic from the client host to the given Service addresses."""
         return Callers(self._client, [(address, PORT) for address in addresses])
 
     def reach(self, address: str, port: int = PORT) -> str | None:
-        """The node that answers the client at an address; None if none does at once."""
+        """
+        Connects from the client host to an address, and returns the name of the node that responds.
+
+        Returns None if no node responds promptly.
+        """
 
         def connect() -> str | None:
             with suppress(OSError), socket.create_connection((address, port), _TRY_S) as connection:
@@ -238,20 +256,20 @@ class AnnouncingCluster(Closable):
         return within(self._client, connect)
 
     def ip(self, name: str, *words: str) -> Any:
-        """The decoded output of `ip -json` on a node, or on `client`."""
+        """Runs `ip -json` on a node, or on the host named `client`, and returns the decoded output."""
         command = ["ip", "-json", "-netns", self._hosts.get(name, self._client), *words]
         return json.loads(subprocess.run(command, check=True, capture_output=True).stdout or "null")
 
     def holders(self, address: str) -> list[str]:
-        """The nodes that have an address."""
+        """Returns the names of the nodes on which an address is configured."""
         return [name for name in self._hosts if any(self.ip(name, "address", "show", "to", address))]
 
     def wait(self, look: Callable[[], T | None], what: str) -> T:
         """
-        The first true result of a function.
+        Polls a function until it returns a truthy value, and returns that value.
 
         Raises:
-            TimeoutError: there was none in time. The message has the logs of the routes processes.
+            TimeoutError: time ran out. The message includes `what` and the logs of the routes processes.
         """
         until = time.monotonic() + PATIENCE_S
         while not (found := look()):
@@ -262,11 +280,11 @@ class AnnouncingCluster(Closable):
         return found
 
     def close(self) -> None:
-        """Ends everything; may be called repeatedly."""
+        """Stops all processes and removes the network. Safe to call more than once."""
         self._stack.close()
 
     def _forward(self, port: int, near: socket.socket) -> None:
-        """Connects a node's loopback to the API server, which is on that of this machine."""
+        """Proxies a connection from a node's loopback interface to the API server on the machine's."""
         with socket.create_connection(("127.0.0.1", port)) as far:
             while self.has_api_server:
                 for source in select.select([near, far], [], [], 0.2)[0]:
@@ -278,7 +296,11 @@ class AnnouncingCluster(Closable):
 async def create_service(
     client: Client, name: str, addresses: Sequence[Announced], nodes: Iterable[str], policy: str = "Cluster"
 ) -> None:
-    """Creates a Service in `default` as the controller leaves it, with a ready endpoint on each node."""
+    """
+    Creates a Service in `default` with a ready endpoint on each of the given nodes.
+
+    Its status lists the addresses, as if the controller had assigned them.
+    """
     spec = {
         "type": "LoadBalancer",
         "selector": {"app": name},
@@ -296,7 +318,7 @@ async def create_service(
 
 
 async def create_slice(client: Client, name: str, nodes: Iterable[str]) -> None:
-    """Creates the EndpointSlice of a Service in `default`, with a ready endpoint on each node."""
+    """Creates the EndpointSlice for a Service in `default`, with a ready endpoint on each given node."""
     about = {"name": name, "labels": {"kubernetes.io/service-name": name}}
     new = {"metadata": about, "addressType": "IPv4", "endpoints": _endpoints(nodes)}
     await client.create(SLICES[0], new, _SPACE)
@@ -313,7 +335,7 @@ def _greet(name: str, connection: socket.socket) -> None:
 
 
 def _serve(stack: ExitStack, host: str, at: tuple[str, int], handle: Callable[[socket.socket], None]) -> None:
-    """Listens on a host until the stack ends, and handles each connection in a thread."""
+    """Listens on a host until the exit stack is closed, and handles each connection in a thread."""
     listener = within(host, lambda: socket.create_server(at, family=socket.AF_INET6, dualstack_ipv6=True))
     stack.enter_context(listener)
     stack.callback(listener.shutdown, socket.SHUT_RDWR)

@@ -1,4 +1,8 @@
-"""A client that uses a server all the time, with new connections and open ones, and counts what fails."""
+"""
+Sends continuous TCP traffic to a Service, to detect the connections that fail during a failover.
+
+The client keeps opening new connections, and also keeps using a few long-lived ones.
+"""
 
 from __future__ import annotations
 
@@ -13,20 +17,22 @@ from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.place import within
 
 OPEN = 5
-"""Connections to each address that stay open: the first ones."""
+"""
+The number of long-lived connections per address. The first successful connections are the ones kept open.
+"""
 _PAUSE_S = 0.02
 _PATIENCE_S = 20.0
 
 
 class Callers(Closable):
-    """Calls until `close`. The server must send its name, and then echo."""
+    """Client threads that run until `close`. The server must send its name, and then echo its input."""
 
     def __init__(self, namespace: str, places: Sequence[tuple[str, int]]) -> None:
-        """Begins to call these addresses and ports from a namespace."""
+        """Starts one thread in the given network namespace for each (address, port) pair."""
         self.responses: dict[str, Counter[str]] = {address: Counter() for address, _ in places}
-        """For each address, how many new connections each server has answered."""
+        """The number of successful new connections, keyed by address and then by server name."""
         self.failures: list[str] = []
-        """One line for each connection that has failed."""
+        """A message for each connection that has failed."""
         self._ended = threading.Event()
         self._threads = [
             threading.Thread(target=within, args=(namespace, partial(self._call, place))) for place in places
@@ -35,11 +41,11 @@ class Callers(Closable):
             thread.start()
 
     def are_answered(self, server: str, count: int = OPEN) -> bool:
-        """Whether a server has answered so many new connections at each address."""
+        """Returns whether a server has responded to at least `count` new connections at every address."""
         return all(responses[server] >= count for responses in self.responses.values())
 
     def close(self) -> None:
-        """Ends the calls; may be called repeatedly."""
+        """Stops the client threads. Safe to call more than once."""
         self._ended.set()
         for thread in self._threads:
             thread.join()
@@ -60,6 +66,7 @@ class Callers(Closable):
                     self.failures.append(f"a new connection to {place[0]}: {error}")
 
     def _echoes(self, connection: socket.socket, place: tuple[str, int]) -> bool:
+        """Returns whether a connection still echoes, and records a failure if it does not."""
         try:
             connection.sendall(b"?")
             trouble = "" if connection.recv(1) == b"?" else "the server has closed it"

@@ -1,4 +1,4 @@
-"""A base class for objects that a `with` statement closes."""
+"""A base class that turns any object with a `close` method into a context manager."""
 
 from __future__ import annotations
 
@@ -8,18 +8,16 @@ from typing import Self
 
 
 class Closable(ABC):
-    """Owns resources that would outlive it: processes, threads, namespaces."""
+    """An object that owns resources which must be released explicitly: processes, threads or namespaces."""
 
     @abstractmethod
     def close(self) -> None:
-        """End and remove all that it owns; may be called repeatedly."""
+        """Releases all of the object's resources. Must be safe to call more than once."""
 
     def __enter__(self) -> Self:
-        """Return the object itself; leaving the `with` block always closes it."""
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Close it."""
         self.close()

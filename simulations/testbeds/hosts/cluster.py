@@ -1,7 +1,8 @@
 """
-A cluster of real daemons, with the CNI program on each host, and a log of its answers.
+A cluster of real daemons, with the CNI plugin on each host and a log of the plugin's responses.
 
-Checks only use this log, and nothing that daemons say about themselves.
+Tests detect duplicate IPs from this log alone, so they do not depend on what the daemons report about
+themselves.
 """
 
 from __future__ import annotations
@@ -21,23 +22,23 @@ from weaveipam.core.protocol.keyring import Key, KeyRing
 from weaveipam.daemon.keyring import KeyringFile
 
 CNI_NETWORK = "demo"
-"""Name of the network in configurations that call our program directly."""
+"""The network name in the CNI configurations with which `HostRuntime` calls the plugin."""
 
 
 @dataclass(slots=True)
 class ResponseLog:
-    """The addresses of each container by the answers of the CNI program. Any thread may use it."""
+    """Tracks each container's addresses, as reported by the CNI plugin. This class is thread-safe."""
 
     duplicates: list[str] = field(default_factory=list)
-    """A sentence for each address that two containers had at once. Must stay empty."""
+    """A message for each duplicate IP, and each container whose addresses changed. Must stay empty."""
     answers_count: int = 0
-    """Number of addresses in all answers."""
+    """The total number of addresses assigned so far, not counting repeated responses."""
     _held: dict[str, tuple[str, ...]] = field(default_factory=dict)
     _holders: dict[str, str] = field(default_factory=dict)
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def given(self, container: str, addresses: Sequence[str]) -> None:
-        """Adds an answer. Call it as soon as the answer arrives."""
+        """Records the addresses assigned to a container. Call it as soon as the response arrives."""
         with self._lock:
             for address in addresses:
                 holder = self._holders.setdefault(address, container)
@@ -50,19 +51,19 @@ class ResponseLog:
             self._held[container] = tuple(addresses)
 
     def returned(self, container: str) -> None:
-        """Removes a container. Call it before its DEL, because another one may get the address at once."""
+        """Forgets a container. Call it before the DEL, because the address can be reused immediately."""
         with self._lock:
             for address in self._held.pop(container, ()):
                 del self._holders[address]
 
     def held(self) -> dict[str, tuple[str, ...]]:
-        """The present addresses of each container. A copy."""
+        """Returns a copy of the current addresses, keyed by container ID."""
         with self._lock:
             return dict(self._held)
 
 
 class HostRuntime:
-    """What a container runtime's main plugin does on one host: calls the IPAM program, and nothing else."""
+    """A minimal container runtime for one host, which only calls the IPAM plugin, as a main plugin would."""
 
     def __init__(self, program: Path, socket: Path, namespace: str | None, responses: ResponseLog) -> None:
         self._program = program
@@ -73,10 +74,10 @@ class HostRuntime:
 
     def add(self, container: str) -> tuple[str, ...]:
         """
-        The addresses of a container, which are added to the log.
+        Runs ADD for a container, records the assigned addresses in the response log, and returns them.
 
         Raises:
-            PluginError: the program refused.
+            PluginError: the plugin reported an error.
         """
         result = self.call("ADD", container)
         addresses = addresses_of(result)
@@ -86,30 +87,30 @@ class HostRuntime:
 
     def check(self, container: str) -> None:
         """
-        Asks whether the container still has what it was given.
+        Runs CHECK to verify that a container still has the addresses from its ADD.
 
         Raises:
-            PluginError: it has not.
+            PluginError: the check failed.
         """
         self.call("CHECK", container, prevResult=self._results[container])
 
     def delete(self, container: str) -> None:
         """
-        Gives a container's addresses back.
+        Runs DEL to release a container's addresses.
 
         Raises:
-            PluginError: the program refused.
+            PluginError: the plugin reported an error.
         """
         self._answers.returned(container)
         self.call("DEL", container)
         self._results.pop(container, None)
 
     def containers(self) -> list[str]:
-        """Containers that were added here and not deleted since, sorted."""
+        """Returns the sorted IDs of the containers that were added on this host and not yet deleted."""
         return sorted(self._results)
 
     def call(self, verb: str, container: str | None, **extra: Any) -> dict[str, Any]:
-        """The program's answer to one verb, with further configuration keys; the log stays unchanged."""
+        """Runs one CNI command with extra configuration fields, without updating the response log."""
         ipam = {"type": "weaveipam", "socket": str(self._socket)}
         config = {"cniVersion": "1.0.0", "name": CNI_NETWORK, "type": "bridge", "ipam": ipam, **extra}
         attachment = None if container is None else Attachment(container, f"/var/run/netns/{container}")
@@ -120,7 +121,7 @@ class HostRuntime:
 
 
 class Cluster(Closable):
-    """Daemons by name; all are ended by `close`, or at the end of a `with`."""
+    """A set of named daemons, each with a `HostRuntime`. Closing the cluster stops all of them."""
 
     def __init__(
         self, plans: Iterable[DaemonPlan], program: Path, responses: ResponseLog | None = None
@@ -137,10 +138,11 @@ class Cluster(Closable):
         """
         Starts every daemon, and waits until all are ready and know the first decision.
 
-        If a seed runs 0.2.0, that decision needs all daemons, so a fault must not come before it.
+        If a seed runs version 0.2.0, the first decision needs every daemon, so no fault may be injected
+        before it.
 
         Raises:
-            DaemonError: one was not, in time.
+            DaemonError: a daemon exited, or was not ready in time.
         """
         for daemon in self.daemons.values():
             daemon.start()
@@ -152,29 +154,33 @@ class Cluster(Closable):
         return all(daemon.ask("GET", "/v1/decisions")["decisions"] for daemon in self.daemons.values())
 
     def _all_ready(self) -> bool:
-        """Whether all can allocate; raises DaemonError if one has ended, as the others might wait forever."""
+        """
+        Returns whether every daemon is ready to allocate.
+
+        Raises `DaemonError` if a daemon has exited, because the others might wait for it forever.
+        """
         for daemon in self.daemons.values():
             daemon.demand_running()
         return all(daemon.ask("GET", "/readyz") is not None for daemon in self.daemons.values())
 
     def close(self) -> None:
-        """Ends every daemon; may be called repeatedly."""
+        """Stops every daemon. Safe to call more than once."""
         for daemon in self.daemons.values():
             daemon.ask_to_end()
         for daemon in self.daemons.values():
             daemon.close()
 
     def rings(self) -> list[Any]:
-        """The ring that each daemon shows, in order of the daemons."""
+        """Returns each daemon's copy of the ring, in the order of `daemons`."""
         return [daemon.ask("GET", "/v1/ring") for daemon in self.daemons.values()]
 
     def states(self, viewer: str) -> dict[str, str]:
-        """The state of each member by name, as one daemon sees it."""
+        """Returns the state of each member as seen by the daemon `viewer`, keyed by member name."""
         members = self.daemons[viewer].ask("GET", "/v1/members")
         return {member["name"]: member["state"] for member in members}
 
     def agrees(self) -> bool:
-        """Whether all daemons hold the same ring, and each sees all others alive."""
+        """Returns whether all daemons have the same ring, and all see each other as alive."""
         try:
             rings = self.rings()
             states = [self.states(name) for name in self.daemons]
@@ -185,10 +191,10 @@ class Cluster(Closable):
 
     def wait_agreed(self, timeout_s: float = READY_TIMEOUT_S) -> None:
         """
-        Waits until all agree.
+        Waits until the cluster has converged, as defined by `agrees`.
 
         Raises:
-            DaemonError: they did not, in time.
+            DaemonError: the cluster did not converge in time.
         """
         next(iter(self.daemons.values())).wait(self.agrees, "in agreement with the others", timeout_s)
 
@@ -197,9 +203,9 @@ def plan_cluster(
     names: Sequence[str], network: Network, directory: Path, pools: tuple[str, ...]
 ) -> list[DaemonPlan]:
     """
-    Daemons that form one ring together: each is a seed, knows all others, and has the same key.
+    Returns plans for daemons that form one cluster, in which every daemon is a seed and joins all others.
 
-    The key is a file in the directory, which is created if it is missing.
+    The daemons share an encryption key. It is stored in `directory`, and generated if it does not exist yet.
     """
     keyring = directory / "keyring"
     if not keyring.exists():

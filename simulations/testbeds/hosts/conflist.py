@@ -1,7 +1,7 @@
 """
-A small CNI runtime: runs the plugins of a network configuration list in their order, as libcni does.
+A small CNI runtime that runs the plugins of a network configuration list in order, as libcni does.
 
-It follows the CNI specification 1.1.0, sections 2 to 4, and keeps the results of its attachments.
+It follows sections 2 to 4 of the CNI specification 1.1.0, and caches the result of each attachment.
 """
 
 from __future__ import annotations
@@ -18,14 +18,16 @@ from typing import Any
 from simulations.testbeds.hosts.place import within
 
 DEBIAN_PLUGINS = Path("/usr/lib/cni")
-"""Where Debian's `containernetworking-plugins` puts the standard plugins."""
+"""The directory where Debian's `containernetworking-plugins` installs the standard plugins."""
 
 PLUGIN_TIMEOUT_S = 30.0
-"""No plugin of the list takes longer: ours waits for 10 s at most, the others do not wait."""
+"""
+The timeout for one plugin call. weaveipam's plugin waits at most 10 s, and the others do not wait at all.
+"""
 
 
 class PluginError(Exception):
-    """A plugin answered with an error; `code` is the specification's (section 5), 999 for no answer."""
+    """A plugin failed. `code` is its CNI error code (section 5), or 999 if it gave no valid response."""
 
     def __init__(self, plugin: str, verb: str, code: int, message: str) -> None:
         super().__init__(f"{plugin} {verb}: code {code}: {message}")
@@ -34,26 +36,26 @@ class PluginError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Attachment:
-    """One interface of one container."""
+    """The attachment of one container interface to a network."""
 
     container_id: str
     netns: str
-    """A path; may be empty for a DEL."""
+    """The path of the container's network namespace. May be empty for a DEL."""
     ifname: str = "eth0"
     args: str = ""
-    """`CNI_ARGS`: `K=V;K=V`."""
+    """The value of `CNI_ARGS`, in the form `K=V;K=V`."""
     capabilities: Mapping[str, Any] = field(default_factory=dict, hash=False)
-    """The runtime's requests, as `portMappings`; passed to the plugins that have the capability."""
+    """Capability arguments such as `portMappings`, which are passed to the plugins that declare them."""
 
 
 def call_plugin(
     program: Path, verb: str, attachment: Attachment | None, config: Mapping[str, Any], paths: Sequence[Path]
 ) -> dict[str, Any]:
     """
-    The answer of one plugin; empty if it prints nothing.
+    Executes one plugin, and returns its decoded response, which is empty if the plugin prints nothing.
 
     Raises:
-        PluginError: the plugin reports an error, or its answer breaks the specification.
+        PluginError: the plugin reported an error, or its response violates the specification.
     """
     environ = {"PATH": os.environ.get("PATH", os.defpath), "CNI_COMMAND": verb}
     environ["CNI_PATH"] = ":".join(map(str, paths))
@@ -64,7 +66,7 @@ def call_plugin(
             "CNI_IFNAME": attachment.ifname,
             "CNI_ARGS": attachment.args,
         }
-    done = subprocess.run(  # the exit status is read below
+    done = subprocess.run(  # the exit status is checked below
         [program],
         check=False,
         env=environ,
@@ -84,19 +86,19 @@ def call_plugin(
 
 
 class ConflistRunner:
-    """Runs one configuration list on one host, and keeps the result of each attachment."""
+    """Runs one configuration list on one host, and caches the result of each attachment."""
 
     def __init__(self, conflist: Path, paths: Sequence[Path], namespace: str | None = None) -> None:
         """
-        Reads the list.
+        Reads the configuration list.
 
         Args:
-            conflist: The file, as in `/etc/cni/net.d`.
-            paths: Directories with plugins, in order of search.
-            namespace: The network namespace of the host, where plugins run; None: that of this process.
+            conflist: The path of a `.conflist` file, like those in `/etc/cni/net.d`.
+            paths: The directories to search for plugins, in order.
+            namespace: The network namespace in which the plugins run, or None for the current one.
 
         Raises:
-            OSError, ValueError, KeyError: the file cannot be read, or is no list.
+            OSError, ValueError, KeyError: the file cannot be read, or is not a configuration list.
         """
         document: dict[str, Any] = json.loads(conflist.read_text())
         self.name: str = document["name"]
@@ -108,11 +110,10 @@ class ConflistRunner:
 
     def add(self, attachment: Attachment) -> dict[str, Any]:
         """
-        The final result; each plugin gets the result of the one before it.
+        Runs ADD through the plugin chain, passing each result to the next plugin, and returns the last.
 
         Raises:
-            PluginError: a plugin refused; the attachment was deleted again, as the specification asks of a
-                runtime.
+            PluginError: a plugin failed. The attachment has been deleted, as the specification requires.
         """
         result: dict[str, Any] = {}
         try:
@@ -127,10 +128,10 @@ class ConflistRunner:
 
     def check(self, attachment: Attachment) -> None:
         """
-        Asks each plugin whether the attachment is still as its ADD left it.
+        Runs CHECK on each plugin, to verify that the attachment has not changed since its ADD.
 
         Raises:
-            PluginError: the first plugin's error that finds a difference.
+            PluginError: the error from the first plugin that detects a difference.
         """
         result = self._results[attachment.container_id, attachment.ifname]
         for plugin in self._plugins:
@@ -138,10 +139,10 @@ class ConflistRunner:
 
     def delete(self, attachment: Attachment) -> None:
         """
-        Deletes the attachment, the last plugin first.
+        Runs DEL on each plugin, in reverse order.
 
         Raises:
-            PluginError: a plugin refused; those before it in the list were not called.
+            PluginError: a plugin failed. The plugins that precede it in the list were not called.
         """
         name = attachment.container_id, attachment.ifname
         for plugin in reversed(self._plugins):
@@ -163,15 +164,15 @@ class ConflistRunner:
 
 
 class MissingPluginError(PluginError):
-    """The binary of a plugin is not installed."""
+    """A plugin's binary is not installed."""
 
 
 def find_plugin(kind: str, paths: Sequence[Path]) -> Path:
     """
-    The program of a plugin type.
+    Returns the path of the binary for a plugin type.
 
     Raises:
-        MissingPluginError: it is in none of the directories.
+        MissingPluginError: none of the directories contains the binary.
     """
     for directory in paths:
         if (directory / kind).is_file():
@@ -180,5 +181,5 @@ def find_plugin(kind: str, paths: Sequence[Path]) -> Path:
 
 
 def addresses_of(result: Mapping[str, Any]) -> tuple[str, ...]:
-    """The addresses in an ADD result (any version from 0.3.0), without their prefix lengths."""
+    """Returns the addresses in an ADD result (CNI 0.3.0 or later), without their prefix lengths."""
     return tuple(str(ip["address"]).partition("/")[0] for ip in result.get("ips", ()))

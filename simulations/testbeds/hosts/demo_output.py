@@ -1,7 +1,7 @@
 """
-The output of a demonstration: chapters, progress, claims and results, the ring as a picture, a summary.
+Prints the output of the demo: chapter headings, progress, checks, a picture of the ring and a summary.
 
-The output is plain text if it does not go to a terminal.
+The output is plain text unless it goes to a terminal.
 """
 
 from __future__ import annotations
@@ -22,23 +22,23 @@ from rich.text import Text
 from ring.address import Range, parse_cidr, parse_range
 
 STRIP_CELLS = 64
-"""Width of the picture of a ring: a cell of a /24 stands for four addresses."""
+"""The width of the ring's picture, in characters. For a /24, each cell represents four addresses."""
 
 _COLOURS = ("cyan", "green", "magenta", "yellow", "blue", "red")
 
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """One sentence that the demonstration tests."""
+    """A statement that the demo checks, and whether it was true."""
 
     text: str
     held: bool
     evidence: str
-    """What was measured or observed; may be empty."""
+    """The measurement or observation behind the result. May be empty."""
 
 
 class DemoOutput:
-    """Prints as it goes, and keeps every claim for the summary."""
+    """Prints the demo's progress as it happens, and collects the claims for the final summary."""
 
     def __init__(self, names: Sequence[str], console: Console | None = None) -> None:
         self.claims: list[Claim] = []
@@ -49,11 +49,11 @@ class DemoOutput:
 
     @property
     def held(self) -> bool:
-        """Whether there was a claim, and every claim held."""
+        """Whether at least one claim was checked, and all claims were true."""
         return bool(self.claims) and all(claim.held for claim in self.claims)
 
     def title(self, text: str, *lines: str) -> None:
-        """Prints the first lines."""
+        """Prints the demo's title, followed by any introductory lines."""
         self._console.print(f"[bold]{escape(text)}[/bold]")
         for line in lines:
             self._console.print(escape(line), style="dim", soft_wrap=True)
@@ -68,12 +68,12 @@ class DemoOutput:
         )
 
     def say(self, text: str) -> None:
-        """Prints one line about an event."""
+        """Prints an indented line that describes what is happening."""
         self._console.print(f"   {escape(text)}", soft_wrap=True)
 
     @contextmanager
     def waiting(self, text: str) -> Iterator[None]:
-        """Shows a line while the block waits for something; then prints it with the time that it took."""
+        """Shows a spinner while a `with` block runs, and then prints the text with the elapsed time."""
         started = time.monotonic()
         if self._console.is_terminal:
             with self._console.status(f"{escape(text)} ..."):
@@ -85,14 +85,14 @@ class DemoOutput:
         )
 
     def claim(self, text: str, held: object, evidence: str = "") -> None:
-        """Records whether a claim held, and prints it."""
+        """Records a claim and prints it, marked as passed or failed according to `held`."""
         claim = Claim(text, bool(held), evidence)
         self.claims.append(claim)
         line = Text("   ").append(_mark(claim)).append(f" {text}").append(_aside(claim), "dim")
         self._console.print(line, soft_wrap=True)
 
     def table(self, columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-        """Prints a small table; a daemon's name in the first column has its colour."""
+        """Prints a small table. Daemon names in the first column are shown in their colours."""
         table = Table(box=None, pad_edge=False, padding=(0, 3, 0, 0), header_style="dim")
         for column in columns:
             table.add_column(column)
@@ -102,12 +102,12 @@ class DemoOutput:
 
     def ring(self, pool: str, runs: Sequence[Mapping[str, Any]], used: Mapping[str, int]) -> None:
         """
-        Prints a pool's addresses by owner, as a strip and as a table.
+        Prints who owns a pool's addresses, both as a coloured strip and as a table.
 
         Args:
-            pool: A CIDR.
-            runs: As of `GET /v1/ring`.
-            used: Addresses in use by daemon.
+            pool: The pool's CIDR.
+            runs: The response to `GET /v1/ring`.
+            used: The number of addresses in use, keyed by daemon name.
         """
         self.strip(pool, runs)
         whole = parse_cidr(pool)[1]
@@ -119,7 +119,7 @@ class DemoOutput:
         self.table(("daemon", "owns", "of the pool", "in use"), rows)
 
     def strip(self, pool: str, runs: Sequence[Mapping[str, Any]]) -> None:
-        """A pool's addresses in a row; each cell shows the first letter of the owner of its first address."""
+        """Prints a pool as a row of cells, each showing the initial of its first address's owner."""
         whole = parse_cidr(pool)[1]
         spans = [(parse_range(run["range"])[1], str(run["owner"])) for run in runs]
         strip = Text("   ")
@@ -130,7 +130,7 @@ class DemoOutput:
         self._console.print(strip)
 
     def summary(self) -> None:
-        """Prints every claim again, and the verdict."""
+        """Prints a table of all claims, followed by the overall result."""
         self._console.print()
         table = Table(title="Summary", title_justify="left", title_style="bold", box=None, pad_edge=False)
         table.add_column("")
@@ -150,11 +150,11 @@ class DemoOutput:
         self._console.print(f"   [bold]{verdict}[/bold], in {elapsed_s:.1f} s.")
 
     def save(self, path: Path) -> None:
-        """Writes everything that was printed so far into a file, as plain text."""
+        """Saves everything that has been printed so far to a plain text file."""
         self._console.save_text(str(path))
 
     def failure(self, text: str) -> None:
-        """Prints why the story ended early."""
+        """Prints the reason why the demo was aborted."""
         self._console.print()
         self._console.print(Text("   ✗ ", "bold red").append(text, "default"), soft_wrap=True)
 
@@ -172,6 +172,6 @@ def _indented(table: Table) -> Padding:
 
 
 def size_of(runs: Sequence[Mapping[str, Any]], owner: str, within: Range) -> int:
-    """How many addresses of a range the runs of `GET /v1/ring` give to an owner."""
+    """Returns how many addresses in a range belong to `owner`, given the response to `GET /v1/ring`."""
     pieces = (parse_range(run["range"])[1].meet(within) for run in runs if run["owner"] == owner)
     return sum(piece.size for piece in pieces if piece is not None)

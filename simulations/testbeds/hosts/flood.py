@@ -1,4 +1,4 @@
-"""Sends datagrams from outside the cluster to a test daemon, as fast as one process can."""
+"""Floods a test daemon with datagrams from outside its cluster, as fast as one process can send them."""
 
 from __future__ import annotations
 
@@ -19,26 +19,27 @@ from weaveipam.core.protocol.messages.membership import Ping
 from weaveipam.core.protocol.values import Endpoint
 
 Kind: TypeAlias = Literal["noise", "foreign"]
-"""Random bytes; or packets as daemons of another cluster send them, each from another daemon."""
+"""The kind of flood: random bytes, or well-formed packets from many different daemons of another cluster."""
 
 PACKETS = 1000
-"""Number of different packets, sent in turn."""
+"""The number of distinct packets, which are sent in a loop."""
 CLOSE_S = 10.0
+"""Seconds to wait for the flooding process to exit."""
 
 
 class Flood:
-    """Sends the flood from one address to a daemon, `HOST:PORT`, until the `with` block ends."""
+    """A context manager that floods the daemon at `target` (`HOST:PORT`) from the address `source`."""
 
     def __init__(self, source: str, target: str, kind: Kind) -> None:
         self._command = [sys.executable, "-m", __name__, source, target, kind]
         self._process: subprocess.Popen[bytes] | None = None
         self.sent_count = 0
-        """Number of datagrams sent; known once the flood is over."""
+        """The number of datagrams sent. It is set when the `with` block ends."""
 
     def __enter__(self) -> Self:
         self._process = subprocess.Popen(self._command, stdout=subprocess.PIPE)
         assert self._process.stdout is not None
-        self._process.stdout.readline()  # wait until it has begun
+        self._process.stdout.readline()  # wait until the flood has started
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -48,7 +49,7 @@ class Flood:
 
 
 def packets(kind: Kind) -> list[bytes]:
-    """The packets to send."""
+    """Generates the packets for a kind of flood. They are the same on every call."""
     chance = Random(7)
     if kind == "noise":
         return [chance.randbytes(chance.randrange(1, DATAGRAM_BYTES_MAX)) for _ in range(PACKETS)]
@@ -58,7 +59,7 @@ def packets(kind: Kind) -> list[bytes]:
 
 
 def main() -> None:
-    """Send until SIGTERM, then print the number of datagrams sent."""
+    """Sends datagrams until SIGTERM arrives, and then prints how many were sent."""
     parser = argparse.ArgumentParser(description="send garbage to a daemon until SIGTERM")
     parser.add_argument("source", help="a local address to send from")
     parser.add_argument("target", help="HOST:PORT")

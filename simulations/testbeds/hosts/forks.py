@@ -1,10 +1,10 @@
 """
-Runs the program `weaveipam` in processes that are forked from a server, which has imported it already.
+A fork server that starts `weaveipam` processes quickly, because it has already imported all the modules.
 
-A daemon needs a second of processor time for its imports, and a command a third of that. Tests start
-thousands of them. A forked process has its own arguments, environment, directory and standard streams, and
-the network namespace of the calling thread. It has no new interpreter: variables such as `PYTHONHASHSEED` do
-not act on it, and its time to start and its memory say nothing about the real program.
+Imports cost a daemon one second of CPU time, and a CLI command a third of that, and the tests start thousands
+of both. A forked process has its own arguments, environment, working directory and standard streams, and runs
+in the network namespace of the calling thread. However, it does not get a new interpreter. Variables such as
+`PYTHONHASHSEED` therefore have no effect, and its startup time and memory usage are not representative.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _lock = threading.Lock()
 
 
 class Forked:
-    """A process of `weaveipam` in a session of its own. The methods are those of `subprocess.Popen`."""
+    """A forked `weaveipam` process in its own session, with an interface like that of `subprocess.Popen`."""
 
     def __init__(
         self,
@@ -52,7 +52,7 @@ class Forked:
         environ: Mapping[str, str] = os.environ,
         directory: Path | None = None,
     ) -> None:
-        """Starts the process, with these files as its standard input, output and error."""
+        """Starts the process, with `streams` as its stdin, stdout and stderr."""
         self.args = ["weaveipam", *map(str, arguments)]
         self.returncode: int | None = None
         self._reading = threading.Lock()
@@ -63,7 +63,7 @@ class Forked:
         self.pid = self._read("pid")
 
     def poll(self) -> int | None:
-        """The exit status, or None while the process runs."""
+        """Returns the exit status, or None if the process is still running."""
         with self._reading:
             if self.returncode is None and _is_readable(self._reports, 0):
                 self.returncode = self._read("status")
@@ -75,7 +75,7 @@ class Forked:
         Waits until the process exits, and returns the exit status.
 
         Raises:
-            subprocess.TimeoutExpired: it still runs after so many seconds.
+            subprocess.TimeoutExpired: the process is still running after `timeout` seconds.
         """
         if self.poll() is None:
             _is_readable(self._reports, timeout)
@@ -99,6 +99,7 @@ class Forked:
         self.send_signal(signal.SIGKILL)
 
     def _read(self, name: str) -> int:
+        """Reads the next report from the pipe, and returns its `pid` or `status` field."""
         report = json.loads(os.read(self._reports, _REPORT_BYTES) or "{}")
         if name not in report:
             raise ChildProcessError("the server that forks weaveipam has failed; see its standard error")
@@ -106,7 +107,7 @@ class Forked:
 
 
 def start(arguments: Sequence[str | Path], log: Path, environ: Mapping[str, str] = os.environ) -> Forked:
-    """Starts `weaveipam` without input. All its output is appended to a file."""
+    """Starts `weaveipam` with an empty stdin, and appends its stdout and stderr to a log file."""
     with Path(os.devnull).open("rb") as nothing, log.open("ab") as output:
         return Forked(arguments, (nothing, output, output), environ)
 
@@ -119,10 +120,10 @@ def run(
     timeout_s: float = 120.0,
 ) -> subprocess.CompletedProcess[str]:
     """
-    The exit status and the output of a command of `weaveipam`, which gets `typed` as its input.
+    Runs a `weaveipam` command with `typed` as its stdin, and returns its exit status and output.
 
     Raises:
-        subprocess.TimeoutExpired: it did not exit in time, and was killed.
+        subprocess.TimeoutExpired: the command did not exit in time, and was killed.
     """
     with (
         tempfile.TemporaryFile("w+") as given,
@@ -150,7 +151,7 @@ def _is_readable(descriptor: int, timeout_s: float | None) -> bool:
 
 @cache
 def _server() -> socket.socket:
-    """The connection to the server of this process. The server exits when it is closed."""
+    """Starts the fork server on first use, and returns its socket. Closing the socket stops the server."""
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with theirs:
         command = [sys.executable, "-m", __name__]
@@ -163,7 +164,7 @@ def _server() -> socket.socket:
 
 
 def _import_all() -> None:
-    """Imports the modules of `weaveipam` as its commands do. gRPC is left out: it does not survive a fork."""
+    """Imports all `weaveipam` modules as its commands would, except for gRPC, which is not fork-safe."""
     import_messages_only()
     with lean_imports():
         importlib.import_module("weaveipam.daemon.main")
@@ -175,8 +176,9 @@ def _import_all() -> None:
 
 
 def _serve() -> None:
-    """Forks for each request. Returns only in a new process, which is ready to run the program."""
-    # The thread that has started this server may be in the namespace of a test.
+    """Forks for each request. Returns only in a child process, which is then ready to run `weaveipam`."""
+    # The thread that started this server may have been in a test's network namespace, so switch to the
+    # namespace of the parent's main thread.
     _enter(os.open(f"/proc/{os.getppid()}/ns/net", os.O_RDONLY))
     with socket.socket(fileno=os.dup(0)) as requests:
         while True:
@@ -191,7 +193,7 @@ def _serve() -> None:
                 while os.waitpid(-1, os.WNOHANG)[0]:
                     pass
     reports, network, *streams = descriptors
-    if pid := os.fork():  # this process stays to report the exit status, which only a parent can get
+    if pid := os.fork():  # only a parent can get the exit status, so this process stays to report it
         _report(reports, status=os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
         os._exit(0)
     _enter(network)
@@ -206,7 +208,7 @@ def _report(reports: int, **numbers: int) -> None:
 
 
 def _enter(network: int) -> None:
-    """Moves this process into the network namespace of a descriptor, and closes that."""
+    """Moves this process into the network namespace that a file descriptor refers to, and closes it."""
     is_other = os.fstat(network).st_ino != _NETWORK.stat().st_ino
     if is_other and ctypes.CDLL(None, use_errno=True).setns(network, 0) != 0:
         raise OSError(ctypes.get_errno(), f"setns: {os.strerror(ctypes.get_errno())}")
@@ -214,7 +216,7 @@ def _enter(network: int) -> None:
 
 
 def _take_over(streams: list[int], arguments: list[str], environ: dict[str, str], directory: str) -> None:
-    """Gives this process what a new one would get from its parent."""
+    """Sets up the session, streams, arguments, environment and directory of a newly started process."""
     os.setsid()
     signal.signal(signal.SIGINT, signal.default_int_handler)
     for number, stream in enumerate(streams):
@@ -232,7 +234,11 @@ def _take_over(streams: list[int], arguments: list[str], environ: dict[str, str]
 
 
 def _run_program() -> NoReturn:
-    """Exits without freeing all objects, which would copy each page that is shared with the server."""
+    """
+    Runs `weaveipam`, and exits without interpreter cleanup.
+
+    Freeing all objects would write to, and so copy, every memory page that is shared with the server.
+    """
     try:
         main()
     except SystemExit as ending:

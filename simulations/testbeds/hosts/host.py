@@ -1,4 +1,9 @@
-"""One host of a run: its daemon, its pods, and the CNI program that its container runtime would call."""
+"""
+A host in a scenario run, with its daemon, its disk and the CNI calls that a container runtime would make.
+
+`load` uses a `Host` to add and delete pods, and `stage` uses it to inject faults such as crashes and power
+failures.
+"""
 
 from __future__ import annotations
 
@@ -31,54 +36,58 @@ from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 _IFNAME = "eth0"
 
 LEAVE_S = 30.0
-"""Seconds that a daemon may take until it can leave, and again until it has left."""
+"""Seconds to wait for a daemon to accept a request to leave, and then again for it to exit."""
 
 
 @dataclass(slots=True)
 class Pod:
-    """A pod, and the output of the CNI program for it."""
+    """A test pod, and the result of its CNI ADD."""
 
     container: str
     namespace: str | None
-    """The path of its network namespace, connected by the bridge plugin; None: it only has addresses."""
+    """
+    The path of the pod's network namespace, which the bridge plugin connects.
+
+    None means that the pod only gets addresses, and no interface.
+    """
     result: dict[str, Any] = field(default_factory=dict)
 
     @property
     def attachment(self) -> Attachment:
-        """The attachment, as passed to the CNI program."""
+        """The attachment that is passed to the CNI plugin."""
         return Attachment(self.container, self.namespace or f"/var/run/netns/{self.container}", _IFNAME)
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """The addresses in the output."""
+        """The addresses in the ADD result."""
         return addresses_of(self.result)
 
 
 class Host:
-    """A host in its namespace; nothing runs on it at first."""
+    """A host in its own network namespace. Its daemon does not run until `start` is called."""
 
     def __init__(self, name: str, plan: DaemonPlan) -> None:
         """
-        Prepares its directory.
+        Prepares the host's directory, with the CNI plugin and its configuration.
 
         Args:
-            name: The host's; a copied host runs a daemon of another name.
-            plan: Of its daemon.
+            name: The host's name. On a cloned host, it differs from the daemon's name.
+            plan: How to start the host's daemon.
 
         Raises:
-            ConfigError: the CNI program has not been built.
+            ConfigError: the CNI plugin has not been built.
         """
         self.name = name
         self.daemon = Daemon(plan)
         self.life = Peer(plan.name, 0)
-        """The latest identity that the daemon has shown."""
+        """The most recent identity that the daemon has reported."""
         self.paused = False
         self.expected = False
-        """Whether the daemon should run: it was started, and not ended on purpose."""
+        """Whether the daemon should be running, because it was started and not stopped deliberately."""
         self.lost: list[Pod] = []
-        """Pods that ended with the host's power; the runtime deletes them when the host is back."""
+        """Pods that died in a power failure. The runtime deletes them when the host is back up."""
         self.powers_count = 0
-        """How often the host lost its power."""
+        """The number of power failures that the host has had."""
         programs = plan.directory / "bin"
         programs.mkdir(parents=True)
         self._program = programs / PROGRAM
@@ -102,26 +111,26 @@ class Host:
 
     @property
     def data(self) -> Path:
-        """The data directory."""
+        """The daemon's data directory."""
         return self.daemon.plan.directory / "data"
 
     @property
     def _spool(self) -> Path:
-        """Where the CNI program records deletions: a link into the data directory once a daemon has run."""
+        """Where the CNI plugin queues deletions. A daemon replaces it with a link into its data directory."""
         return self.daemon.plan.directory / "spool"
 
     def key(self, pod: Pod) -> str:
-        """The key under which the daemon stores a pod's allocation."""
+        """Returns the key under which the daemon stores a pod's allocation."""
         return f"cni/{self.network}/{pod.container}/{_IFNAME}"
 
-    # The container runtime
+    # CNI calls
 
     def add(self, pod: Pod) -> None:
         """
-        Connect a pod, or only request its addresses; stores the output in the pod.
+        Runs ADD for a pod and stores the result in it. A pod without a namespace only gets addresses.
 
         Raises:
-            PluginError: a plugin refused, or was killed.
+            PluginError: a plugin failed, or was killed.
         """
         if pod.namespace is not None:
             pod.result = self._runner.add(pod.attachment)
@@ -130,19 +139,19 @@ class Host:
 
     def check(self, pod: Pod) -> None:
         """
-        Ask the daemon whether it still has the pod's allocation.
+        Runs CHECK to verify that the daemon still has the pod's allocation.
 
         Raises:
-            PluginError: it has not, or does not answer.
+            PluginError: the allocation is missing or different, or the daemon did not respond.
         """
         self._call("CHECK", pod, {"prevResult": pod.result})
 
     def delete(self, pod: Pod) -> None:
         """
-        Delete a pod.
+        Runs DEL for a pod.
 
         Raises:
-            PluginError: a plugin refused, or was killed.
+            PluginError: a plugin failed, or was killed.
         """
         if pod.namespace is not None:
             self._runner.delete(pod.attachment)
@@ -156,29 +165,29 @@ class Host:
             lambda: call_plugin(self._program, verb, pod.attachment, config, self._paths),
         )
 
-    # The machine
+    # Process control and faults
 
     def pause(self) -> None:
-        """Pause the daemon's process; does nothing if it does not run."""
+        """Suspends the daemon with SIGSTOP, if it is running."""
         self._signal(signal.SIGSTOP)
         self.paused = self.daemon.pid is not None
 
     def resume(self) -> None:
-        """Let the paused process go on."""
+        """Resumes a suspended daemon with SIGCONT."""
         self._signal(signal.SIGCONT)
         self.paused = False
 
     def start(self) -> None:
-        """Start the daemon, which must not run."""
+        """Starts the daemon, which must not be running already."""
         self.daemon.start()
         self.expected = True
 
     def stop(self) -> None:
         """
-        Send SIGTERM, and wait until the daemon has exited.
+        Sends SIGTERM, and waits until the daemon has exited.
 
         Raises:
-            DaemonError: it did not exit in time, and was killed.
+            DaemonError: the daemon did not exit in time, and was killed.
         """
         self.resume()
         self.expected = False
@@ -186,24 +195,24 @@ class Host:
 
     def leave(self) -> None:
         """
-        Tell the daemon to leave for good, as soon as it can, and wait until it has exited.
+        Asks the daemon to leave the cluster, retrying until it accepts, and waits until it has exited.
 
         Raises:
-            DaemonError: it did not exit in time; it still runs.
+            DaemonError: the daemon did not exit in time, and is still running.
         """
         self.daemon.wait(lambda: self.daemon.ask("POST", "/v1/leave") is not None, "about to leave", LEAVE_S)
         self.expected = False
         self.daemon.wait_end(LEAVE_S)
 
     def kill(self) -> None:
-        """`kill -9` the daemon; does nothing if it does not run."""
+        """Kills the daemon with SIGKILL, if it is running."""
         self.expected = False
         if self.daemon.pid is not None:
             self.daemon.kill()
         self.paused = False
 
     def lose_power(self) -> None:
-        """End all processes of the host at once: the daemon, and the runtime's calls."""
+        """Simulates a power failure by killing the daemon and any CNI plugins that are running."""
         namespace = self.daemon.plan.place.namespace
         assert namespace is not None
         self.expected = False
@@ -215,9 +224,9 @@ class Host:
 
     def save(self, target: Path) -> None:
         """
-        Copy the disk: the data directory, and the deletions that wait for the daemon.
+        Takes a snapshot of the disk, which consists of the data directory and the queued deletions.
 
-        The process is paused meanwhile, so that the copy is what `kill -9` would have left.
+        The daemon is suspended during the copy, so the snapshot has what a `kill -9` would have left.
         """
         was_running = self.running
         self._signal(signal.SIGSTOP)
@@ -229,7 +238,7 @@ class Host:
             self._signal(signal.SIGCONT)
 
     def restore(self, source: Path) -> None:
-        """Restore the disk from a copy; the daemon must not run."""
+        """Restores the disk from a snapshot. The daemon must not be running."""
         if self._spool.is_symlink():
             self._spool.unlink()
         for target in (self.data, self._spool):
@@ -244,10 +253,10 @@ class Host:
 
 def addresses_in(namespace: str) -> tuple[str, ...]:
     """
-    The IPv4 addresses that a pod's namespace holds, sorted.
+    Returns the sorted IPv4 addresses of the pod interface in a network namespace.
 
     Raises:
-        OSError: the namespace is gone.
+        OSError: the namespace no longer exists.
     """
     return within(namespace, _addresses_here)
 

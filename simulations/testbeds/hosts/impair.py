@@ -1,7 +1,8 @@
 """
-Faults between hosts: directed cuts and loss by nftables, delay and bandwidth by netem or else by wires.
+Injects network faults between hosts: one-way partitions, packet loss, delay and bandwidth limits.
 
-All rules are on the switch's ports and the hosts' uplinks, so they disappear with their namespaces.
+Partitions and loss use nftables. Delay and bandwidth limits use netem, or `Wires` if the kernel has no netem.
+All rules are attached to the switch's ports and the hosts' uplinks, so they disappear with those namespaces.
 """
 
 from __future__ import annotations
@@ -21,24 +22,24 @@ from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.wires import Wires
 
 _LOSS_STEPS = 10_000
-"""Loss is set in steps of a hundredth of a percent."""
+"""The resolution of the loss probability, which is set in steps of 0.01%."""
 
 
 class Segment(Closable):
-    """A lab, and the means to impair it; `close`, or the end of a `with`, removes all of it."""
+    """A `Lab` network whose links can be blocked or degraded. Closing it removes the whole network."""
 
     def __init__(self, *, use_netem: bool | None = None) -> None:
         """
-        An empty lab.
+        Creates a network without any hosts.
 
         Args:
-            use_netem: Whether netem slows links; None: if the kernel has it.
+            use_netem: Whether to slow links with netem. None means to use it if the kernel supports it.
         """
         self._has_nft = shutil.which("nft") is not None
         self.names: list[str] = []
         """Names of the hosts, in the order in which they were added."""
         self.cuts: set[tuple[str, str]] = set()
-        """Pairs of hosts: nothing passes from the first to the second."""
+        """The (source, target) pairs of hosts for which traffic is blocked."""
         self._losses: dict[str, float] = {}
         self._slowed: set[str] = set()
         self.has_netem = has_netem() if use_netem is None else use_netem
@@ -50,26 +51,26 @@ class Segment(Closable):
             raise
 
     def close(self) -> None:
-        """Removes everything; may be called repeatedly."""
+        """Removes the network. Safe to call more than once."""
         self._close_wires()
         self.lab.close()
 
     def add_host(self, name: str, address: str) -> None:
-        """As of `Lab.add_host`; the new host has no cuts and no slow links."""
+        """Adds a host with unimpaired links. See `Lab.add_host` for the arguments."""
         self.lab.add_host(name, address)
         self.names.append(name)
 
     def sent_bytes(self) -> dict[str, int]:
-        """By host, the bytes of all frames that it has sent since it was added."""
+        """Returns the number of bytes that each host has sent since it was added, keyed by host name."""
         received = within(self.lab.switch, _received_bytes)
         return {name: received.get(port_of(name), 0) for name in self.names}
 
     def cut(self, pairs: Iterable[tuple[str, str]]) -> None:
         """
-        Blocks all traffic from the first host of each pair to the second, but not the other way.
+        Blocks all traffic from the first host of each pair to the second, but not in the other direction.
 
         Raises:
-            CannotError: nftables is missing.
+            CannotError: nftables is not installed.
         """
         self._demand_nft()
         self.cuts |= set(pairs)
@@ -77,10 +78,10 @@ class Segment(Closable):
 
     def impair(self, hosts: Iterable[str], *, delay_s: float, loss: float, bytes_per_s: float) -> None:
         """
-        Delays traffic from and to these hosts, or loses it with this probability; once each way.
+        Applies a delay, a loss probability and a bandwidth limit to each direction of the hosts' links.
 
         Raises:
-            CannotError: nftables is missing, and there is loss; the rest is done.
+            CannotError: loss was requested, but nftables is not installed. The other impairments still apply.
         """
         for host in hosts:
             self._slow(host, delay_s, bytes_per_s)
@@ -90,7 +91,7 @@ class Segment(Closable):
         self._filter()
 
     def heal(self) -> None:
-        """Ends all cuts and impairments at once."""
+        """Removes all partitions and impairments."""
         for host in sorted(self._slowed):
             self._slow(host, 0.0, 0.0)
         self.cuts.clear()
@@ -117,8 +118,8 @@ class Segment(Closable):
         if self._wires is not None:
             self._wires.slow(port_of(host), delay_s=delay_s, bytes_per_s=bytes_per_s)
             return
-        # An interface delays what leaves it: the switch's port delays traffic to the host, the uplink traffic
-        # from it.
+        # netem only delays outgoing packets. So the switch's port delays traffic to the host, and the host's
+        # uplink delays traffic from it.
         within(self.lab.switch, partial(_netem, port_of(host), delay_s, bytes_per_s))
         within(self.lab.place(host).namespace, partial(_netem, UPLINK, delay_s, bytes_per_s))
 
@@ -129,7 +130,7 @@ class Segment(Closable):
 
 def ruleset(cuts: Iterable[tuple[str, str]], losses: dict[str, float]) -> str:
     """
-    The whole table as a script for `nft -f`, which puts it in place of the one before, all or nothing.
+    Returns a script for `nft -f` that atomically replaces the table of partition and loss rules.
 
     >>> print(ruleset([("a", "b")], {"c": 0.2}))
     table bridge weaveipam
@@ -158,14 +159,14 @@ def ruleset(cuts: Iterable[tuple[str, str]], losses: dict[str, float]) -> str:
     for host, loss in sorted(losses.items()):
         share = round(loss * _LOSS_STEPS)
         if share:
-            # nft refuses a comparison that is always true.
+            # nft rejects a comparison that is always true, so omit it for 100% loss.
             draw = f"numgen random mod {_LOSS_STEPS} < {share} " if share < _LOSS_STEPS else ""
             lines += [f'    {way} "{port_of(host)}" {draw}drop' for way in ("iifname", "oifname")]
     return "\n".join([*lines, "  }", "}"])
 
 
 def has_netem() -> bool:
-    """Whether this kernel can delay packets by itself; needs root."""
+    """Returns whether the kernel supports netem. Requires root."""
 
     def probe() -> bool:
         try:
@@ -179,7 +180,7 @@ def has_netem() -> bool:
 
 
 def _received_bytes() -> dict[str, int]:
-    """Received bytes by interface of this namespace."""
+    """Returns the number of bytes that each interface in the current namespace has received."""
     with IPRoute() as route:
         return {
             link.get_attr("IFLA_IFNAME"): link.get_attr("IFLA_STATS64")["rx_bytes"]
@@ -188,7 +189,7 @@ def _received_bytes() -> dict[str, int]:
 
 
 def _netem(interface: str, delay_s: float, bytes_per_s: float) -> None:
-    """Sets or changes the delay of an interface of this namespace; without delay and limit, removes it."""
+    """Configures netem on an interface in the current namespace, or removes it if both values are zero."""
     with IPRoute() as route:
         index = route.link_lookup(ifname=interface)[0]
         if delay_s or bytes_per_s:

@@ -1,7 +1,9 @@
 """
-The facts of a run on real hosts, in the order in which they became known, each judged at once.
+Records the events of a run on real hosts, and passes each one to the invariant checkers immediately.
 
-Clients and faults write from their own threads; one lock orders the facts.
+A *fact* is something that an outside observer can know, such as a client's request or a daemon's response. A
+*mark* annotates the report's timeline, for example with a fault. Clients and fault injection write from
+different threads, so a single lock puts all facts in order.
 """
 
 from __future__ import annotations
@@ -18,44 +20,45 @@ from simulations.simulator.facts import Fact, Given, Observed
 from simulations.simulator.outcome import Mark
 
 TAIL_MAX = 30
-"""Number of facts kept from before the first violation."""
+"""The number of facts leading up to the first violation that are kept for the report."""
 
 
 class Journal:
-    """The facts and marks of one run; thread-safe."""
+    """The facts and marks of one run. This class is thread-safe."""
 
     def __init__(self) -> None:
         self.lock = threading.RLock()
-        """Held while a fact is written; hold it to write several facts as one."""
-        # On real hosts nothing says how many addresses a daemon had free when it took a request,
-        # so no checker can tell whether one of them should have cooled longer.
+        """Held while a fact is recorded. Callers can hold it to record several facts atomically."""
+        # On real hosts we cannot tell how many free addresses a daemon had when it received a request, so the
+        # checkers cannot judge whether it reused an address before the cooldown was over.
         self.checkers = AllCheckers(all_checkers(cooldown_s=0.0))
         self.checkers.on_first = self._on_first
         self.given_count = 0
+        """The number of allocation requests that succeeded."""
         self.failures: Counter[str] = Counter()
-        """Requests for addresses that got none, by reason."""
+        """The number of allocation requests that failed, keyed by reason."""
         self.facts_count = 0
         self.marks: list[Mark] = []
         self.tail: tuple[str, ...] = ()
-        """The last facts before the first violation, if there was one."""
+        """The facts leading up to the first violation. Empty if there was no violation."""
         self._lasting: set[int] = set()
-        """Marks that have not ended."""
+        """The indexes in `marks` of the intervals that are still open."""
         self._last: deque[Fact] = deque(maxlen=TAIL_MAX)
         self._began = time.monotonic()
         self._requests = count(1)
 
     @property
     def now(self) -> float:
-        """Seconds since the beginning."""
+        """Seconds since the start of the run."""
         return time.monotonic() - self._began
 
     def next_request(self) -> int:
-        """A number for a request."""
+        """Returns a new, unique request number."""
         with self.lock:
             return next(self._requests)
 
     def state(self, fact: Callable[[float], Fact]) -> None:
-        """Record a fact, with the time at which it becomes known, and judge it."""
+        """Records a fact and runs the checkers on it. The callable builds the fact from the current time."""
         with self.lock:
             stated = fact(self.now)
             self.facts_count += 1
@@ -65,12 +68,12 @@ class Journal:
             self.checkers.hear(stated)
 
     def accuse(self, checker: str, text: str) -> None:
-        """Record a violation that was found elsewhere."""
+        """Records a violation that was detected outside the checkers, under the given checker's name."""
         with self.lock:
             self.checkers.report(checker, self.now, text)
 
     def mark(self, kind: str, machines: Sequence[str], text: str, *, lasting: bool = False) -> None:
-        """Mark an event that happens now, `kind` as in `Mark`; a lasting one goes on until `end`."""
+        """Adds a `Mark` at the current time. If `lasting` is true, it is an interval that `end` closes."""
         with self.lock:
             now = self.now
             self.marks.append(Mark(kind, now, now if lasting else None, tuple(machines), text))
@@ -78,7 +81,7 @@ class Journal:
                 self._lasting.add(len(self.marks) - 1)
 
     def end(self, kind: str, machines: Sequence[str] = ()) -> None:
-        """End the lasting marks of this kind, for one of these machines or for any."""
+        """Closes the open marks of a kind. If `machines` is given, a mark must involve one of them."""
         with self.lock:
             for number in sorted(self._lasting):
                 mark = self.marks[number]
@@ -87,7 +90,7 @@ class Journal:
                     self._lasting.discard(number)
 
     def close(self) -> None:
-        """End all lasting marks."""
+        """Closes all open marks."""
         with self.lock:
             for kind in {self.marks[number].kind for number in self._lasting}:
                 self.end(kind)

@@ -1,4 +1,4 @@
-"""keepalived beside a daemon, with its default timings, to compare failovers."""
+"""Runs keepalived with its default timings on a daemon's host, as a baseline for failover benchmarks."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ vrrp_instance address{number} {{
 
 
 class Keepalived(Closable):
-    """The processes on one host; ended by `close`, or at the end of a `with`."""
+    """The keepalived processes on one host. Closing this object kills them."""
 
     def __init__(self, daemon: Daemon, addresses: Sequence[str], *, is_first: bool) -> None:
-        """Takes the daemon of the host, and whether the addresses prefer it; starts nothing yet."""
+        """Configures one VRRP instance per address, with a higher priority if `is_first` is true."""
         self._daemon = daemon
         self._text = "".join(
             _INSTANCE.format(number=number, device=UPLINK, priority=150 if is_first else 100, address=address)
@@ -37,7 +37,7 @@ class Keepalived(Closable):
         self._process: Process | None = None
 
     def start(self) -> None:
-        """Starts the processes, and returns at once."""
+        """Starts keepalived without waiting for it to become ready."""
         folder = self._daemon.plan.directory
         folder.mkdir(parents=True, exist_ok=True)
         config, *pids = (folder / name for name in ("keepalived.conf", "keepalived.pid", "vrrp.pid"))
@@ -49,7 +49,7 @@ class Keepalived(Closable):
         self._process = self._daemon.launch(command, folder / "keepalived.log")
 
     def send(self, number: signal.Signals) -> None:
-        """Sends a signal to all its processes. After SIGTERM and SIGKILL, it waits for their end."""
+        """Signals all of keepalived's processes. For SIGTERM and SIGKILL, waits until keepalived exits."""
         if self._process is not None:
             with suppress(ProcessLookupError):
                 os.killpg(self._process.pid, number)
@@ -58,5 +58,5 @@ class Keepalived(Closable):
                 self._process = None
 
     def close(self) -> None:
-        """Kills the processes; may be called repeatedly."""
+        """Kills keepalived. Safe to call more than once."""
         self.send(signal.SIGKILL)

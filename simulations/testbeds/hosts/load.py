@@ -1,8 +1,9 @@
 """
-Clients on real hosts: container runtimes that call the CNI program, wait, and call it again to delete.
+Generates client load on real hosts by acting as their container runtimes.
 
-Every call is stated as facts: `Asked` before the call, the answer once the program's output is read.  Before
-a deletion the runtime calls CHECK, which shows whether the daemon still has the allocation.
+Each test pod gets addresses from a CNI ADD, holds them for a random time, and releases them with a DEL. Every
+call is recorded in the journal, as an `Asked` fact before the call and another fact for its outcome. Before a
+DEL, the runtime calls CHECK to find out whether the daemon still has the allocation.
 """
 
 from __future__ import annotations
@@ -28,16 +29,18 @@ from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, RingId
 
 WORKERS = 24
-"""Maximum number of concurrent calls; a runtime that finds all of them busy skips its turn."""
+"""The maximum number of concurrent calls. A scheduled ADD is skipped while all workers are busy."""
 
 REPEATED = 0.05
-"""The share of ADDs that the runtime repeats, as if it had not seen the answer."""
+"""The fraction of ADDs that are repeated, as if the runtime had missed the response."""
 
 PLUGGED_MAX = 6
-"""Maximum number of pods with real namespaces, connected by the bridge plugin; their calls are slow."""
+"""The maximum number of pods that get a real namespace and a bridge port, which makes their calls slow."""
 
 DELETIONS_MAX = 3
-"""Attempts to delete; the program succeeds even without a daemon, so it fails only if it is killed itself."""
+"""
+The maximum number of attempts per DEL. The plugin succeeds even without a daemon, so it only fails if killed.
+"""
 
 _REASONS = {
     Code.EXHAUSTED: Reason.EXHAUSTED,
@@ -46,16 +49,19 @@ _REASONS = {
     Code.CONFLICT: Reason.CONFLICT,
     Code.BAD_CONFIG: Reason.INVALID,
 }
-"""Codes by which the daemon says that it did nothing.  After any other code it may have acted."""
+"""
+The CNI error codes that guarantee that nothing was allocated. After any other code, the outcome is unknown.
+"""
 
 _FORGOTTEN = frozenset({Code.NOTHING_HELD, Code.DIFFERENT})
+"""The CHECK error codes that mean that the daemon no longer has the pod's allocation."""
 
 Addresses = tuple[tuple[RingId, Range], ...]
 
 
 @dataclass(frozen=True, slots=True)
 class _Demand:
-    """The requests that clients make as time passes."""
+    """The current load: the rate of ADDs, the mean pod lifetime, and the target hosts (empty for all)."""
 
     adds_per_s: float = 0.0
     hold_s: float = 0.0
@@ -63,19 +69,19 @@ class _Demand:
 
 
 class Clients:
-    """The runtimes of all hosts; their threads run from `__init__` to `close`."""
+    """The container runtimes of all hosts. Their threads run from construction until `close`."""
 
     def __init__(
         self, hosts: dict[str, Host], journal: Journal, chance: Random, lab: Lab | None = None
     ) -> None:
         """
-        Start without any requests.
+        Starts the threads, initially without any load.
 
         Args:
-            hosts: By name; may grow.
-            journal: Receives the facts.
-            chance: Decides which daemon is asked, and when.
-            lab: Creates the namespaces of pods; None: pods only get addresses.
+            hosts: The hosts, keyed by name. The caller may add more later.
+            journal: The journal that records every call.
+            chance: The random number generator that chooses the host and time of each call.
+            lab: The network in which to create pod namespaces. If it is None, pods only get addresses.
         """
         self._hosts = hosts
         self._journal = journal
@@ -84,9 +90,9 @@ class Clients:
         self._demand = _Demand()
         self._next_add_at = 0.0
         self._pods: dict[str, tuple[Host, Pod]] = {}
-        """Pods that hold addresses, by container."""
+        """The pods that hold addresses, each with its host, keyed by container ID."""
         self._due: list[tuple[float, str]] = []
-        """When to delete which container."""
+        """A heap of scheduled deletions, as (time, container ID) pairs."""
         self._numbers = count(1)
         self._plugged_count = 0
         self._busy_count = 0
@@ -97,26 +103,31 @@ class Clients:
         self._thread.start()
 
     def load(self, adds_per_s: float, hold_s: float, at: Sequence[str]) -> None:
-        """As of `Stage.load`."""
+        """Sets the rate of new pods, their mean lifetime, and the hosts to use (all if `at` is empty)."""
         with self._changed:
             self._demand = _Demand(adds_per_s, hold_s, tuple(at))
             self._plan_add()
             self._changed.notify()
 
     def burst(self, number: int, at: Sequence[str]) -> int:
-        """As of `Stage.burst`, at daemons that are not down; pods keep their addresses until `release`."""
+        """
+        Adds pods concurrently, and returns how many of them got an address.
+
+        The pods are spread over the hosts in `at` whose daemon is up, and keep their addresses until
+        `release`.
+        """
         up = [self._hosts[name] for name in at if self._hosts[name].daemon.pid is not None]
         hosts = [up[turn % len(up)] for turn in range(number if up else 0)]
         return sum(self._workers.map(partial(self._add, hold_s=None), hosts))
 
     def release(self, at: Sequence[str]) -> None:
-        """Delete all pods at these hosts, or at all, and wait until that is done."""
+        """Deletes all pods on the given hosts, or on all hosts if `at` is empty, and waits for the result."""
         with self._changed:
             names = [container for container, (host, _) in self._pods.items() if not at or host.name in at]
         list(self._workers.map(self._delete, names))
 
     def lose_power(self, host: Host) -> None:
-        """End the host's processes and pods at once."""
+        """Simulates a power failure, which kills the host's processes and pods."""
         host.lose_power()
         with self._changed:
             self._journal.state(partial(Emptied, machine=host.name))
@@ -124,7 +135,7 @@ class Clients:
                 self._drop(host, pod)
 
     def roll_back(self, host: Host, pods: Sequence[Pod]) -> None:
-        """End the host's processes, and all pods that are not among these earlier ones."""
+        """Kills the host's processes, and discards the pods that are not in its snapshot, `pods`."""
         host.lose_power()
         with self._changed:
             known = {pod.container for pod in pods}
@@ -136,25 +147,25 @@ class Clients:
             host.lost = [pod for pod in pods if pod.container not in self._pods]
 
     def power_on(self, host: Host) -> None:
-        """Let the runtime delete the lost pods, as soon as its daemon answers."""
+        """Schedules DELs for the pods that the host lost. Call it after restarting the host's daemon."""
         lost, host.lost = host.lost, []
         for pod in lost:
             self._submit(self._end, host, pod)
 
     def pods_of(self, host: Host) -> list[Pod]:
-        """The pods that hold addresses there."""
+        """Returns the pods that currently hold addresses on a host."""
         with self._changed:
             return [pod for other, pod in self._pods.values() if other is host]
 
     def misled(self) -> list[str]:
-        """A sentence for each pod whose namespace has other addresses than the program printed for it."""
+        """Returns a message for each pod whose interface has different addresses than its ADD result."""
         with self._changed:
             pods = [(pod, pod.namespace) for _, pod in self._pods.values() if pod.namespace is not None]
         found = []
         for pod, namespace in pods:
             with suppress(OSError):  # the pod has just been removed
                 found.append((pod, addresses_in(namespace)))
-        with self._changed:  # pods that are being deleted may have any addresses
+        with self._changed:  # ignore pods that are being deleted, whose addresses are unpredictable
             return [
                 f"{pod.container} holds {addresses}, and was told {pod.addresses}"
                 for pod, addresses in found
@@ -162,18 +173,18 @@ class Clients:
             ]
 
     def stop(self) -> None:
-        """Start no more calls."""
+        """Stops starting new calls."""
         with self._changed:
             self._closing = True
             self._changed.notify()
 
     def close(self) -> None:
-        """As `stop`, and wait for the calls in progress."""
+        """Stops starting new calls, and waits for those in progress."""
         self.stop()
         self._thread.join()
         self._workers.shutdown(cancel_futures=True)
 
-    # Time
+    # Scheduling
 
     def _run(self) -> None:
         while True:
@@ -185,13 +196,14 @@ class Clients:
                 self._begin()
 
     def _wait_s(self) -> float:
+        """Returns the seconds until the next call is due, or infinity if none is scheduled."""
         due = [self._due[0][0]] if self._due else []
         if self._demand.adds_per_s:
             due.append(self._next_add_at)
         return min(due, default=float("inf")) - self._journal.now
 
     def _begin(self) -> None:
-        """Start every call that is due."""
+        """Starts every call that is due."""
         now = self._journal.now
         while self._due and self._due[0][0] <= now:
             self._submit(self._delete, heappop(self._due)[1])
@@ -221,10 +233,10 @@ class Clients:
         if error is not None and not self._closing:
             self._journal.accuse("claim", f"the CNI program answers: {error!r}")
 
-    # One call
+    # CNI calls
 
     def _add(self, host: Host, hold_s: float | None) -> bool:
-        """Whether a new pod got an address; it is deleted after `hold_s`, or stays if that is None."""
+        """Adds a pod and returns whether it got an address. It is deleted after `hold_s`, unless None."""
         pod, powers = self._make_pod(may_plug=hold_s is not None), host.powers_count
         if not self._ask_for(host, pod, powers):
             return False
@@ -257,12 +269,17 @@ class Clients:
             pod.namespace = None
 
     def _drop(self, host: Host, pod: Pod) -> None:
-        """Forget a pod that ended without having been deleted."""
+        """Forgets a pod that died without a DEL, and queues it for deletion after the next power-on."""
         del self._pods[pod.container]
         self._unplug(pod)
         host.lost.append(pod)
 
     def _ask_for(self, host: Host, pod: Pod, powers: int) -> bool:
+        """
+        Runs ADD for a pod, records the outcome, and returns whether the pod now holds addresses.
+
+        The result is discarded if the host has lost power since its `powers_count` was `powers`.
+        """
         number = self._ask(host, pod, give=True)
         try:
             host.add(pod)
@@ -275,7 +292,7 @@ class Clients:
             lives = host.powers_count == powers
             if lives:
                 self._journal.state(partial(Given, request=number, addresses=addresses, immediate=False))
-            else:  # the client is gone, and so is the pod
+            else:  # the host lost power during the call, so the pod is gone
                 self._journal.state(partial(Vanished, request=number))
         if not lives:
             self._end(host, pod)
@@ -288,7 +305,7 @@ class Clients:
                 self._journal.state(partial(Vanished, request=number))
             else:
                 self._journal.state(partial(Refused, request=number, reason=str(reason), detail=detail))
-        if reason is None:  # a runtime deletes a pod unless it knows that the ADD failed
+        if reason is None:  # the ADD may have allocated something, so a runtime must send a DEL
             self._end(host, pod)
         else:
             self._unplug(pod)
@@ -296,19 +313,19 @@ class Clients:
     def _delete(self, container: str) -> None:
         with self._changed:
             found = self._pods.pop(container, None)
-        if found is None:  # another call has deleted it, or it ended with its host
+        if found is None:  # another call has deleted the pod, or it died with its host
             return
         host, pod = found
         self._end(host, pod, checked=True)
 
     def _end(self, host: Host, pod: Pod, *, checked: bool = False) -> None:
-        """Delete a pod; `checked`: ask the daemon first whether it still has the allocation."""
+        """Runs DEL for a pod. If `checked` is true, first asks whether the allocation still exists."""
         shown = self._checked(host, pod) if checked else None
         for _ in range(DELETIONS_MAX):
             number = self._ask(host, pod, give=False)
             try:
                 host.delete(pod)
-            except PluginError:  # it was killed with its host, and is tried again
+            except PluginError:  # the plugin was killed by a power failure, so retry
                 self._journal.state(partial(Vanished, request=number))
                 continue
             if shown is None:
@@ -319,7 +336,7 @@ class Clients:
         self._unplug(pod)
 
     def _checked(self, host: Host, pod: Pod) -> Addresses | None:
-        """The addresses that a pod holds according to the daemon; None if it does not answer."""
+        """Runs CHECK, and returns the addresses that the daemon confirms, or None if it does not respond."""
         if not host.running:
             return None
         try:
@@ -329,6 +346,7 @@ class Clients:
         return _addresses(pod.addresses)
 
     def _ask(self, host: Host, pod: Pod, *, give: bool) -> int:
+        """Records the start of an ADD (if `give` is true) or a DEL, and returns its request number."""
         number, key = self._journal.next_request(), host.key(pod)
         self._journal.state(
             partial(Asked, request=number, machine=host.name, life=host.life, key=key, give=give)

@@ -1,14 +1,17 @@
 """
-Hosts and pods as Linux network namespaces, on one layer-2 segment.
+Builds test hosts and pods from Linux network namespaces, connected by one layer 2 segment.
 
-    [host a: cni0 - uplink]----+          every `cni0` is a bridge that carries the host's own address,
-                               |          and that the CNI `bridge` plugin plugs pods into
+    [host a: cni0 - uplink]----+
+                               |
     [host b: cni0 - uplink]----+ switch
-                               |          the switch is a bridge in a namespace of its own, so that nothing
-    [host c: cni0 - uplink]----+          is added to the namespace the machine lives in
+                               |
+    [host c: cni0 - uplink]----+
 
-Needs root (CAP_NET_ADMIN and CAP_SYS_ADMIN).  Names carry the process id, so several labs live side by side,
-and namespaces of killed processes can be recognized.
+On each host, `cni0` is a bridge that carries the host's address, and to which the CNI `bridge` plugin
+connects pods. The switch is a bridge in a separate namespace, so the machine's own network is not modified.
+
+This module requires root (CAP_NET_ADMIN and CAP_SYS_ADMIN). Namespace names include the PID of their creator,
+so that several labs can coexist, and namespaces left behind by killed processes can be recognized.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.place import GOSSIP_PORT, Place, within
 
 HOST_BRIDGE = "cni0"
-"""The bridge of every host; what the `bridge` plugin's configuration must name."""
+"""The name of the bridge on every host. The `bridge` plugin's configuration must use this name."""
 
 _SWITCH = "switch0"
 UPLINK = "uplink0"
@@ -46,19 +49,19 @@ _CLONE_NEWNET = 0x40000000
 _ECHO_REQUEST, _ECHO_REPLY = 8, 0
 _ECHO_REQUEST_V6, _ECHO_REPLY_V6 = 128, 129
 _PING_HEADER = struct.Struct("!BBHHH")
-"""Type, code, checksum, identifier, sequence number (RFC 792, page 14)."""
+"""The ICMP echo header: type, code, checksum, identifier and sequence number (RFC 792, page 14)."""
 
 _TAG = re.compile(r"weaveipam-(\d+)-")
-"""How the name of a namespace begins, with the id of the process that made it."""
+"""Matches the prefix of our namespace names, and captures the PID of the process that created them."""
 
 Cable: TypeAlias = Callable[[str, str, str, str], None]
-"""Makes two connected interfaces: arguments are namespace and name of the first, then of the second."""
+"""A function that creates two linked interfaces, given the namespace and interface name of each end."""
 
 _lab_numbers = count()
 
 
 def why_unavailable() -> str | None:
-    """Why this process cannot make network namespaces, as a sentence; None if it can."""
+    """Returns the reason why this process cannot create network namespaces, or None if it can."""
     if sys.platform != "linux":
         return "network namespaces exist on Linux only"
     if os.geteuid() != 0:
@@ -74,19 +77,19 @@ def why_unavailable() -> str | None:
 
 def ping(namespace: str, target: str, timeout_s: float = 2.0) -> float | None:
     """
-    Seconds until an address answered an ICMP echo sent from a namespace; None if it did not.
+    Pings an address from a namespace, and returns the seconds until the first reply, or None on timeout.
 
-    Asks again every quarter of a second: the first packet to a neighbour may be lost while ARP looks for it.
+    The request is repeated every 0.25 s, because the first packet can be lost during ARP resolution.
     """
     return within(namespace, lambda: _ping(target, timeout_s))
 
 
 def routes_via(namespace: str | None, protocol: int) -> list[tuple[str, str]]:
     """
-    The IPv4 routes of a namespace to other hosts, set by a program that marks them with a protocol number.
+    Returns the IPv4 routes in a namespace that have a gateway and the given routing protocol number.
 
     Returns:
-        Destination and next hop of each, the largest destination first.
+        A (destination, next hop) pair for each route, with the shortest prefix first.
     """
 
     def list_here() -> list[tuple[str, str]]:
@@ -103,7 +106,7 @@ def routes_via(namespace: str | None, protocol: int) -> list[tuple[str, str]]:
 
 
 def veth(here: str, name: str, there: str, peer: str) -> None:
-    """The kernel's own cable (see `Cable`): a pair of virtual Ethernet devices."""
+    """Connects two namespaces with a veth pair. This is the default `Cable`."""
 
     def add() -> None:
         with IPRoute() as route:
@@ -113,16 +116,16 @@ def veth(here: str, name: str, there: str, peer: str) -> None:
 
 
 def port_of(host: str) -> str:
-    """The interface of the switch to which a host is connected."""
+    """Returns the name of the switch port to which a host is connected."""
     return f"to-{host}"
 
 
 def remove_leftovers() -> list[str]:
     """
-    Removes the namespaces of processes that are gone, and ends what still runs in them.
+    Removes the namespaces whose creator has exited, and kills any processes that still run in them.
 
     Returns:
-        Their names.
+        The names of the removed namespaces.
     """
     dead = [
         name
@@ -134,10 +137,10 @@ def remove_leftovers() -> list[str]:
 
 
 class Lab(Closable):
-    """A switch, hosts on it, and pods; `close`, or the end of a `with`, removes all of it."""
+    """A test network with a switch, hosts and pods. Closing it removes all of their namespaces."""
 
     def __init__(self, cable: Cable = veth) -> None:
-        """Builds the switch; hosts will be connected with such cables."""
+        """Creates the switch. `cable` will be used to connect each host to it."""
         self._tag = f"weaveipam-{os.getpid()}-{next(_lab_numbers)}-"
         self._cable = cable
         self._places: dict[str, Place] = {}
@@ -152,11 +155,12 @@ class Lab(Closable):
 
     def add_host(self, name: str, address: str) -> str:
         """
-        The namespace of a new host on the segment.
+        Adds a host to the segment, and returns the name of its namespace.
 
         Args:
-            name: Unique in this lab, at most 12 characters (it names a network interface).
-            address: The host's own, with the segment's prefix length: `172.30.0.11/24`.
+            name: A name that is unique in this lab. It becomes part of an interface name, so it can have at
+                most 12 characters.
+            address: The host's address with the segment's prefix length, such as `172.30.0.11/24`.
         """
         host = self._add(name)
         self._cable(self.switch, port_of(name), host, UPLINK)
@@ -168,29 +172,29 @@ class Lab(Closable):
         return host
 
     def place(self, name: str) -> Place:
-        """Where a daemon on this host runs."""
+        """Returns the gossip endpoint and namespace for a daemon on the given host."""
         return self._places[name]
 
     def add_pod(self) -> str:
-        """The path of a new namespace with only a loopback device: what a runtime makes for a pod."""
+        """Creates a pod namespace with only a loopback interface, as a runtime does, and returns its path."""
         pod = self._add(f"pod{next(self._pods)}")
         within(pod, _loopback_up)
         return f"{netns.NETNS_RUN_DIR}/{pod}"
 
     def remove_pod(self, path: str) -> None:
         """Removes a pod's namespace; this also removes the host's end of any veth pair."""
-        netns.remove(os.path.basename(path))  # noqa: PTH119  a namespace's name, not a file's
+        netns.remove(os.path.basename(path))  # noqa: PTH119 - a namespace name, not a file name
 
     def cut(self, name: str) -> None:
-        """Disconnects the host from the switch."""
+        """Disconnects a host from the switch."""
         within(self.switch, lambda: self._set_port(name, "down"))
 
     def heal(self, name: str) -> None:
-        """Connects the host again."""
+        """Reconnects a host to the switch."""
         within(self.switch, lambda: self._set_port(name, "up"))
 
     def close(self) -> None:
-        """Removes every namespace of this lab and ends all processes in them; may be called repeatedly."""
+        """Kills all processes in the lab and removes its namespaces. Safe to call more than once."""
         _remove([name for name in netns.listnetns() if name.startswith(self._tag)])
 
     def _add(self, name: str) -> str:
@@ -210,8 +214,8 @@ class Lab(Closable):
 
     def _build_host(self, address: IPv4Interface) -> None:
         with IPRoute() as route:
-            # Without an address of its own a bridge takes the lowest of its ports', and changes it as pods
-            # come and go: the neighbours' ARP entries would go stale in the middle of an experiment.
+            # Set a fixed MAC address. Otherwise the bridge uses the lowest one among its ports, which changes
+            # as pods come and go, and would invalidate the neighbours' ARP entries in the middle of a test.
             mac = "02:" + ":".join(f"{byte:02x}" for byte in (0, *address.ip.packed))
             route.link("add", ifname=HOST_BRIDGE, kind="bridge", address=mac)
             bridge, uplink = _index(route, HOST_BRIDGE), _index(route, UPLINK)
@@ -235,7 +239,7 @@ def _loopback_up() -> None:
 
 
 def _create(name: str) -> None:
-    """Makes a named namespace on a thread of its own: `netns.create` would fork, unsafe among threads."""
+    """Creates a named namespace from a thread, because `netns.create` forks, which is not thread-safe."""
 
     def unshare_and_attach() -> None:
         if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWNET) != 0:
@@ -247,24 +251,24 @@ def _create(name: str) -> None:
 
 
 def processes_in(names: list[str]) -> list[int]:
-    """The ids of the processes in these namespaces, whichever program started them."""
+    """Returns the PIDs of all processes in the given namespaces, regardless of who started them."""
     paths = [Path(netns.NETNS_RUN_DIR, name) for name in names]
     inodes = {path.stat().st_ino for path in paths if path.exists()}
     found = []
     for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):  # the process has just ended
+        with suppress(OSError):  # the process has just exited
             if (process / "ns/net").stat().st_ino in inodes:
                 found.append(int(process.name))
     return found
 
 
 def _remove(names: list[str]) -> None:
-    """Ends every process in these namespaces, and removes them."""
+    """Kills every process in the given namespaces, and removes the namespaces."""
     for pid in processes_in(names):
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGKILL)
     for name in names:
-        with suppress(FileNotFoundError):  # another process has removed it, too
+        with suppress(FileNotFoundError):  # another process has already removed it
             netns.remove(name)
 
 
@@ -287,7 +291,7 @@ def _ping(target: str, timeout_s: float) -> float | None:
                 return time.monotonic() - started
             except TimeoutError:
                 continue
-            except OSError:  # no route, or no neighbour: try again
+            except OSError:  # no route or neighbour entry yet, so retry
                 time.sleep(0.1)
     return None
 
@@ -302,7 +306,7 @@ def _echo_request(identifier: int, sequence: int, *, v6: bool) -> bytes:
 
 
 def _is_reply(packet: bytes, identifier: int, *, v6: bool) -> bool:
-    # A raw socket hands out the IPv4 header too (RFC 791, section 3.1), and no IPv6 header.
+    # A raw IPv4 socket includes the IP header (RFC 791, section 3.1), but a raw IPv6 socket does not.
     header_bytes = 0 if v6 else (packet[0] & 0x0F) * 4
     kind, _, _, theirs, _ = _PING_HEADER.unpack_from(packet, header_bytes)
     return bool(kind == (_ECHO_REPLY_V6 if v6 else _ECHO_REPLY) and theirs == identifier)

@@ -1,8 +1,8 @@
 """
-What real daemons show over HTTP, in the form that facts need.
+Polls real daemons over HTTP, and converts their state into the `View` objects that the checkers use.
 
-Daemons are asked one after the other, so their answers may be from different moments; `look` asks again to
-find out.
+The daemons are polled one after another, so their responses may reflect different moments. `look` detects
+this by reading the rings a second time.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from simulations.testbeds.hosts.processes import HttpError, http_request
 from weaveipam.core.protocol.values import RingId
 
 ANSWER_S = 3.0
-"""Timeout of a request; later answers are ignored."""
+"""The timeout for one HTTP request, in seconds. A daemon that takes longer is left out."""
 
 _ATTEMPTS = 4
 
@@ -27,10 +27,10 @@ Rings = Mapping[RingId, tuple[Run, ...]]
 
 def look(hosts: Iterable[Host], rings: Sequence[RingId]) -> tuple[dict[str, View], bool]:
     """
-    What each running daemon shows, by host, and whether their rings are from one moment.
+    Returns the view of each responding daemon by host name, and whether the rings are a consistent snapshot.
 
-    They are if all rings are unchanged when asked for again after all have answered: statements about
-    addresses only grow, so the rings were the same in between.
+    The snapshot is consistent if no ring has changed when it is read again, after all daemons have responded.
+    A ring never returns to an earlier state, so it cannot have changed between the two reads.
     """
     hosts = list(hosts)
     views: dict[str, View] = {}
@@ -43,7 +43,7 @@ def look(hosts: Iterable[Host], rings: Sequence[RingId]) -> tuple[dict[str, View
 
 
 def _view(host: Host, rings: Sequence[RingId]) -> View | None:
-    """None if the daemon does not answer."""
+    """Returns the view of one host's daemon, or None if the daemon does not respond."""
     try:
         status = _get(host, "/v1/status")
         members = _get(host, "/v1/members")

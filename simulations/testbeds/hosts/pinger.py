@@ -1,4 +1,4 @@
-"""Send pings of IPv4 and IPv6 from a network namespace, and count the answers."""
+"""Sends IPv4 and IPv6 pings from a network namespace, and counts the replies."""
 
 from __future__ import annotations
 
@@ -14,26 +14,28 @@ from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.place import within
 
 _HEADER = struct.Struct("!BBHHH")
-"""Type, code, checksum, identifier, sequence number (RFC 792 and RFC 4443, section 4)."""
+"""
+The ICMP echo header: type, code, checksum, identifier and sequence number (RFC 792; RFC 4443, section 4).
+"""
 _REQUEST, _REPLY = {4: 8, 6: 128}, {4: 0, 6: 129}
-"""The types of an echo, by family."""
+"""The ICMP types for echo requests and replies, keyed by IP version."""
 _LATE_S = 1.0
-"""Seconds after which a reply counts as missing."""
+"""Seconds after which a ping without a reply counts as lost."""
 
 _identifiers = count(1)
 
 
 class Echo:
-    """A socket for pings to one address; may be used by one thread."""
+    """A raw socket for pinging one address. This class is not thread-safe."""
 
     def __init__(self, namespace: str, target: str, size_bytes: int = 64) -> None:
         """
         Opens the socket.
 
         Args:
-            namespace: Of the sender: a name, or a path.
-            target: A numeric address.
-            size_bytes: Of each ping, with its ICMP header and without that of IP.
+            namespace: The name or path of the network namespace to send from.
+            target: The IP address to ping.
+            size_bytes: The size of each ping, including the ICMP header but not the IP header.
         """
         self._version = 6 if ":" in target else 4
         self._target = target
@@ -46,11 +48,11 @@ class Echo:
         self._socket.close()
 
     def send(self, number: int) -> None:
-        """Sends one ping; if the kernel refuses to send it, it counts as lost."""
+        """Sends a ping with the given sequence number. Send errors are ignored, so it counts as lost."""
         packet = (
             _HEADER.pack(_REQUEST[self._version], 0, 0, self._identifier, number & 0xFFFF) + self._padding
         )
-        if self._version == 4:  # noqa: PLR2004 - of IPv6 the kernel makes the checksum
+        if self._version == 4:  # noqa: PLR2004 - the kernel computes IPv6 checksums
             total = sum(struct.unpack(f"!{len(packet) // 2}H", packet))
             checksum = ~((total >> 16) + (total & 0xFFFF)) & 0xFFFF
             packet = packet[:2] + checksum.to_bytes(2, "big") + packet[4:]
@@ -58,25 +60,25 @@ class Echo:
             self._socket.sendto(packet, (self._target, 0))
 
     def receive(self, timeout_s: float) -> int | None:
-        """The number of a ping whose reply has arrived; None if none arrives in time."""
+        """Waits for a reply and returns its sequence number, or None on timeout."""
         deadline = time.monotonic() + timeout_s
         while select.select([self._socket], [], [], max(deadline - time.monotonic(), 0))[0]:
             with suppress(OSError):
                 packet = self._socket.recv(1 << 16)
-                start = (packet[0] & 0x0F) * 4 if self._version == 4 else 0  # noqa: PLR2004 - IPv4 comes with its header
+                start = (packet[0] & 0x0F) * 4 if self._version == 4 else 0  # noqa: PLR2004 - skip the IPv4 header
                 kind, _, _, identifier, number = _HEADER.unpack_from(packet, start)
                 if kind == _REPLY[self._version] and identifier == self._identifier:
                     return int(number)
         return None
 
     def _open(self) -> socket.socket:
-        if self._version == 4:  # noqa: PLR2004 - a family
+        if self._version == 4:  # noqa: PLR2004 - IP version
             return socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)
         return socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)
 
 
 def ping_once(namespace: str, target: str, timeout_s: float = 1.0, size_bytes: int = 64) -> bool:
-    """Whether a single ping is answered in time; the arguments are those of `Echo`."""
+    """Returns whether a single ping gets a reply in time. See `Echo` for the arguments."""
     echo = Echo(namespace, target, size_bytes)
     try:
         echo.send(0)
@@ -86,10 +88,10 @@ def ping_once(namespace: str, target: str, timeout_s: float = 1.0, size_bytes: i
 
 
 class Pinger(Closable):
-    """Pings one address repeatedly, until `close`, or the end of a `with`."""
+    """Pings one address at regular intervals from a background thread, until it is closed."""
 
     def __init__(self, namespace: str, target: str, interval_s: float = 0.05) -> None:
-        """Begins to ping; namespace and target are as for `Echo`."""
+        """Starts pinging. See `Echo` for `namespace` and `target`."""
         self._echo = Echo(namespace, target)
         self._interval_s = interval_s
         self._sent: dict[int, float] = {}
@@ -100,12 +102,12 @@ class Pinger(Closable):
 
     @property
     def sent(self) -> int:
-        """Number of pings so far."""
+        """The number of pings sent so far."""
         return len(self._sent)
 
     @property
     def lost(self) -> list[int]:
-        """The numbers of pings without a reply in time; complete after `close`."""
+        """The sequence numbers of the pings that got no reply in time. The list is final after `close`."""
         now = time.monotonic()
         return [
             number
@@ -114,7 +116,7 @@ class Pinger(Closable):
         ]
 
     def close(self) -> None:
-        """Ends after waiting for the last replies; may be called repeatedly."""
+        """Stops pinging, and waits for the last replies. Safe to call more than once."""
         self._ended.set()
         self._thread.join()
         self._echo.close()

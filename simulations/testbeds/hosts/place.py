@@ -1,7 +1,7 @@
 """
-Where on this machine a daemon or a plugin runs: its addresses, and its network namespace if it has one.
+Describes where a test daemon runs on this machine: its gossip endpoints and its network namespace.
 
-`relay` and `namespaces` create places.
+`relay` and `namespaces` both implement the `Network` protocol, which assigns a `Place` to each daemon.
 """
 
 from __future__ import annotations
@@ -18,40 +18,41 @@ GOSSIP_PORT = 6783
 
 
 class Place(NamedTuple):
-    """Where one daemon runs."""
+    """The gossip endpoints and network namespace of one daemon."""
 
     bind: str
-    """Where it listens, `HOST:PORT`."""
+    """The endpoint on which the daemon listens, as `HOST:PORT`."""
     advertise: str
-    """Where its peers find it, `HOST:PORT`. Empty: the daemon chooses."""
+    """The endpoint at which peers reach the daemon, as `HOST:PORT`. If it is empty, the daemon chooses."""
     namespace: str | None
-    """The name of its network namespace; None: that of this process."""
+    """The name of the daemon's network namespace, or None for the namespace of this process."""
 
 
 class Network(Protocol):
-    """The network between daemons, which can cut off one of them from all others."""
+    """A test network that connects daemons, and can isolate any one of them from all others."""
 
     def place(self, name: str) -> Place:
-        """Where the daemon of this name runs."""
+        """Returns where the named daemon runs."""
 
     def cut(self, name: str) -> None:
-        """Blocks all traffic from and to this daemon, and breaks its connections."""
+        """Blocks all traffic to and from a daemon, and breaks its connections."""
 
     def heal(self, name: str) -> None:
-        """Ends the cut."""
+        """Reconnects a daemon that `cut` has isolated."""
 
 
 def within(namespace: str | None, job: Callable[[], T]) -> T:
     """
-    What `job` returns, run on a thread of its own inside a namespace; None: right here.
+    Calls `job` on a temporary thread inside a network namespace, and returns its result.
 
-    Processes that the job starts, and sockets that it opens, belong to the namespace for good.
+    Any processes and sockets that the job creates stay in that namespace permanently. If `namespace` is None,
+    the job is called directly.
 
     Raises:
-        OSError: the namespace does not exist, or may not be entered; the job was not run.
+        OSError: the namespace does not exist, or cannot be entered. The job was not run.
     """
     if namespace is None:
         return job()
-    with ThreadPoolExecutor(max_workers=1) as lane:  # the thread cannot go back, so it ends here
+    with ThreadPoolExecutor(max_workers=1) as lane:  # the thread never leaves the namespace, so discard it
         lane.submit(netns.setns, namespace, 0).result()
         return lane.submit(job).result()

@@ -1,8 +1,8 @@
 """
-Real daemons as child processes: start, wait until ready, ask over HTTP, kill, start again.
+Runs real daemons as child processes, and lets tests query, stop and restart them.
 
-Everything of one daemon is in one directory: its data, its sockets and its log.  This module ends only
-processes that it started.
+Each daemon has one directory for its data, sockets and log. This module only signals processes that it has
+started itself.
 """
 
 from __future__ import annotations
@@ -26,33 +26,33 @@ from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.place import Place, within
 
 WEAVEIPAM = (sys.executable, "-m", "weaveipam")
-"""The command that runs the program."""
+"""The command line that runs `weaveipam` with the current interpreter."""
 
 Process: TypeAlias = subprocess.Popen[bytes] | forks.Forked
 
 READY_TIMEOUT_S = 60.0
-"""From the start of a process until `/readyz` says yes: start-up takes about one second on a slow machine."""
+"""Seconds to wait for `/readyz` to succeed after a start. Startup takes about a second on a slow machine."""
 
 _POLL_S = 0.05
 _LOG_TAIL_LINES = 25
 
 
 class DaemonError(Exception):
-    """A daemon did not do what was expected; the message ends with the last lines of its log."""
+    """A daemon did not behave as expected. The message ends with the last lines of its log."""
 
 
 class HttpError(Exception):
-    """A daemon refused a request."""
+    """A daemon responded with an HTTP error status."""
 
     def __init__(self, status: int, problem: Any) -> None:
         super().__init__(f"HTTP {status}: {problem}")
         self.status = status
         self.problem = problem
-        """The body: a problem document (RFC 9457) as a dict, or text."""
+        """The response body: a problem document (RFC 9457) as a dict, or plain text."""
 
 
 class _UnixConnection(http.client.HTTPConnection):
-    """HTTP over a unix socket."""
+    """An HTTP connection over a Unix socket."""
 
     def __init__(self, path: Path, timeout_s: float) -> None:
         super().__init__("localhost", timeout=timeout_s)
@@ -68,11 +68,11 @@ def http_request(
     path: Path, method: str, target: str, body: Mapping[str, Any] | None = None, timeout_s: float = 15.0
 ) -> Any:
     """
-    The answer of a daemon over its unix socket: JSON decoded, other bodies as text.
+    Sends a request to a daemon's Unix socket, and returns the response body as decoded JSON or as text.
 
     Raises:
-        HttpError: the daemon answered with a status of 400 or more.
-        OSError: there is no daemon at this socket.
+        HttpError: the response has a status of 400 or higher.
+        OSError: no daemon is listening on the socket.
     """
     connection = _UnixConnection(path, timeout_s)
     try:
@@ -92,26 +92,34 @@ def http_request(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DaemonPlan:
-    """How to start one daemon."""
+    """The settings with which one daemon is started."""
 
     name: str
     directory: Path
-    """Its own; created if missing.  At most 90 bytes long, since the path of a unix socket holds 107."""
+    """
+    The daemon's directory, which is created if necessary.
+
+    Its path can be at most 90 bytes long, because Unix socket paths are limited to 107.
+    """
     place: Place
     join: tuple[str, ...] = ()
     seeds: tuple[str, ...] = ()
     consensus: int = 0
-    """Number of daemons that form the cluster, if they are not named; 0: they are named, or it only joins."""
+    """
+    The number of daemons that form the cluster, as an alternative to `seeds`.
+
+    It is 0 if `seeds` is used, or if the daemon only joins.
+    """
     pools: tuple[str, ...] = ()
-    """Each as `NAME=RANGE[,RANGE...]`."""
+    """The pool definitions, each in the form `NAME=RANGE[,RANGE...]`."""
     preset: str = "test"
     keyring: Path | None = None
-    """The file of its keys; None: packets are not sealed."""
+    """The file with the encryption keys, or None to leave gossip unencrypted."""
     config: Path | None = None
-    """A configuration file for everything else."""
+    """An optional configuration file for all other settings."""
 
     def command(self) -> list[str]:
-        """The argument list."""
+        """Returns the command line that starts the daemon."""
         options = {
             "--name": self.name,
             "--data-dir": str(self.directory / "data"),
@@ -141,10 +149,12 @@ class DaemonPlan:
 
 
 class Daemon(Closable):
-    """One daemon; its process is ended by `close`, or at the end of a `with`."""
+    """A daemon that runs as a child process. Closing this object stops the process."""
 
     is_forked: ClassVar[bool] = False
-    """Whether its processes come from `forks`. Tests set this, and measurements must not."""
+    """
+    Whether to start processes through the fork server in `forks`. Tests enable it, but benchmarks must not.
+    """
 
     def __init__(self, plan: DaemonPlan) -> None:
         self.plan = plan
@@ -156,34 +166,34 @@ class Daemon(Closable):
 
     @property
     def pid(self) -> int | None:
-        """Of the running process; None if there is none."""
+        """The PID of the daemon, or None if it is not running."""
         return self._process.pid if self._process is not None and self._process.poll() is None else None
 
     @property
     def cpu_s(self) -> float:
-        """Seconds of processor time that the running process has used so far."""
+        """The CPU time that the running process has used so far, in seconds."""
         return cpu_s(self.pid)
 
     @property
     def rss_bytes(self) -> int:
-        """Resident memory of the running process."""
+        """The resident memory of the running process, in bytes."""
         return int(Path(f"/proc/{self.pid}/statm").read_text().split()[1]) * resource.getpagesize()
 
     def start(self) -> None:
-        """Starts the process and returns at once; its output is appended to the log."""
+        """Starts the daemon without waiting for it to become ready. Its output is appended to `log`."""
         assert self.pid is None, f"{self.name} runs already"
         self.plan.directory.mkdir(parents=True, exist_ok=True)
         self._process = self.launch(self.plan.command(), self.log)
 
     def launch(self, command: Sequence[str], log: Path) -> Process:
-        """Starts a command in the daemon's network namespace; its output is appended to a file."""
+        """Starts a command in the daemon's network namespace, and appends its output to a log file."""
         environ = {name: value for name, value in os.environ.items() if not name.startswith("WEAVEIPAM_")}
 
         def start_here() -> Process:
             if self.is_forked and tuple(command[: len(WEAVEIPAM)]) == WEAVEIPAM:
                 return forks.start(command[len(WEAVEIPAM) :], log, environ)
             with log.open("ab") as output:
-                # A session of its own, so that we handle a Ctrl-C in the terminal, and stop it cleanly.
+                # Use a new session, so that Ctrl-C reaches only us, and we can stop the child cleanly.
                 return subprocess.Popen(
                     command,
                     env=environ,
@@ -196,24 +206,24 @@ class Daemon(Closable):
         return within(self.plan.place.namespace, start_here)
 
     def ask(self, method: str, target: str, body: Mapping[str, Any] | None = None) -> Any:
-        """The daemon's answer; raises the same errors as `http_request`."""
+        """Sends an HTTP request to the daemon, and returns the response body. See `http_request`."""
         return http_request(self.socket, method, target, body)
 
     def wait_ready(self, timeout_s: float = READY_TIMEOUT_S) -> None:
         """
-        Waits until the daemon says that it can allocate.
+        Waits until the daemon reports that it is ready to allocate.
 
         Raises:
-            DaemonError: it exited, or was not ready in time; the message has its last answer.
+            DaemonError: the daemon exited, or was not ready in time. The message includes its last response.
         """
         self.wait(lambda: self.ask("GET", "/readyz") is not None, "ready", timeout_s)
 
     def wait(self, holds: Callable[[], bool], what: str, timeout_s: float = READY_TIMEOUT_S) -> None:
         """
-        Waits until `holds()` is true; refusals and a missing socket count as false.
+        Polls a condition until it is true. HTTP errors and connection errors count as false.
 
         Raises:
-            DaemonError: the process exited, or the time was up.
+            DaemonError: the daemon exited, or time ran out. The message describes the condition as `what`.
         """
         deadline = time.monotonic() + timeout_s
         last: object = "false"
@@ -230,10 +240,10 @@ class Daemon(Closable):
 
     def demand_running(self) -> None:
         """
-        Does nothing as long as the process runs.
+        Checks that the daemon is running.
 
         Raises:
-            DaemonError: it has exited, or was never started.
+            DaemonError: the daemon has exited, or was never started.
         """
         if self._process is None:
             raise self._failure("was not started")
@@ -242,22 +252,22 @@ class Daemon(Closable):
             raise self._failure(f"has ended with status {status}")
 
     def kill(self) -> None:
-        """`kill -9`, and waits until the process is gone."""
+        """Kills the daemon with SIGKILL, and waits until it has exited."""
         assert self._process is not None
         self._process.kill()
         self._process.wait()
 
     def ask_to_end(self) -> None:
-        """Sends SIGTERM if the process runs, and does not wait."""
+        """Sends SIGTERM if the daemon is running, without waiting for it to exit."""
         if self._process is not None and self._process.poll() is None:
             self._process.send_signal(signal.SIGTERM)
 
     def terminate(self, timeout_s: float = 10.0) -> int:
         """
-        Sends SIGTERM, and returns the exit status.
+        Sends SIGTERM, waits for the daemon to exit, and returns its exit status.
 
         Raises:
-            DaemonError: it did not exit in time, and was killed.
+            DaemonError: the daemon did not exit in time, and was killed.
         """
         assert self._process is not None
         self.ask_to_end()
@@ -269,10 +279,10 @@ class Daemon(Closable):
 
     def wait_end(self, timeout_s: float = 10.0) -> int:
         """
-        Waits until the process exits by itself, and returns the exit status.
+        Waits until the daemon exits on its own, and returns its exit status.
 
         Raises:
-            DaemonError: it did not exit in time; it still runs.
+            DaemonError: the daemon did not exit in time, and is still running.
         """
         assert self._process is not None
         try:
@@ -281,7 +291,7 @@ class Daemon(Closable):
             raise self._failure(f"did not end by itself within {timeout_s:g} s") from None
 
     def close(self) -> None:
-        """Ends the process if it runs, by force if necessary; may be called repeatedly."""
+        """Stops the daemon if it is running, by force if necessary. Safe to call more than once."""
         if self.pid is not None:
             try:
                 self.terminate()
@@ -289,7 +299,7 @@ class Daemon(Closable):
                 print(error, file=sys.stderr)
 
     def log_tail(self, lines: int = _LOG_TAIL_LINES) -> str:
-        """The last lines of the log."""
+        """Returns the last lines of the daemon's log."""
         text = self.log.read_text(errors="replace") if self.log.exists() else ""
         return "\n".join(text.splitlines()[-lines:])
 
@@ -298,6 +308,6 @@ class Daemon(Closable):
 
 
 def cpu_s(pid: int | None) -> float:
-    """Seconds of processor time that a running process and its ended children have used so far."""
+    """Returns the CPU time that a running process and its exited children have used, in seconds."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")

@@ -1,16 +1,16 @@
 """
-A relay for UDP and TCP between daemons on loopback addresses, which can cut one of them off.
+A UDP and TCP relay between daemons on loopback addresses, which can isolate any of them.
 
-Every daemon binds an address of its own and advertises the relay's stand-in for it:
+Each daemon binds to its own address, but advertises a *stand-in* address that belongs to the relay:
 
     daemon a  127.x.y.1:6783  -- to b's stand-in -->  relay  127.x.y.102:6783
                                                         | from a's stand-in, 127.x.y.101
                                                         v
                                                       daemon b  127.x.y.2:6783
 
-The source address identifies the sender: a daemon sends its datagrams from the socket it bound, and binds its
-outgoing connections to the same host.  A packet passes if neither its source nor its target is cut off; no
-privilege is needed, since on Linux the whole of 127.0.0.0/8 is the loopback's.
+The relay identifies the sender by its source address, because a daemon uses its bind address for both
+datagrams and outgoing connections. A packet is forwarded unless its source or its target is isolated. The
+relay needs no privileges, because Linux routes all of 127.0.0.0/8 to the loopback interface.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _SUBNET_ATTEMPTS = 20
 
 
 class _Station:
-    """One daemon as seen by the relay; used only on the relay's loop."""
+    """The relay's state for one daemon. Only the relay's event loop may access it."""
 
     def __init__(self, host: str, stand_in: str) -> None:
         self.host = host
@@ -44,11 +44,11 @@ class _Station:
         self.datagrams: asyncio.DatagramTransport | None = None
         self.listener: asyncio.Server | None = None
         self.connections: set[asyncio.WriteTransport] = set()
-        """Both halves of every connection that it takes part in."""
+        """Both halves of every relayed connection to or from this daemon."""
 
 
 class _Datagrams(asyncio.DatagramProtocol):
-    """Passes datagrams that arrive at one stand-in to the relay."""
+    """Passes each datagram that arrives at a stand-in address to a callback, with its source address."""
 
     def __init__(self, arrived: Callable[[bytes, str], None]) -> None:
         self._arrived = arrived
@@ -57,12 +57,12 @@ class _Datagrams(asyncio.DatagramProtocol):
         self._arrived(data, addr[0])
 
     def error_received(self, exc: Exception) -> None:
-        """Ignores ICMP errors of daemons that are down: the datagram is lost, nothing else."""
+        """Ignores the ICMP errors caused by daemons that are down. The datagram is simply lost."""
 
 
 class Relay(Closable):
     """
-    Runs on a thread of its own from `__enter__` to `__exit__`; its methods may be called from any thread.
+    A context manager that runs the relay in a background thread. Its methods are thread-safe.
 
     >>> with Relay(["a", "b"]) as relay:
     ...     relay.cut("a")
@@ -70,7 +70,7 @@ class Relay(Closable):
     """
 
     def __init__(self, names: list[str]) -> None:
-        """Takes the names of the daemons, at most 100; opens no sockets yet."""
+        """Prepares a relay for up to 100 named daemons, without opening any sockets yet."""
         self._names = list(names)
         self._stations: dict[str, _Station] = {}
         self._by_host: dict[str, _Station] = {}
@@ -88,20 +88,20 @@ class Relay(Closable):
         return self
 
     def place(self, name: str) -> Place:
-        """Where this daemon must listen, and what it must advertise."""
+        """Returns the endpoints that a daemon must bind to and advertise."""
         station = self._stations[name]
         return Place(f"{station.host}:{GOSSIP_PORT}", f"{station.stand_in}:{GOSSIP_PORT}", None)
 
     def cut(self, name: str) -> None:
-        """Drops all packets from and to this daemon, and breaks its connections."""
+        """Drops all packets to and from a daemon, and breaks its connections."""
         self._call(self._set_cut(self._stations[name], cut=True))
 
     def heal(self, name: str) -> None:
-        """Lets its packets pass again."""
+        """Resumes forwarding a daemon's packets."""
         self._call(self._set_cut(self._stations[name], cut=False))
 
     def close(self) -> None:
-        """Closes every socket and ends the thread; may be called repeatedly."""
+        """Closes all sockets and stops the thread. Safe to call more than once."""
         if self._loop.is_closed():
             return
         self._call(self._close())
@@ -113,6 +113,7 @@ class Relay(Closable):
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result(timeout=10)
 
     async def _open(self) -> None:
+        """Assigns addresses from a random loopback /24 to the daemons, and listens on their stand-ins."""
         chance = random.Random(os.urandom(8))
         for attempt in range(1, _SUBNET_ATTEMPTS + 1):
             subnet = f"127.{chance.randint(1, 254)}.{chance.randint(0, 254)}"
@@ -122,7 +123,7 @@ class Relay(Closable):
                     self._stations[name] = self._by_host[station.host] = station
                     _refuse_taken(station.host)
                     await self._listen(station)
-            except OSError:  # another relay uses this subnet: try the next one
+            except OSError:  # another relay is using this subnet, so try a different one
                 await self._close()
                 if attempt == _SUBNET_ATTEMPTS:
                     raise
@@ -146,7 +147,7 @@ class Relay(Closable):
         for task in list(self._tasks):
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await asyncio.sleep(0)  # transports close their sockets on the loop's next turn
+        await asyncio.sleep(0)  # transports close their sockets in the next loop iteration
         self._stations.clear()
         self._by_host.clear()
 
@@ -176,10 +177,11 @@ class Relay(Closable):
     async def _join(
         self, target: _Station, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
+        """Connects an accepted connection to the target daemon, and copies data in both directions."""
         source = self._by_host.get(writer.get_extra_info("peername")[0])
         if source is None or not _connected(source, target):
             return
-        with suppress(OSError):  # the target is down: the source's connection breaks
+        with suppress(OSError):  # if the target is down, the source's connection is aborted
             inner_reader, inner_writer = await asyncio.open_connection(
                 target.host, GOSSIP_PORT, local_addr=(source.stand_in, 0)
             )
@@ -187,7 +189,7 @@ class Relay(Closable):
             source.connections |= both
             target.connections |= both
             try:
-                if _connected(source, target):  # may have been cut while we connected
+                if _connected(source, target):  # either side may have been isolated in the meantime
                     await asyncio.gather(_pump(reader, inner_writer), _pump(inner_reader, writer))
             finally:
                 inner_writer.transport.abort()
@@ -200,7 +202,7 @@ def _connected(source: _Station, target: _Station) -> bool:
 
 
 def _refuse_taken(host: str) -> None:
-    """Raises OSError if a daemon could not listen there."""
+    """Raises `OSError` if a daemon could not bind to the gossip port on this address."""
     for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):
         with socket.socket(socket.AF_INET, kind) as probe:
             probe.bind((host, GOSSIP_PORT))
@@ -212,8 +214,8 @@ def _break(station: _Station) -> None:
 
 
 async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Copies until either side ends, and then ends the other."""
-    with suppress(OSError):  # a broken connection ends like a closed one
+    """Copies data until either side closes, and then closes the writer."""
+    with suppress(OSError):  # treat a broken connection like a closed one
         while chunk := await reader.read(_CHUNK_BYTES):
             writer.write(chunk)
             await writer.drain()

@@ -1,4 +1,9 @@
-"""Hosts whose pods reach each other by routes: each runs `weaveipam routes` and pods of the plugin `ptp`."""
+"""
+A test bed for routed pod networks, in which every host runs a daemon and `weaveipam routes`.
+
+Pods are connected to their host with the `ptp` plugin, so traffic between hosts depends on the routes that
+weaveipam installs.
+"""
 
 from __future__ import annotations
 
@@ -20,12 +25,12 @@ from simulations.testbeds.hosts.segments import Segments
 from weaveipam.routing.state import read_state
 
 POD_MTU = 1450
-"""Ethernet's MTU without the overhead of vxlan."""
+"""The Ethernet MTU minus the VXLAN overhead."""
 _END_S = 10.0
 
 
 class Pod(NamedTuple):
-    """A pod on a host."""
+    """A test pod, with its host and its addresses."""
 
     host: str
     attachment: Attachment
@@ -33,10 +38,10 @@ class Pod(NamedTuple):
 
 
 class RoutesProcess(Closable):
-    """`weaveipam routes` beside a daemon; ended by `close`, or at the end of a `with`."""
+    """The `weaveipam routes` process for one daemon. Closing this object stops the process."""
 
     def __init__(self, daemon: Daemon, arguments: Sequence[str]) -> None:
-        """Takes the daemon and further arguments; starts nothing yet."""
+        """Prepares the command line with the given extra arguments, without starting the process."""
         self._daemon = daemon
         self._command = [*WEAVEIPAM, "routes", "--socket", str(daemon.socket), *arguments]
         self.log = daemon.plan.directory / "routes.log"
@@ -44,22 +49,22 @@ class RoutesProcess(Closable):
 
     @property
     def pid(self) -> int | None:
-        """Of the running process; None if there is none."""
+        """The PID of the process, or None if it is not running."""
         return self._process.pid if self._process is not None and self._process.poll() is None else None
 
     def start(self, prefix: Sequence[str] = ()) -> None:
-        """Starts the process, through another program if a prefix is given, and returns at once."""
+        """Starts the process without waiting for it. `prefix` is an optional wrapper command."""
         assert self.pid is None, "it runs already"
         self._process = self._daemon.launch([*prefix, *self._command], self.log)
 
     def kill(self) -> None:
-        """`kill -9`, and waits until the process is gone."""
+        """Kills the process with SIGKILL, and waits until it has exited."""
         assert self._process is not None
         self._process.kill()
         self._process.wait()
 
     def close(self) -> None:
-        """Ends the process, by force if necessary; may be called repeatedly."""
+        """Stops the process, by force if necessary. Safe to call more than once."""
         if self._process is not None and self._process.poll() is None:
             self._process.send_signal(signal.SIGTERM)
             try:
@@ -68,13 +73,13 @@ class RoutesProcess(Closable):
                 self.kill()
 
     def events(self) -> list[dict[str, Any]]:
-        """The events that it has logged so far."""
+        """Returns the JSON log entries that the process has written so far."""
         lines = self.log.read_text().splitlines() if self.log.exists() else []
         return [json.loads(line) for line in lines if line.startswith("{")]
 
 
 class RoutedCluster(Closable):
-    """Hosts with a daemon, a routes process and pods each; `close` removes all of it."""
+    """A set of hosts, each with a daemon, a routes process and pods. Closing it removes all of them."""
 
     def __init__(
         self,
@@ -86,15 +91,15 @@ class RoutedCluster(Closable):
         family: int = 4,
     ) -> None:
         """
-        Builds the hosts; nothing runs yet.
+        Creates the hosts, without starting any process.
 
         Args:
-            directory: For all files.
-            program: The CNI program.
-            hosts: The segment of each, and its number there.
-            ranges: Of the pool `pods`.
-            arguments: Of the routes processes, besides the pool.
-            family: Of the nodes' own addresses, 4 or 6.
+            directory: The directory for all of the cluster's files.
+            program: The path of the CNI plugin.
+            hosts: The segment number and host number of each host, keyed by name. See `Segments.add`.
+            ranges: The ranges of the pool, which is named `pods`.
+            arguments: Extra arguments for the routes processes, in addition to `--pool`.
+            family: The IP version of the hosts' gossip addresses, 4 or 6.
         """
         self.lab = Segments(1 + max(segment for segment, _ in hosts.values()))
         for name, (segment, number) in hosts.items():
@@ -116,7 +121,7 @@ class RoutedCluster(Closable):
 
     def start(self) -> None:
         """
-        Starts daemons and routes processes, and waits until all routes are set.
+        Starts the daemons and the routes processes, and waits until all routes are installed.
 
         Raises:
             DaemonError: a daemon or its routes were not ready in time.
@@ -129,41 +134,41 @@ class RoutedCluster(Closable):
 
     def wait_ready(self, name: str) -> None:
         """
-        Waits until the routes of a host are set.
+        Waits until a host's routes are installed.
 
         Raises:
-            DaemonError: they were not, in time.
+            DaemonError: the routes were not installed in time.
         """
         daemon = self.daemons[name]
         daemon.wait(lambda: read_state(str(daemon.socket)).ready, "in all routes")
 
     def namespace(self, name: str) -> str:
-        """The namespace of a host."""
+        """Returns the name of a host's network namespace."""
         namespace = self.lab.place(name).namespace
         assert namespace is not None
         return namespace
 
     def add_pod(self, host: str, args: str = "") -> Pod:
         """
-        A new pod on a host. `args` are the `CNI_ARGS` of its runtime.
+        Creates a pod on a host and connects it to the network. `args` is passed as `CNI_ARGS`.
 
         Raises:
-            PluginError: a plugin refused.
+            PluginError: a plugin failed.
         """
         attachment = Attachment(f"pod-{next(self._number)}", self.lab.add_pod(), args=args)
         return Pod(host, attachment, addresses_of(self._runtime(host).add(attachment)))
 
     def remove_pod(self, pod: Pod) -> None:
         """
-        Releases a pod's addresses; its namespace stays.
+        Disconnects a pod and releases its addresses, but keeps its namespace.
 
         Raises:
-            PluginError: a plugin refused.
+            PluginError: a plugin failed.
         """
         self._runtime(pod.host).delete(pod.attachment)
 
     def close(self) -> None:
-        """Ends everything; may be called repeatedly."""
+        """Stops all processes and removes the network. Safe to call more than once."""
         for routes in self.routes.values():
             routes.close()
         self.cluster.close()

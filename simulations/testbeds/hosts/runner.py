@@ -1,7 +1,7 @@
 """
-Play a scenario with real daemons, and return its outcome as a simulated run does.
+Runs a scenario on real daemons, and returns the same kind of `Outcome` as a simulated run.
 
-This module is responsible for the whole run, and for removing everything afterwards.
+This module manages the whole lifecycle of the run, including the cleanup afterwards.
 """
 
 from __future__ import annotations
@@ -36,16 +36,16 @@ from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.errors import ConfigError
 
 NODES_MAX = 6
-"""Default limit of the number of daemons: each is a process of its own."""
+"""The default limit on the number of daemons, each of which is a separate process."""
 
 MINUTES_MAX = 1.0
-"""Default limit of a scenario's duration."""
+"""The default limit on a scenario's duration, in minutes."""
 
 PRESET = "test"
-"""Preset of the daemons, whatever the scenario says: these runs take minutes, on one machine."""
+"""The daemons' timing preset. It overrides the scenario's, because these runs last minutes on one machine."""
 
 _RUNNING = re.compile(r"weaveipam-hosts-(\d+)-")
-"""How the name of a directory begins while it is in use, with the id of the process."""
+"""Matches the directory name of a run in progress, and captures the PID of the process that owns it."""
 
 
 def play(
@@ -57,21 +57,22 @@ def play(
     watch: Callable[[float], None] = lambda _: None,
 ) -> Outcome:
     """
-    The outcome of a scenario on real hosts, once the cluster has settled afterwards.
+    Runs a scenario on real hosts, waits for the cluster to settle, and returns the outcome.
 
-    Everything is removed at the end, even after an interruption.  Only after a violation the daemons' logs
-    and data stay, and the last line of `Outcome.tail` names their directory.
+    Everything is removed at the end, even after an interruption. The daemons' logs and data are kept only if
+    there was a violation, in which case the last line of `Outcome.tail` gives their directory.
 
     Args:
-        scenario: Its name.
-        nodes: None: as many as the scenario says, but no more than `NODES_MAX`.
-        minutes: As above, but `MINUTES_MAX`; forming and settling take longer.
-        seed: Of the clients' requests; real runs are not repeatable.
-        watch: Called with the share of the scenario's time that has passed, 0 to 1.
+        scenario: The scenario's name.
+        nodes: The number of daemons. Defaults to the scenario's, limited to `NODES_MAX`.
+        minutes: The duration, not counting the time to form the cluster and to settle. Defaults to the
+            scenario's, limited to `MINUTES_MAX`.
+        seed: The random seed for the clients' requests. Runs on real hosts are still not reproducible.
+        watch: A progress callback, which receives the elapsed fraction of the scenario, from 0 to 1.
 
     Raises:
-        CannotError: there is no such scenario, or it cannot be played here; the message says why.
-        KeyboardInterrupt: SIGINT or SIGTERM arrived.
+        CannotError: the scenario does not exist, or cannot run here. The message gives the reason.
+        KeyboardInterrupt: the process received SIGINT or SIGTERM.
     """
     module = _load(scenario)
     reason = why_unavailable()
@@ -130,7 +131,7 @@ def _setting(
 
 
 def _shorter(stage: HostStage, module: ModuleType, nodes: int | None, minutes: float | None) -> None:
-    """Report where the run is smaller than its scenario, unless the user asked for that."""
+    """Notes in the outcome if the default limits make the run smaller than the scenario specifies."""
     if nodes is None and module.NODES > NODES_MAX:
         stage.lack(f"the scenario is written for {module.NODES} daemons, here there were {NODES_MAX}")
     if minutes is None and module.MINUTES > MINUTES_MAX:
@@ -142,7 +143,7 @@ def _perform(stage: HostStage, module: ModuleType) -> None:
         stage.open()
         module.play(stage)
         stage.judge()
-    except DaemonError as error:  # it exited by itself, or never served
+    except DaemonError as error:  # a daemon exited unexpectedly, or never became ready
         stage.journal.accuse("liveness", str(error).partition(";")[0])
     except ConfigError as error:
         raise CannotError(str(error)) from None
@@ -183,23 +184,31 @@ def _outcome(
 
 
 def _reached(directory: Path) -> dict[str, int]:
-    """The landmarks in the daemons' logs; those that only a simulation can see are left out."""
+    """
+    Counts the landmarks (notable code paths) in the daemons' logs, omitting those that never occurred.
+
+    Some landmarks are only visible in a simulation, so a count of zero would be misleading.
+    """
     counts: Counter[str] = Counter()
     for log in sorted(directory.glob("*/agent.log")):
         for line in log.read_text(errors="replace").splitlines():
             try:
                 counts[json.loads(line)["event"]] += 1
             except (ValueError, KeyError, TypeError):
-                continue  # a traceback, or an incomplete line of a killed daemon
+                continue  # a traceback, or a line truncated when the daemon was killed
     return {name: number for name, number in landmarks.reached(counts).items() if number}
 
 
 @contextmanager
 def _tidy() -> Iterator[ExitStack]:
-    """A stack that is always unwound: SIGINT and SIGTERM raise KeyboardInterrupt, but not during cleanup."""
+    """
+    Yields an exit stack that is unwound even if the run is interrupted.
+
+    SIGINT and SIGTERM raise `KeyboardInterrupt` inside the `with` block, and are ignored during the cleanup.
+    """
     numbers = (signal.SIGINT, signal.SIGTERM)
     if threading.current_thread() is not threading.main_thread():
-        with ExitStack() as stack:  # the caller handles signals
+        with ExitStack() as stack:  # only the main thread can install signal handlers
             yield stack
         return
     before = {number: signal.signal(number, signal.default_int_handler) for number in numbers}
@@ -217,12 +226,12 @@ def _tidy() -> Iterator[ExitStack]:
 
 
 def _keep(directory: Path) -> Path:
-    """Rename the directory, so that no later run takes it for a leftover."""
+    """Renames a run's directory so that later runs do not remove it, and returns the new path."""
     return directory.rename(directory.with_name(directory.name.replace("-hosts-", "-kept-")))
 
 
 def _remove_directories() -> None:
-    """Remove the directories of runs that were killed."""
+    """Removes the directories left behind by runs that were killed."""
     for found in Path(tempfile.gettempdir()).glob("weaveipam-hosts-*"):
         match = _RUNNING.match(found.name)
         if match is not None and not Path("/proc", match[1]).exists():

@@ -1,7 +1,7 @@
 """
-Hosts on several layer-2 segments with a router between them, with IPv4 and IPv6.
+A dual-stack test network with several layer 2 segments and a router between them.
 
-Host number N of segment S has 172.30.S.N and fd30:S::N; the router is the last one of each.
+Host N on segment S has the addresses 172.30.S.N and fd30:S::N. The router is host 254 on every segment.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from simulations.testbeds.hosts.namespaces import Lab, port_of, veth
 from simulations.testbeds.hosts.place import GOSSIP_PORT, Place, within
 
 UPLINK = "eth0"
-"""A host's interface on its segment."""
+"""The interface that connects a host to its segment."""
 _ROUTER = 254
 _CARRIER_S = 60.0
 
 
 class Segments(Lab):
-    """The segments, their hosts and pods; `close`, or the end of a `with`, removes all of it."""
+    """A `Lab` with several routed segments. Closing it removes all of its hosts and pods."""
 
     def __init__(self, count: int = 1) -> None:
-        """Builds the segments, numbered from 0 on, and the router."""
+        """Creates the router and `count` segments, numbered from 0."""
         super().__init__()
         try:
             within(self.switch, lambda: _build_router(count))
@@ -36,13 +36,13 @@ class Segments(Lab):
 
     def add(self, name: str, segment: int, number: int, *, family: int = 4) -> str:
         """
-        Adds a host, and returns its namespace; peers use its address of this family, 4 or 6.
+        Adds a host, and returns the name of its namespace.
 
         Args:
-            name: Unique here, at most 12 characters.
-            segment: The number of its segment.
-            number: Of the host, 1 to 253, unique on its segment.
-            family: Of the address that its daemon uses.
+            name: A unique name of at most 12 characters.
+            segment: The number of the host's segment.
+            number: The host number, from 1 to 253, which must be unique on the segment.
+            family: The IP version of the address that the host's daemon uses for gossip, 4 or 6.
         """
         host = self._add(name)
         veth(self.switch, port_of(name), host, UPLINK)
@@ -50,14 +50,18 @@ class Segments(Lab):
         within(host, lambda: _build_host(segment, number))
         within(host, lambda: _wait_for_carrier(UPLINK))
         within(self.switch, lambda: _wait_for_carrier(port_of(name), _bridge(segment)))
-        address = f"172.30.{segment}.{number}" if family == 4 else f"[fd30:{segment}::{number}]"  # noqa: PLR2004 - a family
+        address = f"172.30.{segment}.{number}" if family == 4 else f"[fd30:{segment}::{number}]"  # noqa: PLR2004 - IP version
         endpoint = f"{address}:{GOSSIP_PORT}"
         self._places[name] = Place(endpoint, endpoint, host)
         return host
 
     @contextmanager
     def gap(self, name: str, segment: int = 0) -> Iterator[None]:
-        """Meanwhile the switch passes no packets of a host, whose link stays up. It still answers ARP."""
+        """
+        Stops forwarding a host's packets inside a `with` block, while its link stays up.
+
+        The router, which shares the switch's namespace, still responds to the host's ARP requests.
+        """
         within(self.switch, lambda: _plug(port_of(name), None))
         try:
             yield
@@ -66,7 +70,7 @@ class Segments(Lab):
 
 
 def set_sysctl(namespace: str, name: str, value: str) -> None:
-    """Sets a network setting, as `net.ipv4.ip_forward`, in a namespace."""
+    """Sets a network sysctl, such as `net.ipv4.ip_forward`, in a namespace."""
     path = Path("/proc/sys", *name.split("."))
     within(namespace, lambda: path.write_text(value))
 
@@ -103,7 +107,7 @@ def _build_host(segment: int, number: int) -> None:
 
 
 def _wait_for_carrier(*devices: str) -> None:
-    """The kernel reports the carrier of a new device up to a second late, and drops packets until then."""
+    """Waits for the devices' carrier, which can be a second late. Until then, the kernel drops packets."""
     deadline = time.monotonic() + _CARRIER_S
     with IPRoute() as route:
         for device in devices:
@@ -115,4 +119,4 @@ def _wait_for_carrier(*devices: str) -> None:
 
 def _address(route: IPRoute, index: int, segment: int, number: int) -> None:
     route.addr("add", index=index, address=f"172.30.{segment}.{number}", prefixlen=24)
-    route.addr("add", index=index, address=f"fd30:{segment}::{number}", prefixlen=64, flags=2)  # no detection
+    route.addr("add", index=index, address=f"fd30:{segment}::{number}", prefixlen=64, flags=2)  # IFA_F_NODAD

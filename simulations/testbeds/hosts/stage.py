@@ -1,8 +1,9 @@
 """
-A stage of real daemons: hosts in network namespaces, real time, real faults, the CNI program as load.
+Implements the scenarios' `Stage` interface with real daemons in network namespaces.
 
-It is meant for few hosts and short times.  If it cannot do something, or only in part, it says so in
-`unavailable` and goes on.
+Time and faults are real, and the load consists of real CNI plugin calls, so this stage is meant for short
+runs with few hosts. If a scenario asks for something that it cannot do, or can only approximate, the stage
+records the limitation in `unavailable` and continues.
 """
 
 from __future__ import annotations
@@ -35,59 +36,64 @@ from weaveipam.core.protocol.values import Pool
 from weaveipam.daemon.keyring import KeyringFile
 
 OBSERVE_S = 0.5
-"""Seconds between two observations of the daemons."""
+"""The normal interval between two observations of the daemons, in seconds."""
 
 OBSERVE_CLOSELY_S = 0.05
-"""The same while daemons that reach each other hold different rings, and for a while after a repair."""
+"""The shorter interval that is used while connected daemons have different rings, and just after `heal`."""
 
 CLOSELY_S = 2.0
+"""Seconds after `heal` during which the shorter interval is used."""
 
 START_S = 5.0
-"""How long a start waits for the daemon to serve; after that the daemon goes on starting by itself."""
+"""Seconds to wait for started daemons to become ready. After that, the scenario continues without waiting."""
 
 SETTLE_S = 30.0
-"""Seconds within which all daemons must agree once all faults are over."""
+"""Seconds within which the daemons must converge after all faults have ended."""
 
 LOG_LINES_MAX = 100_000
-"""Lines of one daemon's log that are searched."""
+"""The number of lines at the end of each daemon's log that are searched for events."""
 
 DRAIN_MAX = 1024
-"""Addresses that are requested at the end, to check that all can be allocated."""
+"""The size of the largest pool for which the final check allocates every address."""
 
 _NETWORK = IPv4Address("172.30.0.0")
-"""Network of the hosts."""
+"""The base address of the /16 from which the hosts are numbered."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Setting:
-    """The configuration of the cluster when a scenario begins."""
+    """The cluster's configuration at the start of a scenario."""
 
     nodes: int
     seconds: float
     pool: Pool
     pool_text: str
-    """The same, as on the daemon's command line."""
+    """The definition of `pool` in the syntax of the daemon's `--pool` option."""
     preset: str
     rest_s: float
-    """Longest cooldown: after it, all addresses can be allocated."""
+    """Seconds to wait until all cooldowns have expired, so that every address can be allocated again."""
     seed: int
     directory: Path
     keyring: KeyRing | None = None
-    """The keys with which daemons start; None: a random key."""
+    """The daemons' initial encryption keys, or None to generate a random key."""
     consensus: bool = False
-    """Whether daemons know only how many of them form the cluster, and not which."""
+    """Whether the daemons only know how many of them form the cluster, instead of a list of seeds."""
     formed: bool = True
-    """Whether the cluster exists when the scenario begins."""
+    """Whether the cluster has already formed when the scenario starts."""
 
 
 class HostStage:
-    """See `simulations.simulator.stage.Stage` for what each method does; must be closed in the end."""
+    """
+    A stage of real hosts, which must be closed after use.
+
+    `simulations.simulator.stage.Stage` specifies the methods that scenarios call.
+    """
 
     def __init__(self, setting: Setting, segment: Segment, watch: Callable[[float], None]) -> None:
-        """An empty stage; `watch` is called with the share of `Setting.seconds` that has passed."""
+        """Creates a stage without hosts. `watch` receives the elapsed fraction of `Setting.seconds`."""
         self.seconds = setting.seconds
         self.unavailable: dict[str, None] = {}
-        """Sentences, in order, each once."""
+        """An ordered set of messages about the limitations that affected this run."""
         self.journal = Journal()
         self._setting = setting
         self._segment = segment
@@ -98,11 +104,11 @@ class HostStage:
         self._hosts: dict[str, Host] = {}
         self._saved: dict[str, list[Pod]] = {}
         self._gone: set[str] = set()
-        """Hosts that are lost for good."""
+        """The hosts that are permanently lost."""
         self._retired: set[str] = set()
-        """Hosts whose daemon has left, and is not started again."""
+        """The hosts whose daemon has left the cluster, and must not be restarted."""
         self._rolled_back = False
-        """Whether an old snapshot was restored, so that no other daemon may take the old addresses."""
+        """Whether an old snapshot was restored, which leaves the old identity's addresses unavailable."""
         has_bridge = (DEBIAN_PLUGINS / "bridge").is_file()
         if not has_bridge:
             self.lack("pods are no namespaces: the bridge plugin is not installed")
@@ -110,15 +116,15 @@ class HostStage:
         lab = segment.lab if has_bridge else None
         self.clients = Clients(self._hosts, self.journal, Random(f"{setting.seed}/clients"), lab)
         self.nodes = setting.nodes
-        """The number of daemons at the beginning."""
+        """The initial number of daemons."""
 
     def open(self) -> None:
         """
-        Make the first hosts and start their daemons; if the scenario starts formed, wait until they agree.
+        Creates the initial hosts and starts their daemons, waiting for convergence if `Setting.formed`.
 
         Raises:
-            DaemonError: a daemon did not serve in time.
-            ConfigError: the CNI program has not been built.
+            DaemonError: a daemon did not become ready in time.
+            ConfigError: the CNI plugin has not been built.
         """
         setting, names = self._setting, [self._plug_in() for _ in range(self.nodes)]
         for plan in plan_cluster(names, self._segment.lab, setting.directory, (setting.pool_text,)):
@@ -136,27 +142,27 @@ class HostStage:
         self._ends_at = time.monotonic() + self.seconds
 
     def close(self) -> None:
-        """End all daemons, clients and namespaces, whatever they are doing; may be called repeatedly."""
+        """Kills all daemons and clients, and removes the namespaces. Safe to call more than once."""
         self.journal.close()
         self.clients.stop()
         self._segment.close()
         self.clients.close()
-        self._segment.close()  # a client may just have made a pod
+        self._segment.close()  # again, because a client may have just created a pod
         for host in self._hosts.values():
             host.kill()
 
     @property
     def names(self) -> Sequence[str]:
-        """As of `Stage`."""
+        """The names of all hosts, in the order in which they were added."""
         return tuple(self._hosts)
 
     @property
     def pool_size(self) -> int:
-        """As of `Stage`."""
+        """The number of allocatable addresses in the cluster."""
         return size_of((self._setting.pool,))
 
     def run(self, seconds: float) -> None:
-        """As of `Stage`."""
+        """Lets real time pass, while observing the daemons periodically."""
         until = time.monotonic() + seconds
         while True:
             left_s = until - time.monotonic()
@@ -171,7 +177,7 @@ class HostStage:
     # Clients
 
     def load(self, adds_per_s: float, hold_s: float, at: Sequence[str] = ()) -> None:
-        """As of `Stage`."""
+        """Sets the rate at which pods are added, and their mean lifetime. A rate of 0 stops the load."""
         self.journal.end("load")
         if adds_per_s:
             text = f"{adds_per_s:g} ADD/s, held for {hold_s:g} s"
@@ -179,19 +185,19 @@ class HostStage:
         self.clients.load(adds_per_s, hold_s, at)
 
     def burst(self, count: int, at: Sequence[str]) -> int:
-        """As of `Stage`."""
+        """Adds pods concurrently on the given hosts, and returns how many of them got an address."""
         self.journal.mark("load", at, f"{count} ADDs at once")
         return self.clients.burst(count, at)
 
     def release(self, at: Sequence[str] = ()) -> None:
-        """As of `Stage`."""
+        """Deletes all pods on the given hosts, or on all hosts if `at` is empty."""
         self.journal.mark("load", at, "all is given back")
         self.clients.release(at)
 
-    # The network
+    # Network faults
 
     def split(self, *groups: Sequence[str]) -> None:
-        """As of `Stage`."""
+        """Partitions the network into groups. A host that is in no group is isolated."""
         side = {name: number for number, group in enumerate(groups) for name in group}
         pairs = [
             (source, target)
@@ -202,14 +208,14 @@ class HostStage:
         self._cut(pairs, (), f"split: {text}" if text else "everybody alone")
 
     def cut(self, sources: Sequence[str], targets: Sequence[str]) -> None:
-        """As of `Stage`."""
+        """Blocks all traffic from `sources` to `targets`, but not in the other direction."""
         pairs = [(source, other) for source in sources for other in targets if source != other]
         self._cut(
             pairs, (*sources, *targets), f"nothing passes from {' '.join(sources)} to {' '.join(targets)}"
         )
 
     def heal(self) -> None:
-        """As of `Stage`."""
+        """Removes all partitions and impairments."""
         self._segment.heal()
         self.journal.end("cut")
         self.journal.end("slow")
@@ -220,7 +226,7 @@ class HostStage:
     def impair(
         self, at: Sequence[str], *, delay_s: float = 0.0, loss: float = 0.0, bytes_per_s: float = 0.0
     ) -> None:
-        """As of `Stage`."""
+        """Adds delay, packet loss or a bandwidth limit to the links of the given hosts."""
         words = [f"{1000 * delay_s:g} ms"] if delay_s else []
         words += [f"{100 * loss:g} % lost"] if loss else []
         words += [f"{bytes_per_s / 1000:g} kB/s"] if bytes_per_s else []
@@ -229,10 +235,10 @@ class HostStage:
         with self._if_possible():
             self._segment.impair(at, delay_s=delay_s, loss=loss, bytes_per_s=bytes_per_s)
 
-    # Machines
+    # Host lifecycle and faults
 
     def join(self, count: int) -> Sequence[str]:
-        """As of `Stage`."""
+        """Adds hosts whose daemons join through the running ones, and returns their names."""
         running = tuple(
             host.daemon.plan.place.advertise for host in self._hosts.values() if host.daemon.pid is not None
         )
@@ -247,15 +253,15 @@ class HostStage:
         return fresh
 
     def kill(self, *names: str) -> None:
-        """As of `Stage`."""
+        """Kills daemons with SIGKILL. Their pods keep running."""
         self._end(names, "crash", "kill -9", Host.kill)
 
     def stop(self, *names: str) -> None:
-        """As of `Stage`."""
+        """Stops daemons gracefully with SIGTERM."""
         self._end(names, "stop", "SIGTERM", self._stop)
 
     def leave(self, *names: str) -> None:
-        """As of `Stage`."""
+        """Deletes the hosts' pods, and makes their daemons leave the cluster permanently."""
         self.clients.release(names)
         self._retired.update(names)
         for name in names:
@@ -264,7 +270,7 @@ class HostStage:
             self.journal.state(partial(Departed, machine=name, life=life))
 
     def start(self, *names: str) -> None:
-        """As of `Stage`."""
+        """Restarts the given daemons if they are down, unless they have left the cluster."""
         self._gone.difference_update(names)
         down = [name for name in names if self._hosts[name].daemon.pid is None and name not in self._retired]
         if down:
@@ -272,19 +278,23 @@ class HostStage:
             self._start(down)
 
     def power_cut(self, *names: str) -> None:
-        """As of `Stage`."""
+        """Kills the hosts' daemons and pods. Unlike in a real power failure, unsynced writes survive."""
         self.lack(
             "a power cut ends all processes and pods of a host, but what they wrote without syncing survives"
         )
         self._end(names, "power-cut", "power cut", self.clients.lose_power)
 
     def lose(self, *names: str) -> None:
-        """As of `Stage`."""
+        """Powers hosts off permanently, so that `settle` does not restart them."""
         self._end(names, "crash", "lost for good", self.clients.lose_power)
         self._gone.update(names)
 
     def remove(self, names: Sequence[str], at: str, wait_s: float, *, force: bool = False) -> bool:
-        """As of `Stage`; an unfinished removal goes on in the daemon that was asked."""
+        """
+        Asks the daemon `at` to remove members, and returns whether it finished within `wait_s`.
+
+        An unfinished removal continues in that daemon.
+        """
         self.journal.mark("phase", (at, *names), f"{at} is to remove {' '.join(names)}")
         self.journal.state(partial(Condemned, lives=tuple(self._hosts[name].life for name in names)))
         deadline = time.monotonic() + wait_s
@@ -301,62 +311,62 @@ class HostStage:
                 return False
             self.run(OBSERVE_S)
 
-    def set_zone(self, zone: str, *names: str) -> None:  # noqa: ARG002 - as of Stage
-        """As of `Stage`, but hosts have no labels here."""
+    def set_zone(self, zone: str, *names: str) -> None:  # noqa: ARG002 - required by Stage
+        """Only records a limitation, because these hosts have no zone labels."""
         self.lack("hosts have no zones here")
 
     def drain(self, *names: str) -> None:
-        """As `Stage.drain`; there is no Kubernetes here."""
+        """Deletes the hosts' pods, which is the closest equivalent of a drain without Kubernetes."""
         self.release(names)
 
     def delete(self, *names: str) -> None:
-        """As `Stage.delete`; the daemons are removed by a command, as there is no controller here."""
+        """Powers hosts off permanently, and removes their daemons explicitly because no controller runs."""
         self.lack("hosts are no Kubernetes nodes here, so deleted ones are removed by a command")
         self.lose(*names)
         self.remove(names, next(name for name in self._hosts if name not in self._gone), 0)
 
-    def use_name(self, name: str, at: str, pool: str = "default") -> bool:  # noqa: ARG002 - as of Stage
-        """As of `Stage`, but pods have no sticky names here."""
+    def use_name(self, name: str, at: str, pool: str = "default") -> bool:  # noqa: ARG002 - required by Stage
+        """Only records a limitation and reports success, because these pods have no sticky names."""
         self.lack("pods have no sticky names here")
         return True
 
-    def use_key(self, key: str, at: str) -> None:  # noqa: ARG002 - as of Stage
-        """As of `Stage`, but there are no cluster-wide keys here."""
+    def use_key(self, key: str, at: str) -> None:  # noqa: ARG002 - required by Stage
+        """Only records a limitation, because these clients do not use cluster-wide keys."""
         self.lack("clients have no cluster-wide keys here")
 
-    def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:  # noqa: ARG002 - as of Stage
-        """As of `Stage`, but the pool stays as it is."""
+    def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:  # noqa: ARG002 - required by Stage
+        """Only records a limitation, because this stage does not change pools."""
         self.lack("pools are not changed here")
 
     def expect_majority(self) -> None:
-        """As of `Stage`, but real time has no limits."""
+        """Only records a limitation, because this stage does not check response times."""
         self.lack("the time of answers is not judged here")
 
     def install(self, release: Release, *names: str) -> None:
-        """As of `Stage`, but there is only one release to install."""
+        """Only records a limitation, because all daemons run the same release."""
         assert release in RELEASES
         assert not any(self._hosts[name].daemon.pid for name in names)
         self.lack("every daemon is of the same release")
 
-    def slow_down(self, names: Sequence[str], times: float) -> None:  # noqa: ARG002 - as of Stage
-        """As of `Stage`, but the daemons keep their speed."""
+    def slow_down(self, names: Sequence[str], times: float) -> None:  # noqa: ARG002 - required by Stage
+        """Only records a limitation, because this stage cannot slow daemons down."""
         self.lack("daemons are not slowed down here")
 
     def pause(self, *names: str) -> None:
-        """As of `Stage`."""
+        """Suspends daemons with SIGSTOP."""
         for name in names:
             self._hosts[name].pause()
             self.journal.mark("pause", (name,), "SIGSTOP", lasting=True)
         self.watcher.passes(self._reach())
 
     def resume(self, *names: str) -> None:
-        """As of `Stage`."""
+        """Resumes suspended daemons."""
         for name in names:
             self._hosts[name].resume()
             self.journal.end("pause", (name,))
 
     def snapshot(self, name: str) -> None:
-        """As of `Stage`."""
+        """Saves a copy of a host's disk and its list of pods, for `roll_back`."""
         self.lack(
             "a snapshot is a copy of the data directory and the spool, taken while the daemon stands still; "
             "when it is put back, pods made since are gone, and those deleted since are deleted once more"
@@ -367,7 +377,7 @@ class HostStage:
         self.journal.mark("disk", (name,), "snapshot")
 
     def roll_back(self, name: str, *, apart: bool = False) -> None:
-        """As of `Stage`."""
+        """Restores a host from its snapshot, and restarts its daemon."""
         self._end((name,), "disk", "rolled back", partial(self.clients.roll_back, pods=self._saved[name]))
         self._hosts[name].restore(self._saved_at(name))
         self._rolled_back = True
@@ -375,11 +385,11 @@ class HostStage:
         self._start((name,))
 
     def clone(self, name: str) -> str:
-        """As of `Stage`."""
+        """Starts a new host from a copy of an existing host's disk, and returns the new host's name."""
         original, copy = self._hosts[name], self._plug_in()
         source = self._setting.directory / f"{copy}.image"
         original.save(source)
-        # An image carries the configuration too, and with it the daemon's name; only the address is new.
+        # A disk image includes the configuration, so the clone has the same daemon name at a new address.
         self._hosts[copy] = Host(copy, replace(self._plan_alike(copy), name=original.daemon.plan.name))
         self._hosts[copy].restore(source)
         self.journal.mark("join", (copy,), f"a copy of {name}")
@@ -387,24 +397,24 @@ class HostStage:
         return copy
 
     def scrap(self, name: str) -> None:
-        """As of `Stage`."""
+        """Kills a host's daemon permanently."""
         self._gone.add(name)
         self.kill(name)
 
     # Conflicts
 
     def used_twice(self) -> int:
-        """As of `Stage`."""
+        """Returns the number of duplicate IPs that the daemons report, summed over all daemons."""
         return sum(view.twice for view in self._observe().values())
 
     def unreachable(self, at: str) -> int:
-        """As of `Stage`."""
+        """Returns the number of addresses whose owner the daemon `at` cannot reach."""
         return self._observe()[at].unreachable
 
-    # Keys
+    # Encryption keys
 
     def set_keys(self, at: Sequence[str], *keys: Key) -> None:
-        """As of `Stage`; only where the scenario begins with a key ring."""
+        """Replaces the encryption keys on the given hosts. The scenario must define a `KEYRING`."""
         self.journal.mark("phase", at, f"keys {', '.join(key.id for key in keys)}")
         for name in at:
             daemon = self._hosts[name].daemon
@@ -413,10 +423,14 @@ class HostStage:
             if daemon.pid is not None:
                 daemon.ask("POST", "/v1/keyring/reload")
 
-    # Judging
+    # Checks
 
     def reported(self, events: Collection[str]) -> int:
-        """As of `Stage`; at least one for each daemon and event, as a daemon does not log all repeats."""
+        """
+        Counts the log entries for the given events.
+
+        This is a lower bound, because a daemon logs the first occurrence of an event but not every repeat.
+        """
         count = 0
         for host in self._hosts.values():
             lines = host.daemon.log_tail(LOG_LINES_MAX).splitlines()
@@ -424,17 +438,17 @@ class HostStage:
         return count
 
     def processor_s(self) -> float:
-        """As of `Stage`; of the processes that run now."""
+        """Returns the CPU time used by the daemon processes that are currently running, in seconds."""
         return sum(host.daemon.cpu_s for host in self._hosts.values() if host.daemon.pid)
 
     def claim(self, text: str, held: object) -> None:
-        """As of `Stage`."""
+        """Records one of the scenario's assertions, which is a violation if `held` is false."""
         self.journal.mark("phase", (), text if held else f"NOT: {text}")
         if not held:
             self.journal.accuse("claim", text)
 
     def settle(self) -> None:
-        """As of `Stage`."""
+        """Ends all faults and waits for convergence. Records a violation if that takes too long."""
         self.heal()
         self.resume(*(name for name, host in self._hosts.items() if host.paused))
         self.start(*(name for name in self._hosts if name not in self._gone))
@@ -448,7 +462,12 @@ class HostStage:
             time.sleep(OBSERVE_CLOSELY_S)
 
     def judge(self) -> None:
-        """Judge at the end: release all, wait for agreement and cooldowns, allocate every address again."""
+        """
+        Runs the final checks for leaked allocations and lost addresses.
+
+        Once the cluster has settled, all pods are deleted, after which no daemon may have any allocation
+        left. When the cooldowns have expired, it must be possible to allocate every address again.
+        """
         self.load(0.0, 0.0)
         self.settle()
         self.clients.release(())
@@ -469,11 +488,11 @@ class HostStage:
         self._observe()
 
     def _forgotten(self, views: Mapping[str, View]) -> int:
-        """Addresses of an identity whose disk was restored from a snapshot, until an operator removes it."""
+        """Counts the addresses of a rolled-back identity, which are unusable until an operator removes it."""
         return max((view.unreachable for view in views.values()), default=0) if self._rolled_back else 0
 
     def lack(self, sentence: str) -> None:
-        """Record what cannot be done here, or only in part."""
+        """Records a limitation: something that this stage cannot do, or can only approximate."""
         self.unavailable.setdefault(sentence)
 
     # Helpers
@@ -491,11 +510,13 @@ class HostStage:
         return self.watcher.observe(self._reach(), settled=settled)
 
     def _problems(self, views: dict[str, View]) -> list[str]:
+        """Returns the reasons why the cluster does not count as converged yet."""
         wanted = [name for name in self._hosts if name not in self._gone | self._retired]
         silent = [f"{name} does not answer" for name in wanted if name not in views]
         return [*silent, *disagreements(views)]
 
     def _reach(self) -> Reach:
+        """Returns, for each running host, the running hosts that it can reach in both directions."""
         running = [name for name, host in self._hosts.items() if host.running]
         cuts = self._segment.cuts
         return {
@@ -512,7 +533,7 @@ class HostStage:
         self.watcher.passes(self._reach())
 
     def _end(self, names: Sequence[str], kind: str, text: str, how: Callable[[Host], object]) -> None:
-        """End daemons with `how`, and state that they are down."""
+        """Stops the running daemons among `names` by calling `how`, and records that they are down."""
         running = [name for name in names if self._hosts[name].daemon.pid is not None]
         if running:
             self.journal.mark(kind, running, text)
@@ -544,7 +565,7 @@ class HostStage:
             self.clients.power_on(host)
 
     def _wait_serving(self, host: Host, deadline: float) -> None:
-        """Wait until it serves or the time is up; a daemon may have to wait for others first."""
+        """Waits until a daemon is ready or the deadline passes. It may be waiting for other daemons."""
         while time.monotonic() < deadline and host.daemon.pid is not None:
             try:
                 host.daemon.ask("GET", "/readyz")
@@ -556,14 +577,14 @@ class HostStage:
                 return
 
     def _plug_in(self) -> str:
-        """Connect a new host to the network; returns its name."""
+        """Connects a new host to the network, and returns its name."""
         number = len(self._segment.names) + 1
         name = f"n{number}"
         self._segment.add_host(name, f"{_NETWORK + number}/16")
         return name
 
     def _plan_alike(self, name: str) -> DaemonPlan:
-        """The plan of the first daemon, for another host."""
+        """Returns a copy of the first daemon's plan, with the directory, address and keys of another host."""
         first = next(iter(self._hosts.values())).daemon.plan
         ring = None if first.keyring is None else KeyringFile(first.keyring).read()
         return replace(
@@ -574,7 +595,7 @@ class HostStage:
         )
 
     def _keyring(self, name: str, ring: KeyRing | None) -> Path | None:
-        """Write a host's keys; returns the file."""
+        """Writes a host's keyring file and returns its path, or returns None if there are no keys."""
         if ring is None:
             return None
         path = self._setting.directory / f"{name}.keys"
@@ -586,6 +607,7 @@ class HostStage:
 
     @contextmanager
     def _if_possible(self) -> Iterator[None]:
+        """Records a `CannotError` from the `with` block as a limitation, instead of raising it."""
         try:
             yield
         except CannotError as error:

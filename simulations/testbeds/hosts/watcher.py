@@ -1,4 +1,4 @@
-"""Observe the daemons of a run at intervals: facts for the checkers, samples for the charts."""
+"""Observes the daemons in a run on real hosts, producing facts for the checkers and samples for charts."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from simulations.testbeds.hosts.observe import look
 from weaveipam.core.protocol.values import Pool
 
 Reach = Mapping[str, frozenset[str]]
-"""By host, those with which it can exchange packets both ways."""
+"""Maps each host to the hosts with which it can exchange packets in both directions."""
 
 
 class Watcher:
-    """All observations of the daemons of one run."""
+    """Collects the observations of one run, and measures how long the rings take to converge."""
 
     def __init__(
         self,
@@ -29,36 +29,41 @@ class Watcher:
         sent_bytes: Callable[[], Mapping[str, int]],
     ) -> None:
         """
-        Start without observations.
+        Records the start of the run in the journal.
 
         Args:
-            hosts: By name; may grow.
-            pools: Of the cluster.
-            journal: Receives the facts.
-            sent_bytes: Returns the bytes that each host has sent since the beginning.
+            hosts: The hosts, keyed by name. The caller may add more later.
+            pools: The cluster's pools.
+            journal: The journal that receives the facts.
+            sent_bytes: Returns the number of bytes that each host has sent since the start of the run.
         """
         self.samples = Samples(pools)
         self.spells: list[float] = []
-        """Seconds of every period in which daemons that reach each other held different rings."""
+        """The duration, in seconds, of each period in which connected daemons had different rings."""
         self._hosts = hosts
         self._pools = tuple(pools)
         self._journal = journal
         self._sent_bytes = sent_bytes
         self._differ_since: float | None = None
         self._reach: Reach = {}
+        """The connectivity that has held without interruption since the last recorded observation."""
         journal.state(partial(Began, pools=tuple(pools)))
 
     @property
     def differ(self) -> bool:
-        """Whether daemons that reach each other held different rings at the last observation."""
+        """Whether any connected daemons had different rings at the last observation."""
         return self._differ_since is not None
 
     def passes(self, reach: Reach) -> None:
-        """From now on packets pass between these hosts; facts state which hosts were connected throughout."""
+        """Records a change in connectivity, so that an observation only lists uninterrupted connections."""
         self._reach = {name: others & self._reach.get(name, others) for name, others in reach.items()}
 
     def observe(self, reach: Reach, *, settled: bool = False) -> dict[str, View]:
-        """What all daemons show now; `reach`: the hosts between which packets pass now."""
+        """
+        Polls all running daemons, and returns their views by host. `reach` is the current connectivity.
+
+        The observation is passed to the checkers only if it is a consistent snapshot.
+        """
         running = [host for host in self._hosts.values() if host.running]
         views, at_once = look(running, rings_of(self._pools))
         for name, view in views.items():
@@ -74,7 +79,7 @@ class Watcher:
         return views
 
     def chart(self) -> Chart:
-        """The data for the charts."""
+        """Returns the data for the report's charts."""
         return self.samples.chart(self._hosts, self._journal.marks, self.spells)
 
     def _compare(self, views: Mapping[str, View], reach: Reach) -> None:

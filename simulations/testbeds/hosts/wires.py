@@ -1,7 +1,8 @@
 """
-Cables that can be made slow: pairs of TAP devices, and one thread that carries frames between them.
+Emulates slow links in user space, for kernels without netem.
 
-They are for kernels without netem.  Linux's documentation of TAP: Documentation/networking/tuntap.rst.
+Each link, or *cable*, is a pair of TAP devices, and one thread copies the frames between them. Linux
+documents TAP devices in Documentation/networking/tuntap.rst.
 """
 
 from __future__ import annotations
@@ -22,32 +23,32 @@ from simulations.testbeds.hosts.place import within
 _TUNSETIFF = 0x400454CA
 _IFF_TAP, _IFF_NO_PI = 0x0002, 0x1000
 _INTERFACE_REQUEST = struct.Struct("16sH22x")
-"""`struct ifreq`, as TUNSETIFF reads it: name and flags."""
+"""The `struct ifreq` that TUNSETIFF expects, with the interface name and flags."""
 
 _FRAME_BYTES_MAX = 9216
 _FRAMES_A_TURN = 64
-"""Frames that are read from one device before the others have their turn."""
+"""The maximum number of frames to read from one device before serving the others."""
 
 _WAITING_MAX = 1000
-"""Frames in flight in one direction; a slow cable drops any more, as netem does."""
+"""The maximum number of frames in flight in one direction. Further frames are dropped, as in netem."""
 
 
 class _Direction:
-    """From one end of a cable to the other."""
+    """The state of one direction of a cable."""
 
     def __init__(self, target: int) -> None:
         self.target = target
-        """The descriptor to write to."""
+        """The file descriptor to which frames are written."""
         self.delay_s = 0.0
         self.bytes_per_s = 0.0
         self.free_at = 0.0
-        """When the last frame will have been sent."""
+        """The time at which the last queued frame will have been transmitted."""
         self.waiting_count = 0
 
 
 class Wires(Closable):
     """
-    The cables, and their thread, which runs from `__init__` to `close` or the end of a `with`.
+    A set of cables, and the thread that forwards their frames until this object is closed.
 
     >>> with Wires() as wires, Lab(wires.cable) as lab:
     ...     lab.add_host("a", "172.30.0.11/24")
@@ -56,9 +57,10 @@ class Wires(Closable):
 
     def __init__(self) -> None:
         self._directions: dict[int, _Direction] = {}
-        """By the descriptor to read from."""
+        """The directions of all cables, keyed by the file descriptor from which their frames are read."""
         self._cables: dict[str, tuple[int, int]] = {}
         self._under_way: list[tuple[float, int, _Direction, bytes]] = []
+        """A heap of delayed frames, as (delivery time, tie-breaker, direction, frame) tuples."""
         self._numbers = count()
         self._poll = select.epoll()
         self._bell = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
@@ -69,10 +71,12 @@ class Wires(Closable):
 
     def cable(self, here: str, name: str, there: str, peer: str) -> None:
         """
-        A new cable (see `namespaces.Cable`), fast at first; `close` removes both interfaces.
+        Connects two namespaces with a cable that has no delay yet. Implements `namespaces.Cable`.
+
+        `close` removes both interfaces.
 
         Raises:
-            OSError: the kernel has no TAP devices.
+            OSError: the kernel does not support TAP devices.
         """
         ends = _open_tap(here, name), _open_tap(there, peer)
         self._cables[name] = ends
@@ -81,13 +85,13 @@ class Wires(Closable):
             self._poll.register(source, select.EPOLLIN)
 
     def slow(self, name: str, *, delay_s: float, bytes_per_s: float) -> None:
-        """Delay frames on this cable by this much, each way, and limit its bandwidth; 0 bytes/s: no limit."""
+        """Sets the delay and bandwidth of each direction of a cable. A bandwidth of 0 means unlimited."""
         for source in self._cables[name]:
             direction = self._directions[source]
             direction.delay_s, direction.bytes_per_s = delay_s, bytes_per_s
 
     def close(self) -> None:
-        """Ends the thread and removes every cable; may be called repeatedly."""
+        """Stops the thread and removes all cables. Safe to call more than once."""
         if self._poll.closed:
             return
         self._closing = True
@@ -136,7 +140,7 @@ class Wires(Closable):
 
 
 def _write(target: int, frame: bytes) -> None:
-    with suppress(OSError):  # its interface is down, or its queue is full: the frame is lost
+    with suppress(OSError):  # the frame is lost if the interface is down or its queue is full
         os.write(target, frame)
 
 

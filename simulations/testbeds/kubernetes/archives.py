@@ -1,4 +1,4 @@
-"""Archives of container images in the layout of the Open Container Initiative, for `ctr images import`."""
+"""Writes container image archives in the OCI image layout, for `ctr images import`."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ def write(
     left_out: Collection[Path] = (),
 ) -> None:
     """
-    Writes one image for the architecture of this machine.
+    Writes an archive that contains one image for this machine's architecture.
 
     Args:
         archive: The file to write.
-        names: Of the image, each with registry and tag.
-        settings: How containers start: `Env`, `Cmd` and so on.
-        digests: Of the layers, by their files, the lowest first.
-        left_out: Layers that the reader has already.
+        names: The image's names, each including the registry and tag.
+        settings: The image's container configuration, with fields such as `Env` and `Cmd`.
+        digests: The SHA-256 digest of each layer, keyed by the layer's file, starting with the base layer.
+        left_out: The layers to omit from the archive, because the importing node already has them.
     """
     machine = platform.machine()
     configuration = {
@@ -63,6 +63,7 @@ def write(
 
 
 def _described(content: bytes, kind: str) -> dict[str, object]:
+    """Returns the OCI descriptor for a blob."""
     return {
         "mediaType": f"{_OCI}.{kind}",
         "digest": f"sha256:{hashlib.sha256(content).hexdigest()}",

@@ -1,4 +1,4 @@
-"""Build the image for sandboxes and test pods from this machine's busybox: no builder, no download."""
+"""Builds the image for pod sandboxes and test pods from the local busybox, without a builder or downloads."""
 
 from __future__ import annotations
 
@@ -11,17 +11,19 @@ from simulations.testbeds.kubernetes.programs import CannotStartError
 
 PAUSE = "registry.k8s.io/pause:3.6"
 BUSYBOX = "docker.io/library/busybox:1"
-"""One image has both names. Its default command sleeps, which is all that a sandbox needs."""
+"""
+One image serves as both `PAUSE` and `BUSYBOX`. Its default command sleeps, which is all a sandbox needs.
+"""
 
 _SETTINGS = {"Env": ["PATH=/bin"], "Cmd": ["/bin/sleep", "2147483647"]}
 
 
 def save(archive: Path, busybox: str | None) -> None:
     """
-    Writes the image with this program `busybox`.
+    Writes the image archive, given the path of a statically linked busybox.
 
     Raises:
-        CannotStartError: the program is None, or it needs libraries, which the image would not have.
+        CannotStartError: `busybox` is None, or it needs shared libraries, which the image would lack.
     """
     if busybox is None or _output("ldd", busybox).count("=>"):
         found = "busybox is missing" if busybox is None else f"{busybox} is not linked statically"
@@ -33,7 +35,7 @@ def save(archive: Path, busybox: str | None) -> None:
         layer.file(PurePosixPath("/bin/busybox"), Path(busybox).read_bytes(), executable=True)
         for command in _output(busybox, "--list").split():
             layer.link(PurePosixPath("/bin", command), "busybox")
-        layer.directory(PurePosixPath("/tmp"), 0o1777)  # noqa: S108 - a directory of the image
+        layer.directory(PurePosixPath("/tmp"), 0o1777)  # noqa: S108 - a path inside the image
         layer.close()
         archives.write(archive, [PAUSE, BUSYBOX], _SETTINGS, {path: layers.digest(path)})
 

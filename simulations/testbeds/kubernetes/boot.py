@@ -1,8 +1,8 @@
 """
-The first process of a node: `python -m simulations.testbeds.kubernetes.boot DIRECTORY HOSTNAME`.
+The init process of a test node: `python -m simulations.testbeds.kubernetes.boot DIRECTORY HOSTNAME`.
 
-It is started in the node's network and pid namespaces, makes the node's mounts, and then sleeps. When it is
-killed, the kernel ends every other process of the node.
+It starts in the node's network and PID namespaces, sets up the node's mounts, and then sleeps. When it is
+killed, the kernel kills every other process on the node.
 """
 
 from __future__ import annotations
@@ -18,7 +18,9 @@ from simulations.testbeds.kubernetes.node_namespaces import CLONE_NEWNS, CLONE_N
 from simulations.testbeds.kubernetes.programs import RUNTIME_PROGRAMS, program
 
 OWN_DIRECTORIES = ("/var/lib", "/var/log", "/opt", "/run")
-"""A node has its own; everything else is the machine's, and /etc is the machine's with the node's changes."""
+"""
+The directories that are private to each node. The rest is shared with the machine, with an overlay on /etc.
+"""
 
 _KERNEL_SETTINGS = {
     "vm/overcommit_memory": 1,
@@ -28,30 +30,32 @@ _KERNEL_SETTINGS = {
     "kernel/keys/root_maxkeys": 1000000,
     "kernel/keys/root_maxbytes": 25000000,
 }
-"""Values that a kubelet requires, or sets for the whole machine; it sees files that have them."""
+"""
+Machine-wide sysctls that the kubelet checks or sets. The node sees ordinary files with these values instead.
+"""
 
 NODE_PROGRAMS = ("kubelet", "kube-proxy", *RUNTIME_PROGRAMS)
-"""Programs that are linked into the node's directory `bin`, wherever they are on the machine."""
+"""The binaries that are bind-mounted into the node's `bin` directory from wherever they are installed."""
 
 
 def main() -> None:
-    """Makes the node, and does not return."""
+    """Sets up the node, and then replaces this process with `sleep`."""
     directory, hostname = Path(sys.argv[1]), sys.argv[2]
     unshare(CLONE_NEWNS | CLONE_NEWUTS)
     socket.sethostname(hostname)
     _mount("--make-rslave", "/")
     _mount_kernel_views(directory)
     _mount_directories(directory)
-    _mount("--make-rshared", "/")  # as systemd does; pods with mountPropagation need it
+    _mount("--make-rshared", "/")  # as systemd does, because pods with mountPropagation need it
     Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
-    # The kernel then clears away the processes whose parents have ended.
+    # Ignoring SIGCHLD makes the kernel reap orphaned processes automatically.
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     sleep = program("sleep")
-    os.execv(sleep, [sleep, "infinity"])  # noqa: S606 - nothing here is for a shell
+    os.execv(sleep, [sleep, "infinity"])  # noqa: S606 - no shell is needed
 
 
 def _mount_kernel_views(directory: Path) -> None:
-    """Mounts /proc and /sys as the node's namespaces show them, with the machine's control groups."""
+    """Mounts /proc and /sys for the node's namespaces, keeping the machine's cgroup mounts."""
     groups = directory / "cgroup"
     groups.mkdir(exist_ok=True)
     _mount("--rbind", "/sys/fs/cgroup", groups)
@@ -67,7 +71,7 @@ def _mount_kernel_views(directory: Path) -> None:
 
 def _mount_directories(directory: Path) -> None:
     (directory / "bin").mkdir(exist_ok=True)
-    for name in NODE_PROGRAMS:  # before a directory of the node's own can hide them
+    for name in NODE_PROGRAMS:  # do this first, because the node's private directories may hide them
         (directory / "bin" / name).touch()
         _mount("--bind", program(name), directory / "bin" / name)
     changes, work = directory / "etc", directory / "etc-work"
@@ -84,7 +88,11 @@ def _mount_directories(directory: Path) -> None:
 
 
 def _write_etc() -> None:
-    """Start without network configurations, and with a name server that refuses, as there is none."""
+    """
+    Hides the machine's CNI configurations on first boot, and makes DNS lookups fail immediately.
+
+    The cluster has no name server, so the resolver points to localhost, which refuses the queries.
+    """
     configurations = Path("/etc/cni/net.d")
     configurations.mkdir(parents=True, exist_ok=True)
     marker = Path("/etc/weaveipam-node")
@@ -93,7 +101,7 @@ def _write_etc() -> None:
             path.unlink()
         marker.touch()
     names = Path("/etc/resolv.conf")
-    names.unlink(missing_ok=True)  # it may be a link into /run
+    names.unlink(missing_ok=True)  # it may be a symlink into /run
     names.write_text("nameserver 127.0.0.1\n")
 
 

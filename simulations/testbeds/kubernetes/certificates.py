@@ -1,4 +1,4 @@
-"""The certificate authority of a cluster, and the files with which its components reach the API server."""
+"""A test cluster's certificate authority (CA), and the kubeconfig files that it issues to the components."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _DAYS = "3650"
 
 
 class Authority:
-    """Signs certificates; its files are in the directory `keys` of the cluster."""
+    """The cluster's CA, which keeps its files in the directory `Layout.keys`."""
 
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
@@ -31,11 +31,11 @@ class Authority:
         self.certificate = self._keys / "ca.crt"
         self.key = self._keys / "ca.key"
         self.accounts_key = self._keys / "accounts.key"
-        """Signs the tokens of service accounts."""
+        """The private key that signs service account tokens."""
         self.accounts_public = self._keys / "accounts.pub"
 
     def create(self) -> None:
-        """Makes the authority, and the certificate `server` of the API server."""
+        """Creates the CA, the key pair for service accounts, and the API server's certificate."""
         self._keys.mkdir(parents=True, exist_ok=True)
         self._openssl(
             *("req", "-x509", *_NEW_KEY, "-days", _DAYS, "-subj", "/CN=kubernetes"),
@@ -46,11 +46,15 @@ class Authority:
             *("-out", str(self.accounts_key)),
         )
         self._openssl(*("pkey", "-in", str(self.accounts_key), "-pubout", "-out", str(self.accounts_public)))
-        # The API server also shows this certificate to kubelets, as a client.
+        # The API server also uses this certificate as a client when it connects to kubelets.
         self.sign("server", "/O=system:masters/CN=kube-apiserver", _SERVER_NAMES)
 
     def sign(self, name: str, subject: str, addresses: tuple[str, ...] = ()) -> tuple[Path, Path]:
-        """The files of a new certificate and its key, for clients and, at these addresses, for servers."""
+        """
+        Issues a certificate, and returns the paths of the certificate and its private key.
+
+        It is valid for clients, and for servers whose subject alternative names are listed in `addresses`.
+        """
         key, certificate = self._keys / f"{name}.key", self._keys / f"{name}.crt"
         request, extensions = self._keys / f"{name}.csr", self._keys / f"{name}.ext"
         lines = ["extendedKeyUsage=serverAuth,clientAuth"]
@@ -66,7 +70,7 @@ class Authority:
         return certificate, key
 
     def admit(self, user: str, subject: str) -> Path:
-        """The kubeconfig of a new user; a subject is as in `/O=system:masters/CN=admin`."""
+        """Writes a kubeconfig for a new user with a subject like `/CN=admin`, and returns its path."""
         certificate, key = self.sign(user, subject)
         path = self._layout.kubeconfig(user)
         path.write_text(

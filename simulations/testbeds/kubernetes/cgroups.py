@@ -1,4 +1,4 @@
-"""The control groups in which a node's pods run, on hosts with version 1 and with version 2."""
+"""Creates and removes the cgroups in which a node's pods run. Supports both cgroup v1 and v2."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ _REMOVAL_S = 5.0
 
 def hierarchies(mounts: str | None = None) -> list[Path]:
     """
-    Where control groups are mounted: one directory for version 2, one for each controller of version 1.
+    Returns the cgroup mount points: a single one for cgroup v2, or one per controller for v1.
 
     Args:
-        mounts: The text of `/proc/self/mounts`, if not that of this process.
+        mounts: The contents of `/proc/self/mounts`. By default, the file is read.
     """
     lines = (Path("/proc/self/mounts").read_text() if mounts is None else mounts).splitlines()
     fields = [line.split() for line in lines]
@@ -25,29 +25,29 @@ def hierarchies(mounts: str | None = None) -> list[Path]:
 
 
 def create(group: str) -> None:
-    """Makes a group such as `kube-test/node-1` with every controller, ready for a kubelet's `cgroupRoot`."""
+    """Creates a cgroup such as `kube-test/node-1` with all controllers, for a kubelet's `cgroupRoot`."""
     for hierarchy in hierarchies():
         directory = hierarchy
         for part in Path(group).parts:
             _delegate(directory)
             parent, directory = directory, directory / part
             directory.mkdir(exist_ok=True)
-            for name in ("cpuset.cpus", "cpuset.mems"):  # version 1 begins with none, and refuses processes
+            for name in ("cpuset.cpus", "cpuset.mems"):  # an empty v1 cpuset rejects processes
                 if hierarchy != _UNIFIED and (directory / name).exists():
                     (directory / name).write_text((parent / name).read_text())
 
 
 def _delegate(directory: Path) -> None:
-    """Gives the groups below a directory all its controllers; version 1 does not need this."""
+    """Enables all available controllers for a cgroup's children. Does nothing on cgroup v1."""
     available = directory / "cgroup.controllers"
     if available.exists() and (directory / "cgroup.subtree_control").exists():
         for controller in available.read_text().split():
-            with suppress(OSError):  # some cannot be delegated while real-time processes run
+            with suppress(OSError):  # some controllers cannot be delegated while real-time processes run
                 (directory / "cgroup.subtree_control").write_text(f"+{controller}")
 
 
 def processes(group: str, part: str) -> list[int]:
-    """The processes of the pod or container whose group, below `group`, has `part` in its name."""
+    """Returns the PIDs in the pod or container cgroups below `group` whose names contain `part`."""
     found = []
     for directory in (hierarchies()[0] / group).rglob(f"*{part}*"):
         for file in directory.rglob("cgroup.procs"):
@@ -57,18 +57,20 @@ def processes(group: str, part: str) -> list[int]:
 
 def remove(group: str) -> None:
     """
-    Removes a group and those below it, whose processes have ended; may be called repeatedly.
+    Removes a cgroup and its descendants after their processes have exited. Safe to call more than once.
 
-    Otherwise the next kubelet with this name spends a minute on them.
+    If they were left behind, the next kubelet that uses this cgroup would spend a minute cleaning them up.
     """
     deadline = time.monotonic() + _REMOVAL_S
-    # Beside version 1, a host can have version 2 without controllers. runc makes the group there too.
+    # In hybrid mode, a v2 hierarchy without controllers exists beside v1, and runc creates the group there
+    # too.
     for hierarchy in (*hierarchies(), _UNIFIED / "unified"):
         while not _removed(hierarchy / group) and time.monotonic() < deadline:
-            time.sleep(0.05)  # the kernel still counts processes that have just ended
+            time.sleep(0.05)  # the kernel briefly counts processes that have just exited
 
 
 def _removed(directory: Path) -> bool:
+    """Tries to remove a cgroup and its descendants, and returns whether it is gone."""
     for below in sorted((path for path in directory.rglob("*") if path.is_dir()), reverse=True):
         with suppress(OSError):
             below.rmdir()

@@ -1,4 +1,9 @@
-"""Compares pods, daemons, kernels and packets of a cluster until they agree, or time is up."""
+"""
+Waits for a test cluster to become healthy, and reports the problems that remain after a timeout.
+
+The checks compare the API server's pods with the daemons' allocations and the kernels' routes, and send real
+packets between the pods.
+"""
 
 from __future__ import annotations
 
@@ -12,24 +17,24 @@ from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.findings import Pod
 
 SETTLE_S = 90.0
-"""Seconds after a fault within which a cluster must be healthy again."""
+"""Seconds within which the cluster must recover from a fault."""
 
 LEAK_S = 300.0
 """
-Seconds for which an address may be lost to all pods.
+Seconds within which a leaked address must be reclaimed.
 
-A daemon looks every two minutes for pods that are gone without a deletion, and must miss them twice. The
-addresses of a deleted node return sooner.
+A daemon scans every two minutes for pods that disappeared without a DEL, and must find a pod missing in two
+scans. The addresses of a deleted node are reclaimed sooner.
 """
 
 _ANSWER_S = 2.0
-"""How long a pod or a Service may take to answer."""
+"""Seconds within which a pod or a Service must respond."""
 
 _PAUSE_S = 0.5
 
 
 class _FinalError(Exception):
-    """A problem that no later event can repair."""
+    """A violation that counts even if it is fixed later, so there is no point in waiting."""
 
     def __init__(self, sentences: list[str]) -> None:
         super().__init__("; ".join(sentences))
@@ -38,15 +43,16 @@ class _FinalError(Exception):
 
 def wait_well(cluster: Cluster, pods_count: int, timeout_s: float = SETTLE_S) -> list[str]:
     """
-    The problems that are left when the time is up, in sentences; none if all was well before.
+    Waits until the cluster is healthy, and returns a message for each problem that remains on timeout.
 
-    An address that two daemons have allocated is reported at once: it may never be repaired.
+    An address that two daemons have allocated is reported immediately, because that must never happen, even
+    temporarily.
     """
     before: set[str] = set()
 
     def wrong() -> list[str]:
         nonlocal before
-        # Daemons are not asked at the same instant, so a duplicate counts if it is seen twice in a row.
+        # The daemons are not polled simultaneously, so a duplicate only counts if it is seen twice in a row.
         twice = set(_given_twice(cluster))
         if twice & before:
             raise _FinalError(sorted(twice & before))
@@ -57,7 +63,11 @@ def wait_well(cluster: Cluster, pods_count: int, timeout_s: float = SETTLE_S) ->
 
 
 def wait_nothing_lost(cluster: Cluster, timeout_s: float = LEAK_S) -> list[str]:
-    """Addresses that have no pod, or belong to a lost node, when the time is up; in sentences."""
+    """
+    Waits until no address has leaked, and returns a message for each leak that remains on timeout.
+
+    An address has leaked if it is allocated but no pod has it, or if its owner is unreachable.
+    """
 
     def wrong() -> list[str]:
         pods = observe.pods(cluster)
@@ -67,7 +77,7 @@ def wait_nothing_lost(cluster: Cluster, timeout_s: float = LEAK_S) -> list[str]:
 
 
 def wait_quiet(cluster: Cluster, timeout_s: float = SETTLE_S) -> list[str]:
-    """The findings that `check --all` still reports when the time is up."""
+    """Waits until `check --all` reports nothing, and returns the findings that remain on timeout."""
     return _wait(lambda: silent_outages.problems(cluster), timeout_s)
 
 
@@ -76,7 +86,7 @@ def _wait(wrong: Callable[[], list[str]], timeout_s: float) -> list[str]:
     while True:
         try:
             sentences = wrong()
-        except OSError as error:  # something does not answer yet
+        except OSError as error:  # a component is not responding yet
             sentences = [str(error)]
         except _FinalError as error:
             return error.sentences
@@ -88,13 +98,13 @@ def _wait(wrong: Callable[[], list[str]], timeout_s: float) -> list[str]:
 def _given_twice(cluster: Cluster) -> list[str]:
     found = {}
     for node in cluster.nodes:
-        with suppress(OSError):  # it does not run at the moment
+        with suppress(OSError):  # the node's daemon is not running
             found[node.name] = observe.allocated(node)
     return findings.given_twice(found)
 
 
 def _wrong(cluster: Cluster, pods_count: int) -> list[str]:
-    """The first kind of problem that is found; later kinds would follow from it."""
+    """Returns the problems from the first check that fails, because later checks would fail as a result."""
     nodes = observe.objects(cluster, "nodes")
     waiting = [node["metadata"]["name"] for node in nodes if not observe.is_true(node, "Ready")]
     if waiting:
@@ -110,7 +120,7 @@ def _wrong(cluster: Cluster, pods_count: int) -> list[str]:
 
 
 def _silent(cluster: Cluster, pods: Sequence[Pod]) -> list[str]:
-    """Pods and Services that do not answer a pod."""
+    """Returns a message for each pod that cannot reach another pod, or the workload's Service."""
     nodes = {node.name: node for node in cluster.nodes}
     service = next(
         item["spec"]["clusterIP"]

@@ -1,4 +1,8 @@
-"""The commands `python -m simulations kubernetes ...`."""
+"""
+The `python -m simulations kubernetes` command and its subcommands.
+
+The other modules are imported inside the functions, so that `--help` stays fast.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,7 @@ _DRAWN_SEEDS_COUNT = 10**9
 
 
 def _cluster_name(_context: click.Context, _option: click.Parameter, name: str) -> str:
-    from simulations.testbeds.kubernetes.layout import valid_name  # noqa: PLC0415 - help must be quick
+    from simulations.testbeds.kubernetes.layout import valid_name  # noqa: PLC0415 - keeps --help fast
 
     if not valid_name(name):
         raise click.BadParameter(f"{name!r} is not made of a to z, 0 to 9 and -, at most 31 of them")
@@ -31,7 +35,7 @@ def _cluster_name(_context: click.Context, _option: click.Parameter, name: str) 
 
 
 def name_option(function: F) -> F:
-    """A decorator that adds --name."""
+    """Adds the `--name` option to a command."""
     return click.option(
         "--name",
         metavar="NAME",
@@ -42,7 +46,7 @@ def name_option(function: F) -> F:
 
 
 def images_option(function: F) -> F:
-    """A decorator that adds --images."""
+    """Adds the `--images` option to a command."""
     return click.option(
         "--images",
         type=click.Path(exists=True, file_okay=False, path_type=Path),
@@ -52,7 +56,7 @@ def images_option(function: F) -> F:
 
 
 def proxy_mode_option(function: F) -> F:
-    """A decorator that adds --proxy-mode."""
+    """Adds the `--proxy-mode` option to a command."""
     return click.option(
         "--proxy-mode",
         type=click.Choice(["iptables", "nftables"]),
@@ -66,7 +70,7 @@ def _fault_names(
 ) -> tuple[str, ...] | None:
     if text is None or text == NO_FAULTS:
         return None if text is None else ()
-    from simulations.testbeds.kubernetes.faults import FAULTS  # noqa: PLC0415 - help must be quick
+    from simulations.testbeds.kubernetes.faults import FAULTS  # noqa: PLC0415 - keeps --help fast
 
     names = tuple(sorted({name.strip() for name in text.split(",")}))
     for name in names:
@@ -120,29 +124,29 @@ def kubernetes(
     Run weaveipam on a real Kubernetes cluster on this machine, and inject random faults.
 
     A run starts a cluster and installs weaveipam from its manifests. After each fault it compares pods,
-    daemons and kernel routes, and sends packets between all pods and to a Service. With `up` you get a
-    cluster to work with instead.
+    daemons and kernel routes, and sends packets between all pods and to a Service. Use `up` to start a
+    development cluster instead.
 
-    Each node has its own network, mounts and processes, containerd, kubelet and kube-proxy. Needs root on
-    Linux. $KUBEBUILDER_ASSETS is the directory with kube-apiserver, kube-controller-manager,
-    kube-scheduler, kubelet, kube-proxy and kubectl. Other programs, such as containerd, come from
-    Debian's packages unless that directory has them.
+    Each node has its own namespaces, containerd, kubelet and kube-proxy. Requires root on Linux.
+    $KUBEBUILDER_ASSETS is the directory with kube-apiserver, kube-controller-manager, kube-scheduler,
+    kubelet, kube-proxy and kubectl. Other binaries, such as containerd, come from Debian's packages unless
+    that directory contains them.
 
-    A cluster's directory is /var/tmp/weaveipam-kubernetes/NAME. The scripts in it, `kubectl ...` and
-    `node NUMBER COMMAND...`, use the cluster.
+    A cluster's directory is /var/tmp/weaveipam-kubernetes/NAME. It contains two scripts for accessing the
+    cluster: `kubectl ...` and `node NUMBER COMMAND...`.
     """
     if context.invoked_subcommand is None:
         _remove_leftovers()
         if not clean:
-            from simulations.testbeds.kubernetes.session import carry_out  # noqa: PLC0415 - help must be quick
+            from simulations.testbeds.kubernetes.session import carry_out  # noqa: PLC0415 - keeps --help fast
 
             _demand_usable(images)
             sys.exit(carry_out(_plan(images=images, **options), measuring=measure, keep=keep))
 
 
 def _plan(*, seed: int | None, faults: tuple[str, ...] | None, manifests: Path | None, **others: Any) -> Plan:
-    """The plan of a run, with all defaults."""
-    from simulations.testbeds.kubernetes.faults import FAULTS  # noqa: PLC0415 - help must be quick
+    """Builds the plan for a run from the command's options, filling in the defaults."""
+    from simulations.testbeds.kubernetes.faults import FAULTS  # noqa: PLC0415 - keeps --help fast
     from simulations.testbeds.kubernetes.install import shipped_manifests  # noqa: PLC0415 - as above
     from simulations.testbeds.kubernetes.programs import CannotStartError  # noqa: PLC0415 - as above
     from simulations.testbeds.kubernetes.runner import Plan  # noqa: PLC0415 - as above
@@ -180,7 +184,7 @@ def up(*, name: str, nodes: int, detach: bool, with_image: bool, images: Path | 
 
     Its nodes stay NotReady until you install a network.
     """
-    from simulations.testbeds.kubernetes import scripts  # noqa: PLC0415 - help must be quick
+    from simulations.testbeds.kubernetes import scripts  # noqa: PLC0415 - keeps --help fast
     from simulations.testbeds.kubernetes.cluster import Cluster  # noqa: PLC0415 - as above
     from simulations.testbeds.kubernetes.layout import Variant  # noqa: PLC0415 - as above
     from simulations.testbeds.kubernetes.programs import CannotStartError  # noqa: PLC0415 - as above
@@ -216,7 +220,7 @@ def up(*, name: str, nodes: int, detach: bool, with_image: bool, images: Path | 
 @click.option("--all", "everything", is_flag=True, help="Remove all clusters on this machine.")
 def down(*, name: str, everything: bool) -> None:
     """Stop a cluster, and remove it."""
-    from simulations.testbeds.kubernetes.cluster import Cluster, all_clusters  # noqa: PLC0415 - help must be quick
+    from simulations.testbeds.kubernetes.cluster import Cluster, all_clusters  # noqa: PLC0415 - keeps --help fast
 
     for cluster in all_clusters() if everything else [Cluster(name)]:
         if not cluster.exists:
@@ -238,7 +242,7 @@ def load(*, name: str, image: str | None) -> None:
     Only new pods use it, so restart the DaemonSet. This takes a few seconds and needs no container builder.
     The image has the entry point and paths of deploy/Dockerfile.
     """
-    from simulations.testbeds.kubernetes.cluster import Cluster  # noqa: PLC0415 - help must be quick
+    from simulations.testbeds.kubernetes.cluster import Cluster  # noqa: PLC0415 - keeps --help fast
     from simulations.testbeds.kubernetes.image import NAME  # noqa: PLC0415 - as above
     from simulations.testbeds.kubernetes.programs import CannotStartError  # noqa: PLC0415 - as above
 
@@ -252,8 +256,8 @@ def load(*, name: str, image: str | None) -> None:
 
 
 def _demand_usable(images: Path | None) -> None:
-    """Ends the program with a sentence if no cluster can be started here."""
-    from simulations.testbeds.kubernetes.programs import why_unavailable  # noqa: PLC0415 - help must be quick
+    """Raises `CommandError` with the reason if this machine cannot run a cluster."""
+    from simulations.testbeds.kubernetes.programs import why_unavailable  # noqa: PLC0415 - keeps --help fast
 
     reason = why_unavailable(images)
     if reason is not None:
@@ -261,8 +265,8 @@ def _demand_usable(images: Path | None) -> None:
 
 
 def _remove_leftovers() -> None:
-    """Removes what killed commands have left behind."""
-    from simulations.testbeds.kubernetes.cluster import remove_leftovers  # noqa: PLC0415 - help must be quick
+    """Removes the clusters that killed commands have left behind."""
+    from simulations.testbeds.kubernetes.cluster import remove_leftovers  # noqa: PLC0415 - keeps --help fast
 
     for name in remove_leftovers():
         print(f"removed the cluster {name}: the command that started it was killed", file=sys.stderr)

@@ -1,4 +1,9 @@
-"""A cluster of real nodes: started, controlled and removed, by this command or by a later one."""
+"""
+Starts, controls and removes a cluster of real Kubernetes nodes.
+
+All of a cluster's state is kept in its directory, so a later command can control a cluster that an earlier
+one started.
+"""
 
 from __future__ import annotations
 
@@ -27,17 +32,17 @@ from simulations.testbeds.kubernetes.programs import (
 )
 
 _OWNER = "owner"
-"""The file that names the process with which the cluster ends; there is none if it stays until `down`."""
+"""The file that identifies the process that must remove the cluster. A detached cluster has no such file."""
 
 _IMAGES = "images"
-"""The file that lists the image archives of new nodes."""
+"""The file that lists the image archives to import into new nodes."""
 
 _WEAVEIPAM = "weaveipam.tar"
-"""The archive with weaveipam's image."""
+"""The file name of the archive that contains the weaveipam image."""
 
 
 class Cluster:
-    """The cluster of a name."""
+    """A handle for the cluster with a given name, which may not exist yet."""
 
     def __init__(self, name: str) -> None:
         self.layout = Layout(name)
@@ -46,12 +51,12 @@ class Cluster:
 
     @property
     def exists(self) -> bool:
-        """Whether there is a cluster of this name, or something left of one."""
+        """Whether a cluster with this name exists, at least in part."""
         return any(self.layout.directory.glob("*"))
 
     @property
     def is_leftover(self) -> bool:
-        """Whether the command that should have removed it was killed."""
+        """Whether the process that should have removed the cluster was killed."""
         try:
             pid, started_ticks = map(int, (self.layout.directory / _OWNER).read_text().split())
         except (FileNotFoundError, ValueError):
@@ -60,12 +65,12 @@ class Cluster:
 
     @property
     def nodes(self) -> list[Node]:
-        """Every node, by its number."""
+        """All nodes, including those that are powered off, sorted by number."""
         numbers = [int(path.name.removeprefix("node-")) for path in self.layout.directory.glob("node-*/")]
         return [self.node(number) for number in sorted(numbers)]
 
     def node(self, number: int) -> Node:
-        """A node by its number, whether there is one or not."""
+        """Returns a handle for the node with the given number, which may not exist yet."""
         return Node(self.layout, self.network, number)
 
     def start(
@@ -81,14 +86,14 @@ class Cluster:
         Starts the control plane and the nodes, and waits until every node is registered.
 
         Args:
-            nodes_count: How many nodes there are at first.
-            say: Called with a sentence about each step.
-            images: The directory of image archives; None: the one beside the programs, if there is one.
-            with_image: Whether the nodes have weaveipam's image.
-            variant: None: the default one.
+            nodes_count: The initial number of nodes.
+            say: A callback that receives a progress message for each step.
+            images: The directory with the image archives, or None for the default of `images_directory`.
+            with_image: Whether to build the weaveipam image and import it into the nodes.
+            variant: The cluster's options, or None for the defaults.
 
         Raises:
-            CannotStartError: something did not start; the parts that did are still there.
+            CannotStartError: a component did not start. The other components are left running.
         """
         variant = variant or Variant()
         if variant.proxy_mode == "nftables" and find("nft") is None:
@@ -112,27 +117,27 @@ class Cluster:
         say("every node is registered")
 
     def resume(self, node: Node) -> None:
-        """Gives a node power again, with the disk that it had; errors as of `start`."""
+        """Powers a halted node on again with its existing disk. Raises `CannotStartError` on failure."""
         node.boot()
         self._start_agents(node)
 
     def add(self) -> Node:
-        """Starts one more node; errors as of `start`."""
+        """Starts an additional node and returns it. Raises `CannotStartError` on failure."""
         node = self.node(self.nodes[-1].number + 1)
         self._boot_anew(node)
         self._start_agents(node)
         return node
 
     def replace(self, node: Node) -> None:
-        """Starts another node in place of a halted one, with an empty disk; errors as of `start`."""
+        """Replaces a halted node with one that has an empty disk. Raises `CannotStartError` on failure."""
         shutil.rmtree(node.directory)
         self._boot_anew(node)
         self._start_agents(node)
 
     def _prepare(self, variant: Variant) -> None:
-        """Makes directories, keys and the network, so that programs can start."""
+        """Creates the directory, certificates and network that the cluster's components need."""
         self.layout.directory.mkdir(parents=True, exist_ok=True)
-        # In memory: a disk would write everything when a node ends, only to delete it.
+        # Use a tmpfs, because a real disk would flush everything when a node halts, only to delete it.
         options = ["-t", "tmpfs", "-o", "mode=755,size=80%", "tmpfs"]
         subprocess.run([program("mount"), *options, self.layout.directory], check=True)
         owner = identify(os.getpid())
@@ -147,7 +152,7 @@ class Cluster:
         scripts.write(self.layout, self.network)
 
     def _base_images(self, images: Path | None) -> Path:
-        """The archive with `pause` and `busybox`. It is built if the directory of images has none."""
+        """Returns the archive with `pause` and `busybox`, building it if the image directory has none."""
         archive = images_directory(images) / BASE_IMAGES
         if not archive.exists():
             archive = self.layout.directory / BASE_IMAGES
@@ -155,7 +160,7 @@ class Cluster:
         return archive
 
     def _boot_all(self, nodes: Sequence[Node]) -> None:
-        """Boots the first node with all images, and the others with links to its files."""
+        """Boots all nodes. Only the first one imports the images, and the others hard-link to its files."""
         first, *others = nodes
         self._boot_anew(first)
         if others:
@@ -171,7 +176,7 @@ class Cluster:
             first.start_containerd()
 
     def _boot_anew(self, node: Node) -> None:
-        """Makes a node with containerd and all images."""
+        """Boots a node with an empty disk, and imports all images into it."""
         node.boot()
         for archive in self._images():
             node.import_images(archive)
@@ -181,7 +186,11 @@ class Cluster:
         node.start_proxy()
 
     def wait_registered(self, numbers: Iterable[int], timeout_s: float = 60.0) -> None:
-        """Waits until the API server knows these nodes, and pods can be made; errors as of `start`."""
+        """
+        Waits until the given nodes are registered, and the `default` service account exists.
+
+        Pods cannot be created without that account. Raises `CannotStartError` on timeout.
+        """
         names = {f"node/{self.node(number).name}" for number in numbers}
         deadline = time.monotonic() + timeout_s
         while True:
@@ -195,7 +204,7 @@ class Cluster:
             time.sleep(0.2)
 
     def load(self, name: str = image.NAME) -> None:
-        """Builds weaveipam's image from this installation, and loads it everywhere; errors as of `start`."""
+        """Builds the weaveipam image and imports it into all nodes. Raises `CannotStartError` on failure."""
         built = image.Image(name)
         update, whole = (self.layout.directory / file for file in ("update.tar", _WEAVEIPAM))
         built.save_update(update)
@@ -205,14 +214,14 @@ class Cluster:
         def load(node: Node) -> None:
             try:
                 node.import_images(update)
-            except CannotStartError:  # the node has had no such image yet
+            except CannotStartError:  # the node does not have the base layer yet
                 node.import_images(whole)
 
         with ThreadPoolExecutor(max_workers=os.cpu_count()) as pool:
             list(pool.map(load, self.nodes))
 
     def _images(self) -> list[Path]:
-        """The archives with the images of new nodes."""
+        """Returns the image archives to import into new nodes."""
         return [Path(line) for line in (self.layout.directory / _IMAGES).read_text().splitlines()]
 
     def _note_images(self, archives: Iterable[Path]) -> None:
@@ -220,11 +229,11 @@ class Cluster:
         (self.layout.directory / _IMAGES).write_text("\n".join(names))
 
     def detach(self) -> None:
-        """Lets the cluster run after this process has ended, until `down`."""
+        """Lets the cluster outlive this process, until `kubernetes down` removes it."""
         (self.layout.directory / _OWNER).unlink()
 
     def stop(self) -> None:
-        """Ends and removes everything that belongs to the cluster; may be called repeatedly."""
+        """Stops the cluster and removes everything that belongs to it. Safe to call more than once."""
         with ThreadPoolExecutor() as pool:
             ends = [pool.submit(node.halt) for node in self.nodes]
             ends.append(pool.submit(self.control.stop))
@@ -233,20 +242,20 @@ class Cluster:
         self.network.remove()
         cgroups.remove(self.layout.network)
         if self.layout.directory.is_mount():
-            # This works even while a process has files in it open.
+            # A lazy unmount succeeds even if a process still has files open there.
             subprocess.run([program("umount"), "--lazy", self.layout.directory], check=True)
         shutil.rmtree(self.layout.directory, ignore_errors=True)
-        with suppress(OSError):  # other clusters are there
+        with suppress(OSError):  # the directory still contains other clusters
             CLUSTERS.rmdir()
 
 
 def all_clusters() -> list[Cluster]:
-    """Every cluster of this machine, by name."""
+    """Returns all clusters on this machine, sorted by name."""
     return [Cluster(path.name) for path in sorted(CLUSTERS.glob("*/"))]
 
 
 def remove_leftovers() -> list[str]:
-    """Removes the clusters of commands that were killed, and returns their names."""
+    """Removes the clusters that killed commands have left behind, and returns their names."""
     leftovers = [cluster for cluster in all_clusters() if cluster.is_leftover]
     for cluster in leftovers:
         cluster.stop()

@@ -1,4 +1,4 @@
-"""The control plane of a cluster: etcd, the API server, the controller manager and the scheduler."""
+"""The control plane of a test cluster: etcd, the API server, the controller manager and the scheduler."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _LOG_LINES = 5
 
 
 class ControlPlane:
-    """Its programs, each with a log of its name."""
+    """The control plane's processes, each of which writes its own log file in `Layout.logs`."""
 
     def __init__(self, layout: Layout, network: Network) -> None:
         self._layout = layout
@@ -38,7 +38,7 @@ class ControlPlane:
         self._authority = Authority(layout)
 
     def start(self) -> None:
-        """Starts etcd and the API server, and returns at once."""
+        """Starts etcd and the API server, without waiting for them to become ready."""
         self._launch(
             "etcd",
             f"--data-dir={self._layout.directory / 'etcd'}",
@@ -48,7 +48,7 @@ class ControlPlane:
         self.start_api_server()
 
     def start_api_server(self) -> None:
-        """Starts the API server alone, and returns at once."""
+        """Starts only the API server, without waiting for it to become ready."""
         keys, authority = self._layout.keys, self._authority
         ranges = f"{SERVICE_RANGE},{SERVICE_RANGE_6}" if self._layout.variant.is_dual_stack else SERVICE_RANGE
         self._launch(
@@ -67,22 +67,22 @@ class ControlPlane:
             "--authorization-mode=Node,RBAC",
             f"--enable-admission-plugins={ADMISSION_PLUGINS}",
             f"--service-cluster-ip-range={ranges}",
-            # No kube-proxy runs here, so the API server calls the pods of a webhook directly.
+            # The control plane has no kube-proxy, so the API server must call webhook pods directly.
             "--enable-aggregator-routing=true",
             "--allow-privileged=true",
             "--kubelet-preferred-address-types=InternalIP",
         )
 
     def stop_api_server(self) -> None:
-        """Kills the API server; the others stay, and wait for it."""
+        """Kills the API server. The other components keep running, and wait for it to return."""
         self._records.end([API_SERVER], signal.SIGKILL)
 
     def wait_ready(self) -> None:
         """
-        Waits until the API server answers, then starts the others.
+        Waits until the API server is ready, and then starts the controller manager and the scheduler.
 
         Raises:
-            CannotStartError: it ended, or did not answer in time.
+            CannotStartError: the API server exited, or was not ready in time.
         """
         self.wait_answering()
         config, authority = self._layout.kubeconfig(), self._authority
@@ -99,7 +99,7 @@ class ControlPlane:
         self._launch("kube-scheduler", f"--kubeconfig={config}", "--leader-elect=false")
 
     def wait_answering(self) -> None:
-        """Waits until the API server is ready; errors as of `wait_ready`."""
+        """Waits until the API server is ready. Raises `CannotStartError` if it exits or time runs out."""
         deadline = time.monotonic() + _READY_TIMEOUT_S
         while self.kubectl(["get", "--raw", "/readyz"], quiet=True).returncode != 0:
             if self._records.pid(API_SERVER) is None:
@@ -111,19 +111,19 @@ class ControlPlane:
             time.sleep(0.2)
 
     def stop(self) -> None:
-        """Kills everything; may be called repeatedly."""
+        """Kills all control plane processes. Safe to call more than once."""
         self._records.end(self._records.names(), signal.SIGKILL)
 
     def kubectl(
         self, arguments: Sequence[str], *, text: str | None = None, quiet: bool = False
     ) -> subprocess.CompletedProcess[str]:
         """
-        The result of `kubectl`, run as administrator.
+        Runs `kubectl` as the cluster administrator, and returns the completed process.
 
         Args:
-            arguments: As on its command line.
-            text: For its standard input.
-            quiet: Whether to give up at once if the API server does not answer.
+            arguments: The command-line arguments.
+            text: The text to pass on stdin.
+            quiet: Whether to give up after five seconds if the API server does not respond.
         """
         timeout = ["--request-timeout=5s"] if quiet else []
         command = [str(self._layout.directory / scripts.KUBECTL), *timeout, *arguments]

@@ -1,4 +1,4 @@
-"""Shows that running pods notice nothing of a change: they lose no ping, and none is restarted."""
+"""Checks that an operation does not disrupt running pods: no ping is lost, and no pod restarts."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ from simulations.testbeds.kubernetes.steps import FaultError, Say
 @contextmanager
 def undisturbed(cluster: Cluster, say: Say) -> Iterator[None]:
     """
-    The pods of the workload ping each other meanwhile, and must be the same afterwards.
+    Checks that the workload's pods stay connected and keep running throughout a `with` block.
+
+    One pod on each node sends pings, and all pods' containers are compared before and after the block.
 
     Raises:
         FaultError: a ping was lost, or a pod was restarted, deleted, or is not Ready.
@@ -33,7 +35,7 @@ def undisturbed(cluster: Cluster, say: Say) -> Iterator[None]:
 @contextmanager
 def pinging(cluster: Cluster, pods: Sequence[Pod], say: Say) -> Iterator[None]:
     """
-    Each of these pods pings the next one meanwhile.
+    Makes each of the given pods ping the next one throughout a `with` block.
 
     Raises:
         FaultError: a ping was lost, or none was sent.
@@ -58,7 +60,7 @@ def pinging(cluster: Cluster, pods: Sequence[Pod], say: Say) -> Iterator[None]:
 
 
 def _running(cluster: Cluster) -> dict[Pod, list[str | None]]:
-    """The Ready pods of the workload, each with the ids of its containers. A restart changes an id."""
+    """Returns the container IDs of each Ready pod in the workload. A restart changes a container's ID."""
     containers = {
         item["metadata"]["uid"]: [
             each.get("containerID") for each in item["status"].get("containerStatuses", ())

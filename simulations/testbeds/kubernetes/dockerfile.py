@@ -1,9 +1,9 @@
 """
-Build the image from `deploy/Dockerfile`, with a dockerd of its own, on a base that debootstrap makes.
+Builds the image from `deploy/Dockerfile`, using a private dockerd and a base image from debootstrap.
 
-Run `python -m simulations.testbeds.kubernetes.dockerfile`, as `make image` does. It downloads packages from
-this machine's mirrors of Debian and PyPI, and asks no image registry. The dockerd has a network namespace,
-from which slirp4netns passes connections on. So the bridges and the firewall of the machine stay as they are.
+`make image` runs this module. It downloads packages from this machine's Debian and PyPI mirrors, and does not
+contact any image registry. The dockerd runs in its own network namespace and reaches the outside through
+slirp4netns, so the machine's bridges and firewall rules are not modified.
 """
 
 from __future__ import annotations
@@ -34,30 +34,30 @@ from simulations.testbeds.kubernetes.programs import find, program
 ROOT = Path(simulations.__path__[0]).parent
 DOCKERFILE = ROOT / "deploy" / "Dockerfile"
 KEPT = ROOT / ".cache" / "image"
-"""The directory with the archive, and with the base and the layers of earlier builds."""
+"""The cache directory, which holds the archive, the base image and the layers of earlier builds."""
 ARCHIVE = KEPT / "weaveipam.tar"
 
 _PROGRAMS = ("debootstrap", "slirp4netns")
-"""Debian's packages have the same names."""
+"""The binaries that a build requires. Their Debian packages have the same names."""
 _RESOLVER = "10.0.2.3"
-"""The address at which slirp4netns passes queries on to the resolver of the machine."""
+"""The address at which slirp4netns forwards DNS queries to the machine's resolver."""
 _PROXIES = ("http_proxy", "https_proxy", "no_proxy")
 _TIMEOUT_S = 3600.0
 _KEPT_BYTES = 3 * 10**9
-"""Limits the layers that are kept for the next build."""
+"""The size limit for the build cache."""
 
 
 class Size(NamedTuple):
     """The size of an image."""
 
     unpacked_bytes: int
-    """The sum of its layers."""
+    """The total size of the image's layers."""
     compressed_bytes: int
-    """The same after gzip: what a node downloads."""
+    """The total size of the layers after gzip, which is what a node downloads."""
 
 
 def why_not_buildable() -> str | None:
-    """Why this machine cannot build the image, as a sentence; None if it can."""
+    """Returns the reason why this machine cannot build the image, or None if it can."""
     missing = [name for name in _PROGRAMS if find(name) is None]
     if missing:
         return f"needs apt-get install {' '.join(missing)}"
@@ -65,7 +65,7 @@ def why_not_buildable() -> str | None:
 
 
 def why_not_built() -> str | None:
-    """Why `ARCHIVE` is not the image of the present sources, as a sentence; None if it is."""
+    """Returns a message if `ARCHIVE` is missing or older than the sources, or None if it is up to date."""
     if not ARCHIVE.exists():
         return "the image is not built: run `make image`"
     built_ns = ARCHIVE.stat().st_mtime_ns
@@ -76,13 +76,13 @@ def why_not_built() -> str | None:
 
 
 def copied(dockerfile: Path) -> list[str]:
-    """The files and directories of the checkout that a Dockerfile copies."""
+    """Returns the files and directories that a Dockerfile copies from the checkout."""
     lines = re.findall(r"^COPY (?!--from=)(.*) \S+$", dockerfile.read_text(), re.MULTILINE)
     return " ".join(lines).split()
 
 
 def size(archive: Path) -> Size:
-    """The size of the image in an archive that `docker save` wrote."""
+    """Returns the size of the image in an archive written by `docker save`."""
     unpacked_bytes = compressed_bytes = 0
     with tarfile.open(archive) as image:
         for name in json.loads(_member(image, "manifest.json"))[0]["Layers"]:
@@ -95,16 +95,18 @@ def size(archive: Path) -> Size:
 @contextmanager
 def engine(kept: Path | None = None, *, online: bool = False) -> Iterator[Engine]:
     """
-    A running dockerd. Its containers have no network, or with `--network=host` that of the dockerd.
+    Runs a private dockerd inside a `with` block.
+
+    Its containers have no network, unless they share the dockerd's namespace with `--network=host`.
 
     Args:
-        kept: A directory in which its images stay afterwards.
-        online: Whether it can connect to what this machine can connect to.
+        kept: A directory in which to keep the images afterwards, or None to discard them.
+        online: Whether to give the dockerd access to the networks that this machine can reach.
 
     Raises:
-        DockerError: it did not start.
+        DockerError: the dockerd did not start.
     """
-    # The path of a socket must be short, so it is not below `kept`.
+    # Unix socket paths must be short, so the host's directory cannot be under `kept`.
     with tempfile.TemporaryDirectory(prefix="weaveipam-docker-") as folder, Lab() as lab:
         directory, namespace = Path(folder), Path(lab.add_pod())
         if kept is not None:
@@ -120,14 +122,14 @@ def engine(kept: Path | None = None, *, online: bool = False) -> Iterator[Engine
 
 def build(say: Callable[[str], None]) -> None:
     """
-    Writes `ARCHIVE`. With `DOCKER_BUILDKIT=0` in the environment, the classic builder does the work.
+    Builds the image and saves it as `ARCHIVE`. Set `DOCKER_BUILDKIT=0` to use the classic builder.
 
     Raises:
-        DockerError: the build has failed. The message has its output.
-        subprocess.CalledProcessError: the base could not be made.
+        DockerError: the build failed. The message includes its output.
+        subprocess.CalledProcessError: debootstrap could not create the base image.
     """
     (release,) = re.findall(r"^ARG BASE=debian:(\w+)-slim$", DOCKERFILE.read_text(), re.MULTILINE)
-    # A name that no registry outside this machine can have.
+    # The `localhost` prefix ensures that the name never resolves to an external registry.
     base = f"localhost/debian:{release}-slim"
     with engine(KEPT / "docker", online=True) as docker:
         if not docker.docker(f"images --quiet {base}"):
@@ -151,10 +153,10 @@ def build(say: Callable[[str], None]) -> None:
 
 @contextmanager
 def _connected(namespace: Path) -> Iterator[None]:
-    """Gives a network namespace a default route, through a process that opens connections in its place."""
+    """Gives a network namespace outbound connectivity through slirp4netns inside a `with` block."""
     reading, writing = os.pipe()
     command = [program("slirp4netns"), "--configure", "--mtu=65520", "--disable-host-loopback"]
-    # It writes a byte to the pipe when it is ready, and ends when its standard input is closed.
+    # slirp4netns writes a byte to the pipe when it is ready, and exits when its stdin is closed.
     command += [f"--ready-fd={writing}", "--exit-fd=0", "--netns-type=path", str(namespace), "tap0"]
     with (
         os.fdopen(reading, "rb") as ready,
@@ -173,7 +175,7 @@ def _connected(namespace: Path) -> Iterator[None]:
 
 
 def _sources() -> Iterator[Path]:
-    """The files from which the image is built."""
+    """Yields the files from which the image is built."""
     yield DOCKERFILE
     for name in copied(DOCKERFILE):
         for path in (ROOT / name, *(ROOT / name).rglob("*")):

@@ -1,4 +1,10 @@
-"""Faults of a cluster of real nodes: each one starts, lasts a while, and is repaired."""
+"""
+The faults that a run can inject into a cluster of real Kubernetes nodes.
+
+Each fault is a function that breaks something and then undoes it, or leaves the recovery to Kubernetes. This
+module defines the simple faults, and its `FAULTS` table also includes those from `losses`, `mistakes` and
+`outages`.
+"""
 
 from __future__ import annotations
 
@@ -21,11 +27,12 @@ from simulations.testbeds.kubernetes.steps import Say
 Fault = Callable[[Cluster, Random, Say], None]
 
 _WHILE_S = 5.0
-"""Seconds for which a component is down."""
+"""Seconds for which a killed component stays down."""
 _CUT_S = 15.0
-"""How long the nodes are cut in two: long enough for daemons to declare each other dead."""
+"""The duration of a network partition in seconds, long enough for daemons to declare each other dead."""
 
 DAEMONS = ("--namespace=kube-system", "--selector=app.kubernetes.io/name=weaveipam")
+"""The `kubectl` options that select the daemons' pods."""
 
 
 def _kill_daemon(cluster: Cluster, chance: Random, say: Say) -> None:
@@ -112,11 +119,11 @@ FAULTS: Mapping[str, Fault] = {
     "rolling-update": _rolling_update,
     "routes": _kill_routes,
 }
-"""By the names that `--faults` takes."""
+"""All faults, keyed by the names that `--faults` accepts."""
 
 
 def container_processes(cluster: Cluster, node: Node, container: str) -> list[int]:
-    """The processes of one of weaveipam's containers on a node; errors as of `objects`."""
+    """Returns the PIDs in a container of a node's weaveipam pod. Raises `OSError` if `kubectl` fails."""
     for pod in objects(cluster, "pods", *DAEMONS[1:], f"--field-selector=spec.nodeName={node.name}"):
         for status in pod["status"].get("containerStatuses") or ():
             if status["name"] == container and status.get("containerID"):
@@ -125,7 +132,12 @@ def container_processes(cluster: Cluster, node: Node, container: str) -> list[in
 
 
 def kill_container(cluster: Cluster, node: Node, container: str) -> None:
-    """Kills a container's processes by `SIGKILL`; the kubelet starts it again. Errors as of `objects`."""
+    """
+    Kills a container of a node's weaveipam pod with SIGKILL, after which the kubelet restarts it.
+
+    Raises:
+        OSError: the API server did not respond.
+    """
     for pid in container_processes(cluster, node, container):
         _kill(pid)
 

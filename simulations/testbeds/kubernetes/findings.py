@@ -1,7 +1,8 @@
 """
-Checks of a pod network as pure data: pods, allocations, owners and kernel routes.
+Checks that the pods, allocations, address owners and kernel routes of a cluster are consistent.
 
-Each function returns a sentence for each problem; none if all is well.
+Each check returns one message per problem, so an empty list means success. This module performs no I/O, and
+works on the data that `observe` collects.
 """
 
 from __future__ import annotations
@@ -14,10 +15,10 @@ from ring.address import Range, parse_range
 
 
 class Pod(NamedTuple):
-    """A pod that has an address of its own."""
+    """A pod that has its own IP address, as opposed to one on the host network."""
 
     name: str
-    """With its namespace: `default/web-1`."""
+    """The pod's namespace and name, such as `default/web-1`."""
     uid: str
     node: str
     address: str
@@ -25,7 +26,7 @@ class Pod(NamedTuple):
 
 
 class Run(NamedTuple):
-    """Addresses with one owner."""
+    """A range of addresses with a single owner."""
 
     range: Range
     owner: str
@@ -37,22 +38,22 @@ class NodeView:
 
     node: str
     address: str
-    """Its own, on the cluster's network."""
+    """The node's own IP address."""
     allocated: Mapping[str, str]
-    """The key of each address that the daemon has allocated to a pod."""
+    """The addresses that the daemon has allocated to pods, each mapped to its allocation key."""
     runs: Sequence[Run]
-    """The owners of addresses, as the daemon knows them."""
+    """The address ownership according to this daemon's copy of the ring."""
     lent: Sequence[Run]
-    """Addresses that the daemon owns and reserves for another node's pods; the owner here is that node."""
+    """The ranges that this daemon owns but reserves for another node's pods. Their `owner` is that node."""
     next_hops: Mapping[str, str]
-    """Where the kernel sends packets to each pod: a node's address, or `SELF` for pods of the node."""
+    """The kernel's next hop for each pod address: another node's address, or `SELF` for a local pod."""
 
 
 SELF = "this node"
 
 
 def wrong_addresses(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[str]:
-    """Addresses that two pods have, that a pod's daemon has not allocated, or that its node does not own."""
+    """Reports duplicate pod addresses, and those that the pod's node has not allocated or may not use."""
     wrong = []
     holders: dict[str, Pod] = {}
     for pod in pods:
@@ -76,10 +77,10 @@ def wrong_addresses(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[
 
 def given_twice(allocated: Mapping[str, Iterable[str]]) -> list[str]:
     """
-    Addresses that two daemons have allocated at once.
+    Reports the addresses that two daemons have allocated at the same time.
 
     Args:
-        allocated: The addresses that each daemon has allocated, by the name of its node.
+        allocated: The addresses that each daemon has allocated, keyed by node name.
     """
     holders: dict[str, str] = {}
     return [
@@ -91,7 +92,7 @@ def given_twice(allocated: Mapping[str, Iterable[str]]) -> list[str]:
 
 
 def without_pod(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[str]:
-    """Allocated addresses that no pod of the node has; a pod that is being deleted still has its address."""
+    """Reports allocated addresses that no pod on the node has. A terminating pod still has its address."""
     held = {(pod.node, pod.address) for pod in pods}
     return [
         f"{address} is allocated on {name} to {key}, and no pod there has it"
@@ -102,7 +103,7 @@ def without_pod(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[str]
 
 
 def wrong_routes(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[str]:
-    """Nodes whose kernel sends packets for a pod neither to its node nor to the owner of its address."""
+    """Reports the nodes that route a pod's packets neither to its node nor to the owner of its address."""
     places = {view.node: view.address for view in nodes.values()}
     return [
         f"{view.node} sends packets for {pod.name} ({pod.address}) to {hop}, not to {wanted}"
@@ -114,7 +115,11 @@ def wrong_routes(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[str
 
 
 def _next(pod: Pod, view: NodeView, nodes: Mapping[str, NodeView]) -> str:
-    """Where a node sends a pod's packets: only the owner of an address knows which node uses it."""
+    """
+    Returns the name of the node to which `view`'s node should send a pod's packets.
+
+    Packets for a lent address go through its owner, because only the owner knows which node uses it.
+    """
     owner = _owner(view.runs, pod.address)
     lender = nodes.get(owner or "")
     if lender is None or lender is view or _owner(lender.lent, pod.address) != pod.node:

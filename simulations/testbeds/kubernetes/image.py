@@ -1,9 +1,9 @@
 """
-Build a container image of weaveipam from the running installation: no builder, nothing to download.
+Builds a weaveipam container image from the running installation, without a builder or any downloads.
 
-The image has the entry point, user and paths of `deploy/Dockerfile`. Libraries and interpreter have the same
-paths as on this machine. Files from outside this project are a separate layer, which is built once and kept,
-so that later images take a second or two.
+The image has the same entry point, user and paths as `deploy/Dockerfile`, while the interpreter and libraries
+keep the paths that they have on this machine. Files from outside this project form a separate layer, which is
+cached so that later builds take only a second or two.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from simulations.testbeds.kubernetes.layers import Layer
 from weaveipam import __version__
 
 NAME = f"docker.io/library/weaveipam:{__version__}"
-"""The image's name if none is given: that in the manifests of `deploy/`."""
+"""The default image name, which matches the manifests in `deploy/`."""
 
-KEPT = Path(f"/var/tmp/weaveipam-image-{os.geteuid()}")  # noqa: S108 - so that layers are found again
-"""The directory of layers that this user has built before."""
+KEPT = Path(f"/var/tmp/weaveipam-image-{os.geteuid()}")  # noqa: S108 - later builds must find it
+"""The directory in which the current user's layers are cached."""
 
 _KEPT_S = 86400.0
-"""Seconds after which unused layers are removed."""
+"""Seconds after which an unused layer is removed from the cache."""
 
 _USER = 65532
 _SETTINGS = {
@@ -39,11 +39,11 @@ _SETTINGS = {
 
 
 class Image:
-    """The image of the sources as they are when this is made."""
+    """An image that contains the sources as they were when this object was created."""
 
     def __init__(self, name: str = NAME) -> None:
         """
-        Writes the missing layers.
+        Builds the source layer, and also the base layer unless it is cached.
 
         Raises:
             OSError: a file of the installation cannot be read, or a layer cannot be written.
@@ -53,7 +53,7 @@ class Image:
         key = image_contents.machine_key()
         self._machine = _layer(f"machine-{key}") or _write(f"machine-{key}", _fill_machine)
         os.utime(self._machine)
-        # The sources of the last image have most of the compiled modules of this one.
+        # Most modules have not changed since the previous image, so reuse its bytecode.
         former = _layer(f"sources-{key}")
         compiled = {} if former is None else image_contents.compiled_modules(former)
         self._sources = _write(f"sources-{key}", lambda layer: _fill_sources(layer, compiled))
@@ -62,11 +62,11 @@ class Image:
                 path.unlink(missing_ok=True)
 
     def save(self, archive: Path) -> None:
-        """Writes an archive with the whole image, as `ctr images import` reads it."""
+        """Writes an archive of the whole image, for `ctr images import`."""
         self._pack(archive, left_out=[])
 
     def save_update(self, archive: Path) -> None:
-        """Writes an archive without the large layer, for nodes that have had an image made here."""
+        """Writes an archive without the large base layer, for nodes that have it from an earlier image."""
         self._pack(archive, left_out=[self._machine])
 
     def _pack(self, archive: Path, left_out: Collection[Path]) -> None:
@@ -75,13 +75,13 @@ class Image:
 
 
 def _layer(name: str) -> Path | None:
-    """The newest existing layer with this name."""
+    """Returns the newest cached layer with the given name, or None if there is none."""
     found = sorted(KEPT.glob(f"{name}-*.tar"), key=lambda path: path.stat().st_mtime)
     return found[-1] if found else None
 
 
 def _write(name: str, fill: Callable[[Layer], None]) -> Path:
-    """Writes a layer, and returns its file, whose name ends with the digest."""
+    """Writes a layer to the cache, and returns its path. The file name ends with the layer's digest."""
     new = KEPT / f"{name}.{os.getpid()}"
     layer = Layer(new)
     try:
@@ -97,15 +97,15 @@ def _digest(path: Path) -> str:
 
 
 def _fill_machine(layer: Layer) -> None:
-    """Everything that does not change with the sources of this project."""
-    for name in ("bin", "sbin", "lib", "lib64"):  # as on the machine: /lib is a link to /usr/lib
+    """Adds everything to a layer that does not depend on this project's sources."""
+    for name in ("bin", "sbin", "lib", "lib64"):  # mirror the machine's symlinks, such as /lib to /usr/lib
         if Path("/", name).is_symlink():
             layer.link(PurePosixPath("/", name), f"usr/{name}")
     for target, content, executable in image_contents.machine_files():
         layer.file(target, content, executable=executable)
     for target, to in image_contents.links():
         layer.link(target, to)
-    layer.directory(PurePosixPath("/tmp"), 0o1777)  # noqa: S108 - a directory of the image
+    layer.directory(PurePosixPath("/tmp"), 0o1777)  # noqa: S108 - a path inside the image
     for path in ("/run/weaveipam", "/var/lib/weaveipam"):
         layer.directory(PurePosixPath(path), 0o700, _USER)
 

@@ -1,4 +1,9 @@
-"""The files of weaveipam's image: interpreter, libraries, packages and programs of this installation."""
+"""
+Collects the files for the weaveipam test image from the running installation.
+
+They include the Python interpreter, the installed packages, a few tools, and the shared libraries that all of
+these need. `image` packs them into layers.
+"""
 
 from __future__ import annotations
 
@@ -25,14 +30,14 @@ import weaveipam
 from simulations.testbeds.kubernetes.programs import PLUGINS, find
 
 HOME = PurePosixPath("/opt/weaveipam")
-"""The environment in the image, as in `deploy/Dockerfile`."""
+"""The path of the virtual environment in the image, as in `deploy/Dockerfile`."""
 
 _VERSION = f"python{sys.version_info.major}.{sys.version_info.minor}"
 _PACKAGES = HOME / "lib" / _VERSION / "site-packages"
 _INTERPRETER = Path(sys.base_prefix, "bin", _VERSION)
 
 _UNUSED = {"__pycache__", "ensurepip", "idlelib", "lib2to3", "site-packages", "test", "tests", "tkinter"}
-"""Directories of the standard library that no daemon needs; also the tests of packages."""
+"""The names of directories that no daemon needs, in the standard library and in installed packages."""
 
 _TOOLS = ("sh", "cat", "env", "grep", "ls", "rm", "sleep", "true")
 _FIREWALL = tuple(
@@ -42,19 +47,19 @@ _FIREWALL = tuple(
     for command in ("", "-save", "-restore")
 )
 _EXTENSIONS = Path("/usr/lib")
-"""The directories that contain iptables' extensions, one for each architecture."""
+"""The directory that contains the iptables extensions, in one subdirectory per architecture."""
 _CNI_PLUGINS = ("loopback", "portmap", "ptp")
 
 Compiled: TypeAlias = Mapping[bytes, bytes]
-"""Code of modules by the header of their file, which has a hash of the source."""
+"""The bytecode of compiled modules, keyed by their `.pyc` header, which contains a hash of the source."""
 
 _PYC_HEADER_BYTES = 16
 _UNCHECKED_HASH = 1
-"""A flag of compiled modules: Python uses them without checking the source."""
+"""The `.pyc` flag that makes Python use the bytecode without checking it against the source (PEP 552)."""
 
 
 def machine_key() -> str:
-    """A name for the results of `machine_files` and `links`: equal if and only if they are equal."""
+    """Returns a cache key that changes whenever the results of `machine_files` and `links` change."""
     parts = [Path(__file__).read_text(), sys.version]
     parts += [
         f"{dependency.name} {dependency.version} {dependency.locate_file('')}"
@@ -67,7 +72,7 @@ def machine_key() -> str:
 
 
 def machine_files() -> Iterator[tuple[PurePosixPath, bytes, bool]]:
-    """Path, content and whether it is a program, of all files that do not belong to this project."""
+    """Yields the path, content and executable flag of every file that does not belong to this project."""
     programs = [_INTERPRETER, *_programs()]
     modules = list(_standard_library())
     for distribution in _dependencies():
@@ -80,21 +85,21 @@ def machine_files() -> Iterator[tuple[PurePosixPath, bytes, bool]]:
 
 
 def links() -> Iterator[tuple[PurePosixPath, str]]:
-    """Path and target of the links in the image."""
+    """Yields the path and target of every symlink in the image."""
     for name in ("python", "python3"):
         yield HOME / "bin" / name, str(_INTERPRETER)
     for name in (*_TOOLS, *_FIREWALL):
         path = find(name)
         if path is not None and Path(path).resolve() != Path(path):
             yield _real_directory(Path(path)), str(Path(path).resolve())
-    # Targets such as MASQUERADE have no file of their own.
+    # Some iptables targets, such as MASQUERADE, are only symlinks to another extension.
     for extension in sorted(_EXTENSIONS.glob("*/xtables/*.so")):
         if extension.is_symlink():
             yield PurePosixPath(extension), str(extension.readlink())
 
 
 def compiled_modules(layer: Path) -> Compiled:
-    """The code of the modules in a layer; none if there is no such file."""
+    """Returns the bytecode of the modules in a layer, or an empty mapping if the layer does not exist."""
     found = {}
     if layer.exists():
         with tarfile.open(layer) as archive:
@@ -107,10 +112,10 @@ def compiled_modules(layer: Path) -> Compiled:
 
 def own_packages(compiled: Compiled) -> Iterator[tuple[PurePosixPath, bytes]]:
     """
-    Path and content of the files of this project, as this process has imported it.
+    Yields the path and content of each file of this project, from wherever this process imported it.
 
     Args:
-        compiled: Compiled modules that exist already.
+        compiled: Bytecode from an earlier build, which is reused for unchanged modules.
     """
     _renew_cni_program()
     yield HOME / "pyvenv.cfg", f"home = {_INTERPRETER.parent}\n".encode()
@@ -126,7 +131,7 @@ def own_packages(compiled: Compiled) -> Iterator[tuple[PurePosixPath, bytes]]:
 
 
 def _renew_cni_program() -> None:
-    """Compiles the CNI program of a checkout again if its sources are newer."""
+    """Rebuilds the CNI plugin if this is a checkout, and the plugin is older than its sources."""
     folder = Path(cni.__path__[0])
     sources = folder.glob("native/*.[ch]")
     programs = [path.stat().st_mtime for path in folder.glob(f"bin/*-{platform.machine()}")]
@@ -136,7 +141,7 @@ def _renew_cni_program() -> None:
 
 
 def libraries(programs: Iterable[Path]) -> list[Path]:
-    """The shared libraries that programs load, and the loader itself, at real directories."""
+    """Returns the loader and the shared libraries that binaries need, with directory symlinks resolved."""
     done = subprocess.run(["ldd", *programs], check=False, capture_output=True, text=True)
     found = {
         _real_directory(Path(path)) for path in re.findall(r"^\s.*?(/\S+) \(0x", done.stdout, re.MULTILINE)
@@ -146,7 +151,7 @@ def libraries(programs: Iterable[Path]) -> list[Path]:
 
 
 def _programs() -> list[Path]:
-    """Tools, the firewall with its extensions, and the standard CNI plugins."""
+    """Returns the paths of the shell tools, iptables and its extensions, and the standard CNI plugins."""
     paths = {Path(path).resolve() for name in (*_TOOLS, *_FIREWALL) if (path := find(name)) is not None}
     extensions = [path for path in _EXTENSIONS.glob("*/xtables/*.so") if not path.is_symlink()]
     return [*sorted(paths), *sorted(extensions), *(PLUGINS / name for name in _CNI_PLUGINS)]
@@ -160,7 +165,7 @@ def _standard_library() -> Iterator[tuple[Path, PurePosixPath]]:
 
 
 def _dependencies() -> Iterator[metadata.Distribution]:
-    """The installed packages that weaveipam and its extra `grpc` require, and their own requirements."""
+    """Yields the installed packages that weaveipam and its `grpc` extra require, directly or indirectly."""
     waiting, seen = ["weaveipam"], {"weaveipam"}
     while waiting:
         package = waiting.pop()
@@ -172,7 +177,7 @@ def _dependencies() -> Iterator[metadata.Distribution]:
             seen.add(name)
             try:
                 distribution = metadata.distribution(name)
-            except metadata.PackageNotFoundError:  # needed on another system, or by another Python
+            except metadata.PackageNotFoundError:  # only needed on another platform or Python version
                 continue
             waiting.append(name)
             yield distribution
@@ -191,7 +196,7 @@ def _below(folder: Path) -> Iterator[Path]:
 
 
 def _module(source: Path, target: PurePosixPath, compiled: Compiled) -> Iterator[tuple[PurePosixPath, bytes]]:
-    """A file and, if it is Python, the compiled module: containers cannot write it."""
+    """Yields a file and, for a Python module, its `.pyc` file, which a container could not write itself."""
     content = source.read_bytes()
     yield target, content
     if target.suffix == ".py":
@@ -204,7 +209,7 @@ def _module(source: Path, target: PurePosixPath, compiled: Compiled) -> Iterator
 
 
 def _compile(source: Path, size_bytes: int) -> bytes:
-    """The code of a module, from Python's own cache if that is up to date; empty if it does not compile."""
+    """Returns a module's bytecode, from `__pycache__` if that is current. Empty if it does not compile."""
     cached = Path(importlib.util.cache_from_source(str(source)))
     stamp = (int(source.stat().st_mtime) & 0xFFFFFFFF).to_bytes(4, "little")
     expected = importlib.util.MAGIC_NUMBER + bytes(4) + stamp + size_bytes.to_bytes(4, "little")
@@ -219,5 +224,5 @@ def _compile(source: Path, size_bytes: int) -> bytes:
 
 
 def _real_directory(path: Path) -> PurePosixPath:
-    """The path with no link among its directories."""
+    """Resolves the symlinks in a path's directories, but not in its last component."""
     return PurePosixPath(path.parent.resolve(), path.name)

@@ -1,4 +1,4 @@
-"""Installs weaveipam in a cluster from its manifests, as a user does, and waits until every node is Ready."""
+"""Installs weaveipam from its manifests, as a user would, and waits until every node is Ready."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ _READY_TIMEOUT_S = 120.0
 
 def shipped_manifests() -> Path:
     """
-    The manifests of this checkout.
+    Returns the directory with this checkout's manifests.
 
     Raises:
-        CannotStartError: weaveipam runs from a package, which has none.
+        CannotStartError: weaveipam is running from an installed package, which has no manifests.
     """
     path = Path(simulations.__path__[0]).parent / "deploy" / "kubernetes"
     if not path.exists():
@@ -28,14 +28,14 @@ def shipped_manifests() -> Path:
 
 def install(cluster: Cluster, manifests: Path) -> float:
     """
-    Applies manifests, and returns after how many seconds all nodes were Ready.
+    Applies the manifests, and returns the number of seconds until all nodes were Ready.
 
     Args:
-        cluster: One whose nodes have weaveipam's image.
-        manifests: A directory with a kustomization, or a file.
+        cluster: A running cluster whose nodes already have the weaveipam image.
+        manifests: A directory with a kustomization, or a single file.
 
     Raises:
-        CannotStartError: they were refused, or a node was not Ready in time.
+        CannotStartError: the manifests were rejected, or a node was not Ready in time.
     """
     began = time.monotonic()
     option = "--kustomize" if manifests.is_dir() else "--filename"
@@ -46,7 +46,12 @@ def install(cluster: Cluster, manifests: Path) -> float:
 
 
 def wait_nodes_ready(cluster: Cluster, began: float) -> float:
-    """How many seconds after a time of `time.monotonic()` all nodes were Ready; errors as of `install`."""
+    """
+    Waits until all nodes are Ready, and returns the seconds since `began`, a `time.monotonic()` value.
+
+    Raises:
+        CannotStartError: a node was not Ready in time.
+    """
     while True:
         nodes = observe.objects(cluster, "nodes")
         waiting = [node["metadata"]["name"] for node in nodes if not observe.is_true(node, "Ready")]

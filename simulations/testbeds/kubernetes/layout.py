@@ -1,4 +1,4 @@
-"""The names, directories and addresses of a cluster, shared by all its modules."""
+"""The names, directories and IP addresses of a test cluster, which all modules in this package share."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 from typing import NamedTuple
 
-CLUSTERS = Path("/var/tmp/weaveipam-kubernetes")  # noqa: S108 - a fixed place is how leftovers are found
-"""Every cluster of this machine has a directory here."""
+CLUSTERS = Path("/var/tmp/weaveipam-kubernetes")  # noqa: S108 - fixed, to find leftovers
+"""The directory that contains one subdirectory for each cluster on this machine."""
 
 NODES_RANGE = "192.0.2.0/24"
 CONTROL_ADDRESS = IPv4Address("192.0.2.1")
-"""The control plane's address; nodes have those from `_FIRST_NODE` on. Each cluster is on its own network."""
+"""The control plane's address. It is the same in every cluster, because each has an isolated network."""
 
 CONTROL_ADDRESS_6 = IPv6Address("2001:db8::1")
 
@@ -28,74 +28,74 @@ _VARIANT = "variant"
 
 
 class Variant(NamedTuple):
-    """The choices in which clusters differ."""
+    """The options in which clusters can differ."""
 
     proxy_mode: str = "iptables"
-    """Of kube-proxy."""
+    """The kube-proxy mode, `iptables` or `nftables`."""
     is_dual_stack: bool = False
-    """Whether nodes and Services also have IPv6."""
+    """Whether nodes and Services also have IPv6 addresses."""
 
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """Where the parts of one cluster are."""
+    """The paths and names that belong to one cluster."""
 
     name: str
 
     @property
     def directory(self) -> Path:
-        """Everything that the cluster keeps on disk."""
+        """The directory that contains all of the cluster's files."""
         return CLUSTERS / self.name
 
     @property
     def logs(self) -> Path:
-        """One file for each program of the control plane; nodes have directories of their own."""
+        """The directory with the control plane's log files. Each node has a separate log directory."""
         return self.directory / "log"
 
     @property
     def keys(self) -> Path:
-        """Certificates and private keys."""
+        """The directory with the certificates and private keys."""
         return self.directory / "pki"
 
     @property
     def network(self) -> str:
-        """The network namespace of the control plane."""
+        """The name of the control plane's network namespace."""
         return f"kube-{self.name}"
 
     @property
     def server(self) -> str:
-        """The URL of the API server, for the cluster's own nodes and pods."""
+        """The URL of the API server, which is only reachable from inside the cluster."""
         return f"https://{CONTROL_ADDRESS}:{API_PORT}"
 
     @property
     def variant(self) -> Variant:
-        """As it was stored when the cluster started."""
+        """The options that were stored when the cluster started."""
         return Variant(*json.loads((self.directory / _VARIANT).read_text()))
 
     def store_variant(self, variant: Variant) -> None:
-        """Notes the variant for all later commands."""
+        """Saves the cluster's options, so that later commands can read them."""
         (self.directory / _VARIANT).write_text(json.dumps(variant))
 
     def kubeconfig(self, user: str = "admin") -> Path:
-        """The file with which a user reaches the API server."""
+        """Returns the path of a user's kubeconfig."""
         return self.directory / f"{user}.kubeconfig"
 
 
 def node_name(number: int) -> str:
-    """The name of a node, counted from 1."""
+    """Returns a node's name. Nodes are numbered from 1."""
     return f"node-{number}"
 
 
 def node_address(number: int) -> IPv4Address:
-    """The address of a node, counted from 1."""
+    """Returns a node's IPv4 address. Nodes are numbered from 1."""
     return _FIRST_NODE + number
 
 
 def node_address_6(number: int) -> IPv6Address:
-    """Its second address in a cluster with both families."""
+    """Returns a node's IPv6 address in a dual-stack cluster."""
     return _FIRST_NODE_6 + number
 
 
 def valid_name(name: str) -> bool:
-    """Whether a cluster may have this name: it becomes part of the names of directories and namespaces."""
+    """Returns whether a cluster name is valid, so that it is safe in directory and namespace names."""
     return re.fullmatch(r"[a-z0-9][a-z0-9-]{0,30}", name) is not None

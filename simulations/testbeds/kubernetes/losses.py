@@ -1,7 +1,7 @@
 """
-Faults in which all nodes but one go for good, and new nodes must join with no command.
+Faults that permanently remove all nodes but one, after which new nodes must join without an operator.
 
-Each leaves the cluster with as many nodes as it had.
+Each fault leaves the cluster with its original number of nodes.
 """
 
 from __future__ import annotations
@@ -28,22 +28,22 @@ from simulations.testbeds.kubernetes.steps import (
 from weaveipam.core.decisions.electors import elector_count
 
 JOIN_S = 120.0
-"""Most seconds from the loss of the nodes until a new node runs a pod."""
+"""Seconds after the loss of the nodes within which a new node must run a pod."""
 TAINTED_S = 5.0
-"""Seconds for which the cluster autoscaler waits between its taint and the drain."""
+"""Seconds that the cluster autoscaler waits between tainting a node and draining it."""
 
 _POD = "newcomer"
 
 
 def scale_down(cluster: Cluster, chance: Random, say: Say) -> None:
-    """The nodes are tainted, drained and deleted, as by the cluster autoscaler."""
+    """Taints, drains and deletes all nodes but one, as the cluster autoscaler would."""
     _wait_settled(cluster, say)
     stays, *going = chance.sample(cluster.nodes, len(cluster.nodes))
     names = [node.name for node in going]
     say(f"taint and drain all nodes but {stays.name}")
     kubectl(cluster, "taint", "node", *names, "ToBeDeletedByClusterAutoscaler=1:NoSchedule")
     time.sleep(TAINTED_S)
-    # Before the drain, which would also cordon the nodes.
+    # Check before the drain, which also cordons the nodes and would mask the effect of the taint.
     if (electors := electors_of(stays)) != {stays.name}:
         raise FaultError(f"{TAINTED_S:.0f} s after the taint, the electors are {', '.join(sorted(electors))}")
     kubectl(cluster, "drain", *names, "--ignore-daemonsets", f"--timeout={PATIENCE_S:.0f}s")
@@ -51,7 +51,11 @@ def scale_down(cluster: Cluster, chance: Random, say: Say) -> None:
 
 
 def vanish(cluster: Cluster, chance: Random, say: Say) -> None:
-    """The nodes lose their power unannounced, as spot instances do. If possible, all controllers go too."""
+    """
+    Powers off all nodes but one without warning, as happens to spot instances.
+
+    If possible, the surviving node is one without a controller, so that all controllers are lost too.
+    """
     _wait_settled(cluster, say)
     controllers = objects(cluster, "pods", "--selector=app.kubernetes.io/name=weaveipam-controller")
     busy = {pod["spec"].get("nodeName") for pod in controllers}
@@ -62,7 +66,9 @@ def vanish(cluster: Cluster, chance: Random, say: Say) -> None:
 
 
 LOSSES: Mapping[str, Callable[[Cluster, Random, Say], None]] = {"scale-down": scale_down, "vanish": vanish}
-"""By the names that `--faults` takes. They raise `FaultError`, or `OSError` if a daemon refuses."""
+"""
+The faults by their `--faults` names. Each raises `FaultError`, or `OSError` if a daemon rejects a request.
+"""
 
 
 def _wait_settled(cluster: Cluster, say: Say) -> None:
@@ -72,7 +78,7 @@ def _wait_settled(cluster: Cluster, say: Say) -> None:
 
 
 def _replace(cluster: Cluster, going: Sequence[Node], say: Say) -> None:
-    """Ends some nodes, and adds as many with other names. The first one must run a pod in time."""
+    """Deletes nodes and adds as many with new names. The first new node must run a pod within `JOIN_S`."""
     names = [node.name for node in going]
     say(f"power {', '.join(names)} off for good, and delete their Nodes")
     for node in going:

@@ -1,4 +1,4 @@
-"""Measure weaveipam on a real cluster, and compare it with the standard plugins where possible."""
+"""Measures weaveipam on a real cluster, and compares it with the standard CNI plugins where possible."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PODS_COUNT = 100
 _IDLE_S = 30.0
 _READY_TIMEOUT_S = 600.0
 _RESTART_S = 15.0
-"""How long pings go on after processes were killed: long enough for the kubelet to start them again."""
+"""Seconds to keep pinging after containers are killed, long enough for the kubelet to restart them."""
 
 _REACH_TIMEOUT_S = 10.0
 _MIB = 1 << 20
@@ -30,7 +30,7 @@ Say = Callable[[str], None]
 
 
 class Measure(NamedTuple):
-    """One number, and its maximum."""
+    """A measured value, and the limit (`bar`) that it must not exceed."""
 
     name: str
     value: float
@@ -39,18 +39,18 @@ class Measure(NamedTuple):
 
     @property
     def holds(self) -> bool:
-        """Whether the number is within its limit."""
+        """Whether the value is within its limit."""
         return self.value <= self.bar
 
     def line(self) -> str:
-        """The measure as readable text."""
+        """Formats the measurement as one line of the report."""
         verdict = "held" if self.holds else "MISSED"
         return f"{self.name:<52}{self.value:8.2f} {self.unit:<4} bar {self.bar:.2f}  {verdict}"
 
 
 def measure(cluster: Cluster, plan: Plan, say: Say) -> list[Measure]:
     """
-    Starts a cluster and takes all measurements; the cluster keeps running.
+    Starts a cluster and takes all measurements. The cluster is left running.
 
     Raises:
         CannotStartError: the cluster did not start, or pods were not ready in time.
@@ -71,7 +71,7 @@ def _ready(plan: Plan, cluster: Cluster, _say: Say) -> list[Measure]:
 
 
 def _idle(cluster: Cluster, say: Say) -> list[Measure]:
-    """Memory and processor time of the daemon that uses most."""
+    """Measures the highest memory and CPU usage among the idle daemons."""
     say(f"look at idle daemons for {_IDLE_S:.0f} s")
     pids = [pid for node in cluster.nodes for pid in faults.container_processes(cluster, node, "weaveipam")]
     before = {pid: resources(pid) for pid in pids}
@@ -86,7 +86,7 @@ def _idle(cluster: Cluster, say: Say) -> list[Measure]:
 
 
 def _reached(cluster: Cluster, say: Say) -> list[Measure]:
-    """The longest time between two pods being Ready and reaching each other."""
+    """Measures the longest delay from two pods becoming Ready until they can reach each other."""
     say("start pods, and send packets between them as soon as they are Ready")
     count = 4 * len(cluster.nodes)
     workload.start(cluster, count)
@@ -112,7 +112,7 @@ def _reached(cluster: Cluster, say: Say) -> list[Measure]:
 
 
 def _lost(cluster: Cluster, say: Say) -> list[Measure]:
-    """Pings between two nodes that were lost while processes of weaveipam were killed on both."""
+    """Counts the pings lost between two nodes while weaveipam's containers are killed on both."""
     found = []
     for containers in (("weaveipam",), ("routes",), ("weaveipam", "routes")):
         say(f"kill {' and '.join(containers)} on two nodes while a pod pings another")
@@ -135,7 +135,7 @@ def _lost(cluster: Cluster, say: Say) -> list[Measure]:
 
 
 def _many(cluster: Cluster, say: Say) -> list[Measure]:
-    """How long many pods take to be Ready, with our network and the other one, in turn."""
+    """Compares how long many pods take to become Ready with weaveipam and with the `reference` network."""
     times: dict[bool, list[float]] = {True: [], False: []}
     for ours in (True, False, False, True):
         _remove_pods(cluster)

@@ -1,4 +1,4 @@
-"""Faults that operators and their tools cause every day. Running pods must notice nothing of them."""
+"""Faults that imitate everyday mistakes by operators and their tools. None may disrupt running pods."""
 
 from __future__ import annotations
 
@@ -16,14 +16,19 @@ from simulations.testbeds.kubernetes.observe import address_of, ask, is_true, ob
 from simulations.testbeds.kubernetes.steps import FaultError, Say, apply_pool, delete_pool, kubectl, until
 
 NO_DAEMON_MINUTES = 12
-"""Longer than Kubernetes needs to call a node NotReady after 5 minutes of failures, and evict its pods."""
+"""
+How long a node runs without a daemon in `wrong_image`.
+
+This is longer than Kubernetes would take to mark the node NotReady after 5 minutes of failures, and then to
+evict its pods.
+"""
 
 _OURS = "--namespace=kube-system"
 _DAEMONS, _CONTROLLER = "daemonset/weaveipam", "weaveipam-controller"
 
 
 def wrong_image(cluster: Cluster, _chance: Random, say: Say) -> None:
-    """An update to an image that does not exist stops at the first node, and that node stays Ready."""
+    """Rolls out a nonexistent image. The rollout stalls at the first node, which must stay Ready."""
     with undisturbed(cluster, say):
         say("update the DaemonSet to an image that does not exist")
         kubectl(cluster, "set", "image", _OURS, _DAEMONS, "*=weaveipam:no-such-tag")
@@ -38,7 +43,7 @@ def wrong_image(cluster: Cluster, _chance: Random, say: Say) -> None:
 
 
 def no_leases(cluster: Cluster, _chance: Random, say: Say) -> None:
-    """Controllers start without a Lease, as if Argo CD had installed them, and later lose it to a prune."""
+    """Starts the controllers without their Lease, as Argo CD would, and later prunes the Lease again."""
     deployment, selector = f"deployment/{_CONTROLLER}", f"--selector=app.kubernetes.io/name={_CONTROLLER}"
     (before,) = objects(cluster, "deployments", selector)
     with undisturbed(cluster, say):
@@ -56,7 +61,7 @@ def no_leases(cluster: Cluster, _chance: Random, say: Say) -> None:
 
 
 def second_network(cluster: Cluster, chance: Random, say: Say) -> None:
-    """A pool for the nodes' own network lacks `manual`. Ordinary pods start, with addresses as before."""
+    """Adds a pool for the node network without `manual`. Ordinary pods must not get addresses from it."""
     with undisturbed(cluster, say):
         apply_pool(cluster, "lan", [NODES_RANGE], say, manual=False)
         for node in cluster.nodes:
@@ -71,7 +76,9 @@ MISTAKES: Mapping[str, Callable[[Cluster, Random, Say], None]] = {
     "second-network": second_network,
     "wrong-image": wrong_image,
 }
-"""By the names that `--faults` takes. They raise `FaultError`, or `OSError` if a daemon refuses."""
+"""
+The faults by their `--faults` names. Each raises `FaultError`, or `OSError` if a daemon rejects a request.
+"""
 
 
 def _without_daemon(cluster: Cluster) -> list[Node]:
@@ -90,7 +97,7 @@ def _has_leader(cluster: Cluster) -> bool:
 
 
 def _stay_ready(cluster: Cluster, for_s: float) -> None:
-    """Raises `FaultError` as soon as a node is not Ready."""
+    """Watches the nodes for `for_s` seconds, and raises `FaultError` as soon as one is not Ready."""
     deadline = time.monotonic() + for_s
     while time.monotonic() < deadline:
         for node in objects(cluster, "nodes"):
@@ -100,7 +107,7 @@ def _stay_ready(cluster: Cluster, for_s: float) -> None:
 
 
 def _new_pod(cluster: Cluster, node: Node, name: str, say: Say) -> str:
-    """The address of a pod that starts when its node knows the pool `lan`. The pod is deleted again."""
+    """Starts a pod once its node knows the `lan` pool, deletes it again, and returns its address."""
     until(f"{node.name} knows the pool", lambda: NODES_RANGE in str(ask(node, "/v1/pools")), say)
     workload.apply(cluster, [workload.idle_pod(name, node.name)])
     address = until(f"a new pod runs on {node.name}", lambda: address_of(cluster, name), say)

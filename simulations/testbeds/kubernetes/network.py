@@ -1,11 +1,11 @@
 """
-The network of a cluster: a namespace with the control plane and a switch, and one for each node.
+The network of a test cluster: one namespace for the control plane and the switch, and one per node.
 
     [node-1: eth0 192.0.2.11]---+
-    [node-2: eth0 192.0.2.12]---+ br0 192.0.2.1, in the namespace of the control plane
+    [node-2: eth0 192.0.2.12]---+ br0 192.0.2.1, in the control plane's namespace
 
-Nothing is added to the machine's own network, so clusters with equal addresses run side by side, and no
-packet leaves a cluster.
+The machine's own network is not modified. Several clusters can therefore use the same addresses side by side,
+and no packet can leave a cluster.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ NAMESPACES = Path("/run/netns")
 
 SWITCH = "br0"
 _OTHER_SWITCH = "br1"
-"""The switch of nodes that are cut off from the control plane."""
+"""The bridge to which nodes are moved during a network partition. It does not reach the control plane."""
 
 UPLINK = "eth0"
-"""A node's interface on the cluster's network."""
+"""The interface that connects a node to the cluster's network."""
 
 
 class Network:
-    """The network namespaces of one cluster, made and removed with `ip`."""
+    """The network namespaces of one cluster, which are managed with the `ip` command."""
 
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
@@ -43,15 +43,15 @@ class Network:
 
     @property
     def control(self) -> Path:
-        """The namespace of the control plane."""
+        """The path of the control plane's network namespace."""
         return NAMESPACES / self._control
 
     def node(self, number: int) -> Path:
-        """The namespace of a node."""
+        """Returns the path of a node's network namespace."""
         return NAMESPACES / f"{self._control}-node-{number}"
 
     def build(self) -> None:
-        """Makes the namespace of the control plane, with a switch for the nodes."""
+        """Creates the control plane's namespace, with a switch for the nodes."""
         _ip([f"netns add {self._control}"])
         self._at_switch(
             "link set lo up",
@@ -60,7 +60,7 @@ class Network:
             f"addr add {CONTROL_ADDRESS}/24 dev {SWITCH}",
             f"link set {SWITCH} up",
             f"link set {_OTHER_SWITCH} up",
-            # Packets that leave the cluster are refused at once, not lost.
+            # Reject packets to outside addresses, so that senders fail immediately instead of timing out.
             "route add unreachable default",
         )
         if self._layout.variant.is_dual_stack:
@@ -68,7 +68,7 @@ class Network:
         in_network(self.control, lambda: Path("/proc/sys/net/ipv4/ip_forward").write_text("1"))
 
     def add_node(self, number: int) -> None:
-        """Makes the namespace of a node, and connects it to the switch."""
+        """Creates a node's namespace, and connects it to the switch."""
         name = self.node(number).name
         _ip([f"netns add {name}"])
         self._at_switch(
@@ -89,25 +89,25 @@ class Network:
             _ip([address, f"route add ::/0 via {CONTROL_ADDRESS_6}"], name)
 
     def remove_node(self, number: int) -> None:
-        """Removes the namespace of a node, with its routes and rules; may be called repeatedly."""
+        """Removes a node's namespace with its routes and firewall rules. Safe to call more than once."""
         if self.node(number).exists():
-            self._at_switch(f"link del {_port(number)}")  # at once; the namespace would remove it later
+            self._at_switch(f"link del {_port(number)}")  # deleting the namespace would do this too late
             _ip([f"netns del {self.node(number).name}"])
 
     def route(self, network: str, number: int) -> None:
-        """Lets the control plane reach a network, given as a CIDR, through a node."""
+        """Adds a route from the control plane to a CIDR through the given node."""
         self._at_switch(f"route replace {network} via {node_address(number)}")
 
     def cut(self, numbers: Iterable[int]) -> None:
-        """Lets these nodes reach each other, but neither the other nodes nor the control plane."""
+        """Partitions the given nodes from the control plane and the other nodes, but not from each other."""
         self._at_switch(*(f"link set {_port(number)} master {_OTHER_SWITCH}" for number in numbers))
 
     def heal(self, numbers: Iterable[int]) -> None:
-        """Puts these nodes back on the network of the others."""
+        """Reconnects the given nodes to the rest of the cluster."""
         self._at_switch(*(f"link set {_port(number)} master {SWITCH}" for number in numbers))
 
     def remove(self) -> None:
-        """Removes every namespace of the cluster; may be called repeatedly."""
+        """Removes all of the cluster's namespaces. Safe to call more than once."""
         own = [path.name for path in NAMESPACES.glob(f"{self._control}-node-*")]
         if self.control.exists():
             own.append(self.control.name)
@@ -122,7 +122,7 @@ def _port(number: int) -> str:
 
 
 def _ip(lines: Sequence[str], namespace: str | None = None) -> None:
-    """Runs several commands of `ip` with one process."""
+    """Runs several `ip` commands in one batch, optionally inside a namespace."""
     if lines:
         where = [] if namespace is None else ["-netns", namespace]
         text = "\n".join(lines) + "\n"

@@ -1,4 +1,9 @@
-"""One node: namespaces, containerd, kubelet and kube-proxy, which are started, killed and started again."""
+"""
+A Kubernetes test node, whose containerd, kubelet and kube-proxy can be started and killed separately.
+
+A node is a set of namespaces, kept alive by the init process in `boot`, and a directory that serves as its
+disk.
+"""
 
 from __future__ import annotations
 
@@ -21,13 +26,13 @@ from simulations.testbeds.kubernetes.programs import CannotStartError, node_plug
 
 CONTAINERD, KUBELET, PROXY = "containerd", "kubelet", "kube-proxy"
 _INIT = "init"
-"""The node's first process: when it ends, all others of the node are killed."""
+"""The name of the node's init process. When it exits, the kernel kills all other processes on the node."""
 
 _BOOT_TIMEOUT_S = 20.0
 
 
 class Node:
-    """A node of a cluster, by its number; any process with root privileges can control it."""
+    """A handle for one node of a cluster. Its state is on disk, so any root process can control the node."""
 
     def __init__(self, layout: Layout, network: Network, number: int) -> None:
         self.number = number
@@ -39,17 +44,17 @@ class Node:
         self._layout = layout
         self._network = network
         self.group = f"{layout.network}/{self.name}"
-        """The control group of its pods."""
+        """The cgroup under which the node's pods run."""
         self._records = Records(self.directory / "processes")
 
     @property
     def is_up(self) -> bool:
-        """Whether the node has power."""
+        """Whether the node is powered on."""
         return self._records.pid(_INIT) is not None
 
     def boot(self) -> None:
         """
-        Makes the node's namespaces and starts containerd; the disk is as it was when it last had power.
+        Powers the node on by creating its namespaces and starting containerd. An existing disk is reused.
 
         Raises:
             CannotStartError: the node did not come up.
@@ -69,14 +74,14 @@ class Node:
         path = self._network.node(self.number)
         pid = in_network(path, lambda: spawn(command, self.logs / "boot.log"), CLONE_NEWPID)
         self._records.add(_INIT, pid)
-        # The program that prepares the node becomes `sleep` when it is done.
+        # The init process executes `sleep` when it has finished setting up the node.
         self._wait(lambda: _command_name(pid) == "sleep", "boot.log")
         nodefiles.write(self.directory, self.group, Authority(self._layout).certificate)
         self.start_containerd()
 
     def start_containerd(self) -> None:
-        """Starts the container runtime and waits until it answers; errors as of `boot`."""
-        # containerd looks for its shim on PATH, where the machine may have that of another release.
+        """Starts containerd and waits until it responds. Raises `CannotStartError` on failure."""
+        # containerd looks for its shim on PATH, where the machine may have one from a different release.
         path = f"PATH={self._programs}{os.pathsep}{os.environ.get('PATH', os.defpath)}"
         config = f"--config={self.directory / nodefiles.CONTAINERD}"
         self._launch(CONTAINERD, program("env"), path, CONTAINERD, config)
@@ -84,20 +89,20 @@ class Node:
         self._wait(lambda: self.run(ask).returncode == 0, "containerd.log")
 
     def stop_containerd(self) -> None:
-        """Stops the container runtime cleanly, so that its files are complete."""
+        """Stops containerd gracefully, so that its files are in a consistent state."""
         self._records.end([CONTAINERD])
 
     def take_images(self, other: Node) -> None:
-        """Gives a new node the images of another one, whose containerd is stopped, as links."""
+        """Hard-links another node's images into this new node. The other's containerd must be stopped."""
         source, target = (node.directory / "disk" / "var" / "lib" / "containerd" for node in (other, self))
         target.parent.mkdir(parents=True)
         subprocess.run(["cp", "--archive", "--link", source, target], check=True)
-        for database in target.rglob("*.db"):  # the only kind of file that is written again
+        for database in target.rglob("*.db"):  # only these files are modified in place, so copy them
             database.unlink()
             shutil.copy2(source / database.relative_to(target), database)
 
     def start_kubelet(self) -> None:
-        """Starts the kubelet, which registers the node, and returns at once."""
+        """Starts the kubelet, without waiting for it to register the node."""
         user = self.name
         if not self._layout.kubeconfig(user).exists():
             Authority(self._layout).admit(user, f"/O=system:nodes/CN=system:node:{user}")
@@ -114,28 +119,28 @@ class Node:
         )
 
     def start_proxy(self, cluster_cidr: str = "") -> None:
-        """Starts kube-proxy, optionally with a `clusterCIDR`, and returns immediately."""
+        """Starts kube-proxy, optionally with a `clusterCIDR`, without waiting for it to become ready."""
         self._launch(
             PROXY,
             str(self._programs / PROXY),
             f"--kubeconfig={self._layout.kubeconfig('proxy')}",
             f"--hostname-override={self.name}",
             f"--proxy-mode={self._layout.variant.proxy_mode}",
-            *([f"--cluster-cidr={cluster_cidr}"] if cluster_cidr else []),  # it rejects an empty value
-            "--conntrack-max-per-core=0",  # this is the machine's setting, not the node's
+            *([f"--cluster-cidr={cluster_cidr}"] if cluster_cidr else []),  # an empty value is an error
+            "--conntrack-max-per-core=0",  # do not change the conntrack limit, which is machine-wide
         )
 
     def kill(self, name: str) -> None:
-        """Kills a program of the node by `SIGKILL`: `CONTAINERD`, `KUBELET` or `PROXY`."""
+        """Kills `CONTAINERD`, `KUBELET` or `PROXY` on this node with SIGKILL."""
         self._records.end([name], signal.SIGKILL)
 
     def halt(self) -> None:
         """
-        Cuts the power: every process of the node is killed at once, and its disk stays.
+        Simulates a power failure by killing every process on the node. Only the disk survives.
 
-        Nothing else stays: /run is empty afterwards, and the kernel has none of its routes, rules or devices.
+        Afterwards /run is empty, and the node's routes, firewall rules and interfaces are gone.
         """
-        # The first process ends last: the kernel waits until all others have been reaped.
+        # Kill init last, because it cannot exit until the other processes in its PID namespace are reaped.
         others = [name for name in self._records.names() if name != _INIT]
         self._records.end([*others, _INIT], signal.SIGKILL)
         self._network.remove_node(self.number)
@@ -145,7 +150,7 @@ class Node:
     def run(
         self, command: Sequence[str], *, text: str | None = None, timeout_s: float | None = None
     ) -> subprocess.CompletedProcess[str]:
-        """The output of a command on the node, and its exit status."""
+        """Runs a command on the node with `text` as its stdin, and returns its output and exit status."""
         return self._within(
             lambda: subprocess.run(
                 command, check=False, input=text, capture_output=True, text=True, timeout=timeout_s
@@ -154,10 +159,10 @@ class Node:
 
     def import_images(self, archive: Path) -> None:
         """
-        Loads the images of an archive.
+        Imports the images in an archive into the node's containerd.
 
         Raises:
-            CannotStartError: containerd refuses it.
+            CannotStartError: containerd rejected the archive.
         """
         with archive.open("rb") as stream:
             command = [str(self._programs / "ctr"), "--namespace=k8s.io", "images", "import", "-"]

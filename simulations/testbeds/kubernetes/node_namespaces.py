@@ -1,7 +1,8 @@
 """
 Runs functions inside the namespaces of a node.
 
-A thread enters them and ends afterwards, so that the rest of the process stays where it is. Needs Linux 5.8.
+A temporary thread enters the namespaces and then exits, so the rest of the process is not affected. This
+module requires Linux 5.8 or later.
 """
 
 from __future__ import annotations
@@ -27,33 +28,33 @@ _SYS_PIDFD_OPEN = 434
 
 def unshare(flags: int) -> None:
     """
-    Gives the calling thread namespaces of its own; with `CLONE_NEWPID`, its next child.
+    Moves the calling thread into new namespaces. `CLONE_NEWPID` applies to its next child instead.
 
     Raises:
-        OSError: the kernel refuses.
+        OSError: the system call failed.
     """
     _call("unshare", flags)
 
 
 def open_process(pid: int) -> int:
-    """As `os.pidfd_open`, which Pythons for old C libraries lack, such as that of conda-forge."""
+    """Returns a pidfd, like `os.pidfd_open`, which Python builds for old C libraries (conda-forge) lack."""
     return _call("syscall", _SYS_PIDFD_OPEN, pid, 0)
 
 
 def in_node(pid: int, job: Callable[[], T]) -> T:
     """
-    What `job` returns, run in the network, mount, uts and pid namespaces of a process.
+    Calls `job` in the network, mount, UTS and PID namespaces of a process, and returns its result.
 
-    The job may start processes, but no threads: the kernel refuses them there.
+    The job may start processes but not threads, which the kernel forbids after a change of PID namespace.
 
     Raises:
-        OSError: the process is gone, or its namespaces may not be entered; the job was not run.
+        OSError: the process is gone, or its namespaces cannot be entered. The job was not run.
     """
 
     def enter() -> None:
         descriptor = open_process(pid)
         try:
-            unshare(CLONE_FS)  # the root directory changes for this thread alone
+            unshare(CLONE_FS)  # so that only this thread's root directory changes
             _call("setns", descriptor, _EVERYTHING)
         finally:
             os.close(descriptor)
@@ -63,15 +64,15 @@ def in_node(pid: int, job: Callable[[], T]) -> T:
 
 def in_network(path: Path, job: Callable[[], T], more: int = 0) -> T:
     """
-    What `job` returns, run in the network namespace at `path`.
+    Calls `job` in a network namespace, and returns its result.
 
     Args:
-        path: As `ip netns add` makes it.
-        job: May start processes, which belong to the namespace.
-        more: Flags of further namespaces that are made anew for the job.
+        path: The path of the namespace, such as a file created by `ip netns add`.
+        job: The function to call. Any processes that it starts stay in the namespace.
+        more: `CLONE_*` flags for additional namespaces to create for the job.
 
     Raises:
-        OSError: there is no such namespace, or it may not be entered; the job was not run.
+        OSError: the namespace does not exist, or cannot be entered. The job was not run.
     """
 
     def enter() -> None:
@@ -93,6 +94,7 @@ def _on_a_thread(enter: Callable[[], None], job: Callable[[], T]) -> T:
 
 
 def _call(function: str, *arguments: int) -> int:
+    """Calls a C library function, and raises `OSError` if it fails."""
     result: int = getattr(ctypes.CDLL(None, use_errno=True), function)(*arguments)
     if result < 0:
         number = ctypes.get_errno()

@@ -1,4 +1,4 @@
-"""The configuration files of a node's containerd and kubelet."""
+"""Writes the containerd and kubelet configuration files for a test node."""
 
 from __future__ import annotations
 
@@ -42,17 +42,19 @@ imageGCHighThresholdPercent: 100
 imageGCLowThresholdPercent: 99
 evictionHard: {{memory.available: 50Mi, nodefs.available: 1%, imagefs.available: 1%}}
 """
-"""Image garbage collection is off, as images cannot be pulled again."""
+"""
+The kubelet's configuration. Image garbage collection is disabled, because images cannot be pulled again.
+"""
 
 
 def write(directory: Path, group: str, authority: Path) -> None:
     """
-    Writes both files.
+    Writes the configuration files for containerd and the kubelet.
 
     Args:
-        directory: Of the node.
-        group: The control group below which the node's pods run.
-        authority: The certificate authority of clients that may use the kubelet's API.
+        directory: The node's directory.
+        group: The cgroup under which the node's pods run.
+        authority: The CA certificate with which the kubelet verifies the clients of its API.
     """
     (directory / CONTAINERD).write_text(_CONTAINERD_TEXT)
     (directory / KUBELET).write_text(_KUBELET_TEXT.format(authority=authority, group=group))

@@ -1,4 +1,8 @@
-"""Observe a cluster from all sides: the API server's pods, daemons' allocations, kernels' routes."""
+"""
+Collects the state of a test cluster: the API server's pods, the daemons' allocations and kernel routes.
+
+The checks in `findings` compare these sources with each other.
+"""
 
 from __future__ import annotations
 
@@ -18,18 +22,18 @@ from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.programs import program
 
 DAEMON_SOCKET = "run/weaveipam/api.sock"
-"""The daemon's socket, on a node's disk."""
+"""The path of the daemon's API socket, relative to a node's disk."""
 
 _POD_KEYS = "cni/"
-"""Prefix of the keys of pods; other keys are those of the node itself."""
+"""The prefix of the allocation keys for pods. The other keys belong to the node itself."""
 
 
 def objects(cluster: Cluster, kind: str, *options: str) -> list[dict[str, Any]]:
     """
-    The API server's objects of a kind, in all namespaces.
+    Lists the objects of a kind in all namespaces. `options` are passed to `kubectl get`.
 
     Raises:
-        OSError: it does not answer.
+        OSError: `kubectl` failed, for example because the API server is down.
     """
     response = cluster.control.kubectl(["get", kind, "--all-namespaces", "--output=json", *options])
     if response.returncode != 0:
@@ -40,13 +44,13 @@ def objects(cluster: Cluster, kind: str, *options: str) -> list[dict[str, Any]]:
 
 
 def is_true(item: dict[str, Any], condition: str) -> bool:
-    """Whether an object has a condition, such as `Ready`."""
+    """Returns whether one of an object's status conditions, such as `Ready`, is true."""
     conditions = item["status"].get("conditions") or ()
     return any(entry["type"] == condition and entry["status"] == "True" for entry in conditions)
 
 
 def pods(cluster: Cluster) -> list[Pod]:
-    """Every pod that has an address of its own, also those that are being deleted; errors as of `objects`."""
+    """Returns all pods that have their own IP, even terminating ones. Raises `OSError` if `kubectl` fails."""
     return [
         Pod(
             f"{item['metadata']['namespace']}/{item['metadata']['name']}",
@@ -61,20 +65,25 @@ def pods(cluster: Cluster) -> list[Pod]:
 
 
 def address_of(cluster: Cluster, name: str) -> str:
-    """The address of a pod in the namespace `default`; empty if it has none. Errors as of `objects`."""
+    """
+    Returns the IP address of a pod in the `default` namespace, or an empty string if it has none.
+
+    Raises:
+        OSError: `kubectl` failed.
+    """
     return next((pod.address for pod in pods(cluster) if pod.name == f"default/{name}"), "")
 
 
 def views(cluster: Cluster, addresses: Collection[str]) -> dict[str, NodeView]:
     """
-    What each running node reports, by its name.
+    Returns the allocations, ring and routes of each running node, keyed by node name.
 
     Args:
-        cluster: The cluster.
-        addresses: Those whose routes are looked up.
+        cluster: The cluster to inspect.
+        addresses: The pod addresses whose routes are looked up.
 
     Raises:
-        OSError: a daemon does not answer.
+        OSError: a daemon did not respond.
     """
     nodes = [node for node in cluster.nodes if node.is_up]
     with ThreadPoolExecutor() as pool:
@@ -82,7 +91,7 @@ def views(cluster: Cluster, addresses: Collection[str]) -> dict[str, NodeView]:
 
 
 def out_of_reach(cluster: Cluster) -> list[str]:
-    """Pools that partly belong to lost daemons, in sentences; errors as of `views`."""
+    """Reports the pools in which some addresses have an unreachable owner. Raises `OSError` like `ask`."""
     return [
         f"{pool['unreachable']} addresses of the pool {pool['name']} are out of reach, says {node.name}"
         for node in cluster.nodes
@@ -94,10 +103,10 @@ def out_of_reach(cluster: Cluster) -> list[str]:
 
 def network_namespace(node: Node, pod: Pod) -> Path:
     """
-    The network namespace of a pod, by one of its processes.
+    Returns the path of a pod's network namespace, which is found through one of its processes.
 
     Raises:
-        OSError: the pod has no process.
+        OSError: the pod has no running process.
     """
     for pid in cgroups.processes(node.group, f"pod{pod.uid}"):
         return Path(f"/proc/{pid}/ns/net")
@@ -106,10 +115,10 @@ def network_namespace(node: Node, pod: Pod) -> Path:
 
 def ask(node: Node, path: str, method: str = "GET", body: Mapping[str, Any] | None = None) -> Any:
     """
-    The answer of a node's daemon.
+    Sends an HTTP request to a node's daemon, and returns the decoded response.
 
     Raises:
-        OSError: it does not answer, or refuses.
+        OSError: the daemon did not respond, or rejected the request.
     """
     try:
         return http_request(node.directory / "disk" / DAEMON_SOCKET, method, path, body)
@@ -118,7 +127,7 @@ def ask(node: Node, path: str, method: str = "GET", body: Mapping[str, Any] | No
 
 
 def allocated(node: Node) -> dict[str, str]:
-    """The key of each address that a node's daemon has allocated to a pod; errors as of `ask`."""
+    """Maps each pod address that a node's daemon has allocated to its key. Raises `OSError` like `ask`."""
     return {
         address["address"]: item["key"]
         for item in ask(node, "/v1/allocations")
@@ -141,7 +150,7 @@ def _view(node: Node, addresses: Sequence[str]) -> NodeView:
 
 
 def _next_hops(node: Node, addresses: Sequence[str]) -> dict[str, str]:
-    """Where the node's kernel sends packets for these addresses."""
+    """Returns the node's next hop for each address, omitting the addresses that have no usable route."""
     hops = {}
     if addresses:
         text = "".join(f"route get {address}\n" for address in addresses)

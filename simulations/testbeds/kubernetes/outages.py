@@ -1,7 +1,8 @@
 """
-Faults in which a node is off and keeps its Node object, while the cluster must go on with its work.
+Faults in which the cluster must keep working while a node is down, but its Node object still exists.
 
-Each leaves the cluster with the nodes that it had.  They need three nodes: fewer have no majority to spare.
+Each fault leaves the cluster with its original nodes. The faults require at least three nodes, because a
+smaller cluster has no quorum while one is down.
 """
 
 from __future__ import annotations
@@ -36,14 +37,14 @@ from weaveipam.kube.node import OUT_OF_SERVICE
 
 NODES_MIN = 3
 NAMES = 40
-"""New cluster-wide keys: so many that each member would own the name of one."""
+"""The number of new cluster-wide keys to request, enough for every member to own the name of at least one."""
 
 _POOL = "outage"
 _RANGES = ("10.200.0.0/24", "10.200.1.0/24")
 
 
 def change_pools(cluster: Cluster, chance: Random, say: Say) -> None:
-    """Pools are created and widened, and the node learns of it when it is back."""
+    """Creates and widens a pool while a node is down. The node must learn of the pool when it returns."""
     away, other = chance.sample(cluster.nodes, 2)
     with _off(cluster, away, say):
         began = time.monotonic()
@@ -56,7 +57,11 @@ def change_pools(cluster: Cluster, chance: Random, say: Say) -> None:
 
 
 def replace_electors(cluster: Cluster, chance: Random, say: Say) -> None:
-    """An elector that is off is replaced. So a new node becomes Ready after another elector was deleted."""
+    """
+    Checks that an elector that is down gets replaced, so that the cluster can lose a second one.
+
+    The second elector is then deleted, and a new node in its place must become Ready.
+    """
     electors = electors_of(cluster.nodes[0])
     away, deleted = chance.sample([node for node in cluster.nodes if node.name in electors], 2)
     with _spare_node(cluster, say) as spare, _off(cluster, away, say):
@@ -67,7 +72,12 @@ def replace_electors(cluster: Cluster, chance: Random, say: Say) -> None:
 
 
 def delete_another(cluster: Cluster, chance: Random, say: Say) -> None:
-    """A drained node takes no free addresses with it, and no decision waits behind its removal."""
+    """
+    Drains and deletes a second node while one is down.
+
+    The drained node must first transfer its free addresses, and its pending removal must not block other
+    decisions.
+    """
     away, deleted = chance.sample(cluster.nodes, 2)
     with _spare_node(cluster, say) as spare, _off(cluster, away, say):
         until(f"{away.name} is no elector", lambda: away.name not in electors_of(spare), say)
@@ -84,7 +94,7 @@ def delete_another(cluster: Cluster, chance: Random, say: Say) -> None:
 
 
 def new_names(cluster: Cluster, chance: Random, say: Say) -> None:
-    """New cluster-wide keys and sticky pods are served while the node with most unused names is off."""
+    """Requests new cluster-wide keys and a sticky pod while the owner of most unused names is down."""
     first, keys = chance.choice(cluster.nodes), [f"outage-{chance.getrandbits(32)}" for _ in range(NAMES + 1)]
     ask(first, "/v1/allocations", "POST", {"key": keys[0], "cluster_key": True})
     ask(first, f"/v1/allocations/{keys[0]}", "DELETE")
@@ -101,7 +111,7 @@ def new_names(cluster: Cluster, chance: Random, say: Say) -> None:
 
 
 def move_sticky_pod(cluster: Cluster, chance: Random, say: Say) -> None:
-    """A sticky pod has its address on another node after its node was removed."""
+    """Checks that a sticky pod keeps its address on another node after its first node has been removed."""
     away, other = chance.sample(cluster.nodes, 2)
     with _sticky_pod(cluster, chance) as start:
         before = start(away, say)
@@ -110,14 +120,14 @@ def move_sticky_pod(cluster: Cluster, chance: Random, say: Say) -> None:
             until(f"{away.name} is removed", lambda: not _owned(other)[away.name], say)
             after = start(other, say)
             kubectl(cluster, "taint", "node", away.name, f"{OUT_OF_SERVICE}-")
-        # Its disk still has the allocation, until its kubelet finds that the pod is gone.
+        # The restarted node still has the allocation on disk, until its kubelet notices that the pod is gone.
         until(f"{away.name} has released {before}", lambda: before not in allocated(away), say)
     if before != after:
         raise FaultError(f"the sticky pod had {before} on {away.name}, and has {after} on {other.name}")
 
 
 def empty_disk(cluster: Cluster, chance: Random, say: Say) -> None:
-    """A node comes back with an empty disk under its Node object, and its earlier identity is removed."""
+    """Restarts a node with an empty disk but the same Node object. Its old identity must get removed."""
     node, other = chance.sample(cluster.nodes, 2)
     earlier = ask(node, "/v1/status")["incarnation"]
     until("the controller knows the node", lambda: earlier in bindings_of(cluster), say)
@@ -139,12 +149,14 @@ OUTAGES: Mapping[str, Callable[[Cluster, Random, Say], None]] = {
     "away-sticky": move_sticky_pod,
     "empty-disk": empty_disk,
 }
-"""By the names that `--faults` takes. They raise `FaultError`, or `OSError` if a daemon refuses."""
+"""
+The faults by their `--faults` names. Each raises `FaultError`, or `OSError` if a daemon rejects a request.
+"""
 
 
 @contextmanager
 def _off(cluster: Cluster, node: Node, say: Say) -> Iterator[None]:
-    """A node has no power meanwhile. After a failure it stays off, so that you can look at the cluster."""
+    """Powers a node off inside a `with` block. After a failure it stays off, to allow debugging."""
     until("the controller knows all nodes", lambda: are_bound(cluster), say)
     say(f"power {node.name} off, and keep its Node")
     node.halt()
@@ -156,7 +168,7 @@ def _off(cluster: Cluster, node: Node, say: Say) -> Iterator[None]:
 
 @contextmanager
 def _spare_node(cluster: Cluster, say: Say) -> Iterator[Node]:
-    """One more node, which can become an elector. Afterwards it goes as with an autoscaler."""
+    """Adds a node that can become an elector, and removes it after the block as an autoscaler would."""
     node = cluster.add()
     wait_ready(cluster, node, say)
     yield node
@@ -169,7 +181,7 @@ def _spare_node(cluster: Cluster, say: Say) -> Iterator[Node]:
 
 @contextmanager
 def _sticky_pod(cluster: Cluster, chance: Random) -> Iterator[Callable[[Node, Say], str]]:
-    """A function that starts a pod of one name on a node, and returns its address."""
+    """Yields a function that moves a sticky pod to a given node, and returns the pod's address."""
     name = f"sticky-{chance.getrandbits(32)}"
 
     def delete() -> None:
@@ -185,7 +197,7 @@ def _sticky_pod(cluster: Cluster, chance: Random) -> Iterator[Callable[[Node, Sa
 
 
 def _drain(cluster: Cluster, node: Node, say: Say) -> None:
-    """Drains a node, and waits until it owns only what is allocated there."""
+    """Drains a node, and waits until it has transferred all of its free addresses."""
     kubectl(cluster, "drain", node.name, "--ignore-daemonsets", f"--timeout={PATIENCE_S:.0f}s")
 
     def has_none_to_spare() -> bool:
@@ -201,7 +213,7 @@ def _delete(cluster: Cluster, node: Node, say: Say) -> None:
 
 
 def _owned(node: Node, family: int = 4) -> Counter[str]:
-    """How many addresses of a family each daemon owns, as one node sees it."""
+    """Returns how many addresses of a family each daemon owns, according to one node's ring."""
     sizes: Counter[str] = Counter()
     for run in ask(node, "/v1/ring"):
         sizes[run["owner"]] += int(run["size"]) if run["family"] == family else 0
@@ -209,5 +221,6 @@ def _owned(node: Node, family: int = 4) -> Counter[str]:
 
 
 def _is_told(cluster: Cluster, reason: str, name: str) -> bool:
+    """Returns whether an event with the given reason advises tainting a node as out of service."""
     events: list[dict[str, Any]] = objects(cluster, "events", f"--field-selector=reason={reason}")
     return any(f"kubectl taint node {name} {OUT_OF_SERVICE}" in event["message"] for event in events)

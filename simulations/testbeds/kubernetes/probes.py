@@ -1,7 +1,7 @@
 """
-Packets from inside pods: echo requests to other pods, and requests to Services.
+Tests connectivity from inside pods, by pinging other pods and sending HTTP requests to Services.
 
-This process sends them in the pod's own network namespace, so nothing has to be started in the pod.
+The test process enters the pod's network namespace to send the packets, so nothing has to run in the pod.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from simulations.testbeds.kubernetes.node_namespaces import in_network
 
 _ECHO_REQUEST, _ECHO_REPLY = 8, 0
 _HEADER = struct.Struct("!BBHHH")
-"""Type, code, checksum, identifier, sequence number (RFC 792)."""
+"""The ICMP echo header: type, code, checksum, identifier and sequence number (RFC 792)."""
 _IDENTIFIER = 0x7769
 _INTERVAL_S = 0.2
 _BYTES_MAX = 2048
@@ -28,15 +28,15 @@ _BYTES_MAX = 2048
 
 def unreachable(namespace: Path, targets: Collection[str], timeout_s: float) -> dict[str, str]:
     """
-    The IPv4 addresses that did not answer from a network namespace, each with the reason.
+    Pings IPv4 addresses from a network namespace, and returns the reason for each one that fails.
 
-    Each is asked again every 0.2 s.
+    Each address is pinged every 0.2 s until it replies or the timeout expires.
     """
     return in_network(namespace, lambda: _ask(set(targets), timeout_s))
 
 
 def fetch(namespace: Path, address: str, port: int, timeout_s: float) -> str | None:
-    """Why an HTTP server did not answer from a network namespace; None: it did."""
+    """Sends an HTTP GET from a network namespace, and returns the reason if it fails, or else None."""
 
     def get() -> str | None:
         connection = http.client.HTTPConnection(address, port, timeout=timeout_s)
@@ -53,7 +53,11 @@ def fetch(namespace: Path, address: str, port: int, timeout_s: float) -> str | N
 
 
 def count_lost(namespace: Path, target: str, stop: Event, interval_s: float = 0.05) -> tuple[int, int]:
-    """How many echo requests were sent until `stop` was set, and how many had no answer within a second."""
+    """
+    Pings an address until `stop` is set, and returns the numbers of pings sent and lost.
+
+    Outstanding replies are awaited for one second after the last ping.
+    """
     return in_network(namespace, lambda: _count(target, stop, interval_s))
 
 
@@ -67,7 +71,7 @@ def _ask(waiting: set[str], timeout_s: float) -> dict[str, str]:
             for target in sorted(waiting):
                 try:
                     raw.sendto(_request(sequence), (target, 0))
-                except OSError as error:  # perhaps there is no route yet
+                except OSError as error:  # there may be no route yet
                     reasons[target] = str(error)
             for sender, _ in _replies(raw, time.monotonic() + _INTERVAL_S, len(waiting)):
                 waiting.discard(sender)
@@ -81,7 +85,7 @@ def _count(target: str, stop: Event, interval_s: float) -> tuple[int, int]:
         while not stop.is_set():
             sent += 1
             due = time.monotonic() + interval_s
-            with suppress(OSError):  # counts as lost
+            with suppress(OSError):  # a ping that cannot be sent counts as lost
                 raw.sendto(_request(sent & 0xFFFF), (target, 0))
             answered.update(number for sender, number in _replies(raw, due) if sender == target)
             time.sleep(max(0.0, due - time.monotonic()))
@@ -90,7 +94,7 @@ def _count(target: str, stop: Event, interval_s: float) -> tuple[int, int]:
 
 
 def _replies(raw: socket.socket, until: float, enough: int | None = None) -> Iterator[tuple[str, int]]:
-    """The sender and number of each reply, until a time, or until there are enough."""
+    """Yields each reply's sender and sequence number, until the deadline or until `enough` have arrived."""
     count = 0
     while (left_s := until - time.monotonic()) > 0 and count != enough:
         if not select.select([raw], [], [], left_s)[0]:

@@ -1,8 +1,8 @@
 """
-Processes that outlive the command that started them, and are ended by their process id.
+Manages background processes that outlive the command that started them.
 
-Each is recorded in a file with the time of its start, so that a later command can end it, and never ends
-another process that got the same id since.
+Each process is recorded in a PID file together with its start time. A later command can therefore stop it,
+without the risk of killing an unrelated process that has reused the PID.
 """
 
 from __future__ import annotations
@@ -25,30 +25,31 @@ ENVIRONMENT = {
     "LANG": "C.UTF-8",
 }
 """
-Environment variables of a cluster's programs, in addition to `PASSED_ON`.
+The environment of a cluster's processes, in addition to the variables in `PASSED_ON`.
 
-A kubelet looks for the credentials of registries: in the home directory, and at a cloud's metadata service
-unless that is disabled.
+These values keep the kubelet from finding the machine's registry credentials, which it would look for in the
+home directory and at the cloud's metadata service.
 """
 
 PASSED_ON = ("PATH", "PYTHONPATH", ASSETS)
+"""The environment variables that a cluster's processes inherit."""
 
 
 class Process(NamedTuple):
-    """One process, distinguished from later ones with the same id."""
+    """The identity of a process. The start time distinguishes it from later processes with the same PID."""
 
     pid: int
     started_ticks: int
-    """When it started, in clock ticks since the machine booted."""
+    """The start time, in clock ticks since the machine booted."""
 
     @property
     def runs(self) -> bool:
-        """Whether it is still running."""
+        """Whether the process is still running."""
         return identify(self.pid) == self
 
 
 def identify(pid: int) -> Process | None:
-    """The process that has this id now; None if there is none, or only its exit status is left."""
+    """Returns the process that currently has a PID, or None if there is none or it is a zombie."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except (FileNotFoundError, ProcessLookupError):
@@ -57,20 +58,20 @@ def identify(pid: int) -> Process | None:
 
 
 class Usage(NamedTuple):
-    """Resources that a process uses."""
+    """The resource usage of a process."""
 
     cpu_s: float
-    """Processor time since it started."""
+    """The CPU time used since the process started, in seconds."""
     memory_bytes: int
-    """Resident memory."""
+    """The resident set size."""
 
 
 def resources(pid: int) -> Usage:
     """
-    Resources that a process uses.
+    Returns the resource usage of a process.
 
     Raises:
-        OSError: it has ended.
+        OSError: the process has exited.
     """
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
@@ -80,9 +81,9 @@ def resources(pid: int) -> Usage:
 
 def spawn(command: list[str], log: Path) -> int:
     """
-    Starts a program in a session of its own and returns its process id; its output is appended to `log`.
+    Starts a command in a new session with its output appended to `log`, and returns its PID.
 
-    The program belongs to the namespaces of the calling thread.
+    The process inherits the namespaces of the calling thread.
     """
     log.parent.mkdir(parents=True, exist_ok=True)
     environment = ENVIRONMENT | {name: os.environ[name] for name in PASSED_ON if name in os.environ}
@@ -95,12 +96,12 @@ def spawn(command: list[str], log: Path) -> int:
             env=environment,
             start_new_session=True,
         )
-    process.returncode = 0  # so `subprocess` leaves it to `wait_ended`, and does not warn that it runs
+    process.returncode = 0  # so that `subprocess` does not warn, and leaves reaping to `wait_ended`
     return process.pid
 
 
 def wait_ended(pid: int, timeout_s: float) -> bool:
-    """Whether a process has ended within the time."""
+    """Waits for a process to exit, and returns whether it did so before the timeout."""
     try:
         descriptor = open_process(pid)
     except ProcessLookupError:
@@ -109,13 +110,13 @@ def wait_ended(pid: int, timeout_s: float) -> bool:
         ended = bool(select.select([descriptor], [], [], timeout_s)[0])
     finally:
         os.close(descriptor)
-    with suppress(ChildProcessError):  # started by another command
+    with suppress(ChildProcessError):  # another command started it, so we cannot reap it
         os.waitpid(pid, os.WNOHANG)
     return ended
 
 
 class Records:
-    """The processes of one directory, by name."""
+    """A directory of PID files, one for each named process."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -128,11 +129,11 @@ class Records:
             (self._directory / name).write_text(f"{process.pid} {process.started_ticks}\n")
 
     def names(self) -> list[str]:
-        """Every recorded name that has not been ended since, sorted."""
+        """Returns the sorted names of all processes that have a PID file."""
         return sorted(path.name for path in self._directory.glob("*"))
 
     def pid(self, name: str) -> int | None:
-        """The id of a process that runs; None if it does not."""
+        """Returns the PID of a named process, or None if it is not running."""
         try:
             pid, started_ticks = map(int, (self._directory / name).read_text().split())
         except (FileNotFoundError, ValueError):
@@ -142,7 +143,7 @@ class Records:
     def end(
         self, names: Iterable[str], number: signal.Signals = signal.SIGTERM, wait_s: float = 10.0
     ) -> None:
-        """Sends a signal to each, waits for all, and kills those that do not end in time."""
+        """Signals the named processes, waits for them, and kills any that do not exit within `wait_s`."""
         running = {name: pid for name in names if (pid := self.pid(name)) is not None}
         for pid in running.values():
             with suppress(ProcessLookupError):

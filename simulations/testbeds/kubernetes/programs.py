@@ -1,4 +1,4 @@
-"""Find the programs of a cluster, and name the Debian package of a missing one."""
+"""Locates the binaries that a test cluster needs, and explains how to install any that are missing."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ import sys
 from pathlib import Path
 
 ASSETS = "KUBEBUILDER_ASSETS"
-"""The variable that names a directory with the programs of Kubernetes, as other projects' tests use it."""
+"""The environment variable for the directory with the Kubernetes binaries, as in other projects' tests."""
 
 BASE_IMAGES = "base.tar"
-"""The archive with the images `pause` and `busybox`."""
+"""The file name of the archive that contains the `pause` and `busybox` images."""
 
 KUBERNETES_PROGRAMS = (
     "kube-apiserver",
@@ -35,30 +35,33 @@ DEBIAN_PACKAGES = {
     "runc": "runc",
     "umount": "mount",
 }
+"""The other required binaries, each mapped to the Debian package that provides it."""
 
 PLUGINS = Path("/usr/lib/cni")
-"""Where Debian's `containernetworking-plugins` puts the standard CNI plugins."""
+"""The directory where Debian's `containernetworking-plugins` installs the standard CNI plugins."""
 
 PLUGINS_IN_ASSETS = "cni"
-"""The directory below that of `ASSETS` with other standard plugins for the nodes, if it exists."""
+"""
+An optional subdirectory of the `ASSETS` directory, whose CNI plugins the nodes use instead of `PLUGINS`.
+"""
 
 
 class CannotStartError(Exception):
-    """A cluster cannot be started here; the message is one sentence that says why and what to do."""
+    """A cluster cannot be started on this machine. The message explains why, and what to do."""
 
 
 def find(name: str) -> str | None:
-    """The path of a program, from the directory that `ASSETS` names or else from PATH; None: not there."""
+    """Looks for a binary in the `ASSETS` directory and then on PATH, and returns its path or None."""
     folders = [folder for folder in (os.environ.get(ASSETS), os.environ.get("PATH", os.defpath)) if folder]
     return shutil.which(name, path=os.pathsep.join([*folders, "/usr/sbin", "/sbin"]))
 
 
 def program(name: str) -> str:
     """
-    The path of a program.
+    Returns the path of a required binary.
 
     Raises:
-        CannotStartError: it is not there.
+        CannotStartError: the binary is not installed.
     """
     path = find(name)
     if path is not None:
@@ -69,20 +72,20 @@ def program(name: str) -> str:
 
 
 def node_plugins() -> Path:
-    """The directory with the standard CNI plugins that each node has."""
+    """Returns the directory with the standard CNI plugins that are copied to each node."""
     assets = os.environ.get(ASSETS)
     return own if assets and (own := Path(assets, PLUGINS_IN_ASSETS)).is_dir() else PLUGINS
 
 
 def images_directory(named: Path | None = None) -> Path:
-    """The directory with image archives: the one named, or else `images` beside the programs."""
+    """Returns the image directory: `named` if given, or else `images` next to the binaries' directory."""
     if named is not None:
         return named
     return Path(program("kubelet")).parent.parent / "images"
 
 
 def why_unavailable(images: Path | None = None) -> str | None:
-    """Why no cluster can be started on this machine, as one sentence; None if one can."""
+    """Returns the reason why this machine cannot run a cluster, or None if it can."""
     if sys.platform != "linux":
         return "nodes are made of namespaces, which exist on Linux only"
     absent = [name for name in KUBERNETES_PROGRAMS if find(name) is None]

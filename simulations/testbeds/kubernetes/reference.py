@@ -1,7 +1,7 @@
 """
-The pod network for comparisons: the standard plugins `bridge` and `host-local`, and fixed routes.
+A baseline pod network for benchmarks: the standard `bridge` and `host-local` plugins with static routes.
 
-Each node has a range of its own, as Kubernetes assigns one to nodes for simple networks.
+Each node has its own fixed range, like the pod CIDR that Kubernetes assigns to nodes for simple networks.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.programs import program
 
 _FILE = Path("/etc/cni/net.d/00-reference.conflist")
-"""Container runtimes use the first file by name, so this one hides others while it is there."""
+"""The CNI configuration file. Runtimes use the first file in sort order, so this one overrides the others."""
 
 _BRIDGE = "reference0"
 
 
 def install(cluster: Cluster) -> None:
-    """Lets new pods use this network. The API server reaches them, too."""
+    """Switches new pods to the baseline network, and adds routes so that the API server can reach them."""
     nodes = cluster.nodes
     for node in nodes:
         routes = [
@@ -34,7 +34,7 @@ def install(cluster: Cluster) -> None:
 
 
 def remove(cluster: Cluster) -> None:
-    """Lets new pods use the previous network again."""
+    """Switches new pods back to the previous network."""
     for node in cluster.nodes:
         node.run(["rm", "-f", str(_FILE)])
 

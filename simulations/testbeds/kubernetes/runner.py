@@ -1,4 +1,4 @@
-"""One run: start a cluster, install weaveipam, cause faults, and check the cluster after each."""
+"""Runs a fault injection test: starts a cluster, installs weaveipam, and checks it after each fault."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from simulations.testbeds.kubernetes.steps import FaultError
 PODS_A_NODE = 3
 
 _SHOWN_MAX = 10
-"""Maximum number of sentences about one kind of problem."""
+"""The maximum number of messages that are reported for one check."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,16 +28,16 @@ class Plan:
     seed: int
     nodes: int
     faults: Sequence[str]
-    """Names of `FAULTS`, from which the seed draws."""
+    """The names of the `FAULTS` from which the run chooses at random."""
     count: int
-    """How many faults there are."""
+    """The number of faults to inject."""
     manifests: Path
     images: Path | None
     proxy_mode: str = "iptables"
 
 
 def draw(plan: Plan) -> list[str]:
-    """The faults of a run, in order: every kind that the nodes suffice for, before any is repeated."""
+    """Returns the run's faults in order. Every fault that has enough nodes occurs before any is repeated."""
     chance = Random(f"{plan.seed} order")
     drawn: list[str] = []
     kinds = sorted(name for name in plan.faults if plan.nodes >= NODES_MIN or name not in OUTAGES)
@@ -48,15 +48,15 @@ def draw(plan: Plan) -> list[str]:
 
 def play(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> list[str]:
     """
-    The problems found, in sentences; none if everything held. The cluster keeps running.
+    Runs a plan, and returns a message for each problem found. The cluster is left running.
 
     Args:
-        cluster: One that has not been started.
-        plan: What to do with it.
-        say: Called with a sentence about each step.
+        cluster: A cluster that has not been started yet.
+        plan: The parameters of the run.
+        say: A callback that receives a progress message for each step.
 
     Raises:
-        CannotStartError: the cluster did not start, or refused the manifests.
+        CannotStartError: the cluster did not start, or rejected the manifests.
     """
     cluster.start(plan.nodes, say, plan.images, with_image=True, variant=Variant(plan.proxy_mode))
     passed_s = install.install(cluster, plan.manifests)
@@ -88,7 +88,7 @@ def _run_faults(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> lis
 
 
 def keep_logs(cluster: Cluster, directory: Path) -> None:
-    """Copies the logs of the control plane, the nodes and their pods, and the API server's objects."""
+    """Saves the logs of the control plane, nodes and pods, and a listing of objects and events."""
     directory.mkdir(parents=True)
     shutil.copytree(cluster.layout.logs, directory / "control-plane")
     for node in cluster.nodes:
@@ -102,7 +102,7 @@ def keep_logs(cluster: Cluster, directory: Path) -> None:
 
 
 def _replace_pods(cluster: Cluster, chance: Random) -> None:
-    """Deletes a third of the pods, so that others need addresses."""
+    """Deletes a third of the workload's pods, so that their replacements need new allocations."""
     names = cluster.control.kubectl(["get", "pods", f"--selector=app={workload.NAME}", "--output=name"])
     pods = sorted(names.stdout.split())
     if pods:
@@ -111,6 +111,7 @@ def _replace_pods(cluster: Cluster, chance: Random) -> None:
 
 
 def _judge(when: str, sentences: Sequence[str]) -> list[str]:
+    """Prefixes each message with the phase of the run, and truncates the list to `_SHOWN_MAX` messages."""
     shown = [f"{when}: {sentence}" for sentence in sentences[:_SHOWN_MAX]]
     if len(sentences) > _SHOWN_MAX:
         shown.append(f"{when}: and {len(sentences) - _SHOWN_MAX} more")

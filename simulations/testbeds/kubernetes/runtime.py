@@ -1,8 +1,9 @@
 """
-Install containerd 2 and the standard CNI plugins from Debian's testing, beside the programs of Kubernetes.
+Downloads containerd 2 and the standard CNI plugins from Debian testing, for use by the test nodes.
 
-Run `python -m simulations.testbeds.kubernetes.runtime DIRECTORY`, as `make kubernetes` does. It needs no
-root, and installs no package. Nodes use the machine's own programs if the directory has none.
+`make kubernetes` runs `python -m simulations.testbeds.kubernetes.runtime DIRECTORY` on the directory with the
+Kubernetes binaries. This does not require root, and installs no system package. If that directory has no
+containerd or plugins, the nodes use the machine's own.
 """
 
 from __future__ import annotations
@@ -29,10 +30,10 @@ _PACKAGES = ("containerd", "containernetworking-plugins")
 
 def version() -> str:
     """
-    The version of the containerd that nodes run, such as `2.1.9`.
+    Returns the version of the containerd that the nodes run, such as `2.1.9`.
 
     Raises:
-        CannotStartError: there is none.
+        CannotStartError: containerd is missing, or does not run.
     """
     output = subprocess.run([program("containerd"), "--version"], check=False, capture_output=True, text=True)
     found = re.search(r"\d+\.\d+\.\d+", output.stdout)
@@ -43,10 +44,10 @@ def version() -> str:
 
 def install(directory: Path) -> None:
     """
-    Downloads 40 MB, and puts the programs into a directory, and the plugins into one below it.
+    Downloads the packages (40 MB), and copies containerd to a directory and the plugins to a subdirectory.
 
     Raises:
-        OSError: the packages cannot be had, or their programs do not run here. The directory is as before.
+        OSError: the download failed, or the binaries do not run on this machine. The directory is unchanged.
     """
     with tempfile.TemporaryDirectory() as folder:
         root = Path(folder)
@@ -54,7 +55,7 @@ def install(directory: Path) -> None:
         programs = [root / "usr" / "bin" / name for name in RUNTIME_PROGRAMS]
         plugins = root / PLUGINS.relative_to("/")
         for path in (*programs, plugins / "loopback"):
-            # They may need a newer C library than this machine has.
+            # Test each binary first, because it may need a newer C library than this machine has.
             done = subprocess.run([path, "-v"], check=False, capture_output=True, text=True)
             if done.returncode != 0:
                 raise OSError(f"{path.name} does not run on this machine: {done.stderr.strip()}")

@@ -1,4 +1,4 @@
-"""Write the scripts in a cluster's directory with which people and tests use it."""
+"""Writes the wrapper scripts through which developers and tests access a test cluster."""
 
 from __future__ import annotations
 
@@ -15,12 +15,16 @@ HELM, KUBECTL, NODE = "helm", "kubectl", "node"
 
 
 def write(layout: Layout, network: Network) -> None:
-    """Writes `kubectl`, its plugin, `helm` if it is installed, and `node`, which runs a command on a node."""
-    # Other clusters have the same address, so each has its own cache.
+    """
+    Writes the scripts `kubectl`, `kubectl-weaveipam`, `node` and, if Helm is installed, `helm`.
+
+    The `node` script runs a command on a node.
+    """
+    # All clusters have the same API server address, so each needs its own kubectl cache.
     enter = [
         "env",
         f"KUBECACHEDIR={layout.directory / 'cache'}",
-        f"KUBECONFIG={layout.kubeconfig()}",  # kubectl accepts no flags before the name of a plugin
+        f"KUBECONFIG={layout.kubeconfig()}",  # kubectl accepts no flags before a plugin's name
         program("nsenter"),
         f"--net={network.control}",
     ]
@@ -40,7 +44,7 @@ def write(layout: Layout, network: Network) -> None:
 
 
 def usage(layout: Layout) -> str:
-    """How to use the cluster, for people."""
+    """Returns the usage hints that are printed when a cluster is up."""
     return (
         f"  {layout.directory / KUBECTL} get nodes\n"
         f"  {layout.directory / NODE} 1 ip route          a command on node-1; without one, a shell\n"

@@ -1,4 +1,4 @@
-"""Run a plan, print the result, keep the logs of a failure, and return the exit status."""
+"""Runs a fault injection test or a measurement for the CLI, prints the result, and cleans up afterwards."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from simulations.testbeds.kubernetes.runner import Plan, keep_logs, play
 
 def carry_out(plan: Plan, *, measuring: bool, keep: bool) -> int:
     """
-    Makes one run and returns the exit status; removes the cluster afterwards.
+    Runs a plan on a temporary cluster, and returns the command's exit status.
 
     Args:
-        plan: What to do.
-        measuring: Whether to measure instead of causing faults.
-        keep: Whether the cluster stays if a check fails.
+        plan: The parameters of the run.
+        measuring: Whether to take measurements instead of injecting faults.
+        keep: Whether to leave the cluster running if a check fails.
     """
     cluster = Cluster(f"run-{os.getpid()}")
     wrong: list[str] = []
@@ -50,13 +50,13 @@ def carry_out(plan: Plan, *, measuring: bool, keep: bool) -> int:
 
 
 def progress() -> Callable[[str], None]:
-    """Prints sentences on standard error, each with the seconds since this call."""
+    """Returns a function that prints a message to stderr, prefixed with the seconds since this call."""
     began = time.monotonic()
     return lambda text: print(f"{time.monotonic() - began:5.1f} s  {text}", file=sys.stderr, flush=True)
 
 
 def _clear_up(cluster: Cluster, *, keep: bool) -> list[str]:
-    """Keeps the logs, and prints where they are."""
+    """Saves a failed run's logs, detaches the cluster if `keep`, and returns messages that say so."""
     if not cluster.exists:
         return []
     logs = Path(tempfile.mkdtemp(prefix="weaveipam-kubernetes-")) / "logs"

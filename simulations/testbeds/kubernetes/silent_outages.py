@@ -1,4 +1,9 @@
-"""Checks that `weaveipam check --all` reports something whenever a client has been unserved for a minute."""
+"""
+Checks that `weaveipam check --all` reports a problem whenever a client has waited a minute for an address.
+
+A client is a pod or a LoadBalancer Service. An outage is *silent* if a client stays unserved while `check`
+reports nothing.
+"""
 
 from __future__ import annotations
 
@@ -15,27 +20,32 @@ from simulations.testbeds.kubernetes import observe
 from simulations.testbeds.kubernetes.cluster import Cluster
 
 UNSERVED_S = 60.0
+"""Seconds without an address after which a client is overdue."""
 RETRY_S = 20.0
-"""Seconds for which `check` may be quiet after that, because the kubelet retries some time after a repair."""
+"""
+Seconds for which `check` may report nothing about an overdue client, because the kubelet retries late.
+
+A problem can already be fixed while the pod is still waiting for the kubelet's next attempt.
+"""
 _PAUSE_S = 5.0
 _CHECK_S = 60.0
 _EXIT_PROBLEMS = 4
 
 
 class SilenceDetector:
-    """Decides from periodic observations whether an outage was silent."""
+    """Detects silent outages from periodic observations of the clients and of `check`."""
 
     def __init__(self) -> None:
         self._since: dict[str, float] = {}
         self._quiet_since: dict[str, float] = {}
 
     def note_unserved(self, clients: Collection[str], now: float) -> list[str]:
-        """Records all clients that are unserved now, and returns those that `check` must account for."""
+        """Records the clients that are currently unserved, and returns those that are overdue."""
         self._since = {client: self._since.get(client, now) for client in clients}
         return [client for client, since in self._since.items() if now - since >= UNSERVED_S]
 
     def note_check(self, overdue: Collection[str], now: float, *, is_quiet: bool) -> list[str]:
-        """Records the result of a check, and returns a sentence for each violation."""
+        """Records whether `check` reported nothing, and returns a message for each violation."""
         unreported = overdue if is_quiet else ()
         self._quiet_since = {client: self._quiet_since.get(client, now) for client in unreported}
         return [
@@ -47,7 +57,7 @@ class SilenceDetector:
 
 @contextmanager
 def watching(cluster: Cluster) -> Iterator[set[str]]:
-    """Watches the cluster in a thread. The set collects the violations, and is complete after the block."""
+    """Monitors the cluster from a thread, and yields a set of violations that is complete after the block."""
     violations: set[str] = set()
     detector, stop = SilenceDetector(), Event()
 
@@ -68,7 +78,7 @@ def watching(cluster: Cluster) -> Iterator[set[str]]:
 
 
 def problems(cluster: Cluster) -> list[str]:
-    """The findings of `check --all` on the first node whose daemon responds. Raises OSError if none does."""
+    """Returns the findings of `check --all` from the first daemon that responds, or raises `OSError`."""
     why = "no node is running"
     for node in (node for node in tuple(cluster.nodes) if node.is_up):
         socket = node.directory / "disk" / observe.DAEMON_SOCKET
@@ -82,7 +92,7 @@ def problems(cluster: Cluster) -> list[str]:
 
 
 def _unserved(cluster: Cluster) -> list[str]:
-    """The pods on running nodes, and the LoadBalancer Services, that have no address."""
+    """Returns the LoadBalancer Services, and the pods on running nodes, that are waiting for an address."""
     running = {node.name for node in tuple(cluster.nodes) if node.is_up}
     clients = []
     for item in observe.objects(cluster, "pods,services", "--request-timeout=5s"):

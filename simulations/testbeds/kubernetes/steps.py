@@ -1,4 +1,4 @@
-"""The steps of faults that demand something of the cluster: commands, waits, and a pool to work with."""
+"""Building blocks for faults that check the cluster's behaviour: `kubectl` calls, waits and pool changes."""
 
 from __future__ import annotations
 
@@ -14,13 +14,16 @@ from weaveipam.controller.nodes.removal import GRACE_S
 
 T = TypeVar("T")
 Say = Callable[[str], None]
+"""A callback that receives progress messages."""
 
 PATIENCE_S = 3 * GRACE_S
-"""Seconds for anything: another controller may have to lead, and then wait for its grace time."""
+"""
+The timeout for every wait. Another controller may have to become leader, and then wait its grace period.
+"""
 
 
 class FaultError(Exception):
-    """The cluster did not do its work during a fault."""
+    """The cluster did not behave as required during a fault."""
 
 
 def kubectl(cluster: Cluster, *arguments: str) -> None:
@@ -31,7 +34,11 @@ def kubectl(cluster: Cluster, *arguments: str) -> None:
 
 
 def until(what: str, holds: Callable[[], T], say: Say) -> T:
-    """The first true result, or `FaultError` if none comes. `what` is the sentence for that state."""
+    """
+    Polls a function until it returns a truthy value, and returns that value.
+
+    `what` describes the expected state for the progress message, and for the `FaultError` on timeout.
+    """
     began, why = time.monotonic(), ""
     while time.monotonic() < began + PATIENCE_S:
         try:
@@ -39,19 +46,19 @@ def until(what: str, holds: Callable[[], T], say: Say) -> T:
                 say(f"{what}, after {time.monotonic() - began:.1f} s")
                 return result
             why = ""
-        except OSError as error:  # something does not answer yet
+        except OSError as error:  # a component is not responding yet
             why = f" ({error})"
         time.sleep(0.5)
     raise FaultError(f"not true after {PATIENCE_S:.0f} s: {what}{why}")
 
 
 def pool_object(cluster: Cluster, name: str) -> dict[str, Any]:
-    """The WeavePool of this name; empty if there is none. Errors as of `objects`."""
+    """Returns the named WeavePool, or an empty dict if there is none. Raises `OSError` if `kubectl` fails."""
     return next(iter(objects(cluster, "weavepools", f"--field-selector=metadata.name={name}")), {})
 
 
 def apply_pool(cluster: Cluster, name: str, ranges: Sequence[str], say: Say, *, manual: bool = True) -> None:
-    """Applies a WeavePool, and waits until the controller has put it in force."""
+    """Applies a WeavePool, and waits until the controller reports that generation as Ready."""
     pool = {"apiVersion": "weaveipam.io/v1", "kind": "WeavePool", "metadata": {"name": name}}
     workload.apply(cluster, [{**pool, "spec": {"ranges": ranges, "manual": manual}}])
 
@@ -67,7 +74,7 @@ def apply_pool(cluster: Cluster, name: str, ranges: Sequence[str], say: Say, *, 
 
 
 def delete_pool(cluster: Cluster, name: str, node: Node, say: Say) -> None:
-    """Deletes a pool at the daemon of a node, and waits until its WeavePool is gone."""
+    """Deletes a pool through a node's daemon, and waits until its WeavePool is gone."""
     ask(node, f"/v1/pools/{name}?wait=10", "DELETE")
     until("the pool is deleted", lambda: not pool_object(cluster, name), say)
 
@@ -83,17 +90,17 @@ def wait_ready(cluster: Cluster, node: Node, say: Say) -> None:
 
 
 def electors_of(node: Node) -> set[str]:
-    """The names of the electors, as one node sees them."""
+    """Returns the names of the electors, as one node's daemon sees them."""
     return {elector["name"] for elector in ask(node, "/v1/decisions")["electors"]}
 
 
 def bindings_of(cluster: Cluster) -> str:
-    """The lines in which the controller stores the Node of each daemon."""
+    """Returns the text of the ConfigMap entry in which the controller records each daemon's Node."""
     found = objects(cluster, "configmaps", "--field-selector=metadata.name=weaveipam-nodes")
     return str((found[0].get("data") or {}).get("bindings", ""))
 
 
 def are_bound(cluster: Cluster) -> bool:
-    """The controller removes only daemons that it has seen on their nodes."""
+    """Returns whether the controller has recorded every daemon's Node, without which it cannot remove it."""
     bindings = bindings_of(cluster)
     return all(ask(node, "/v1/status")["incarnation"] in bindings for node in cluster.nodes)

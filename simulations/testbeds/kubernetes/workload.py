@@ -1,4 +1,4 @@
-"""The pods for a run's checks: small web servers with a probe, spread over the nodes, behind a Service."""
+"""The test workload: small web servers with a readiness probe, spread over the nodes, behind a Service."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ _SERVER = f"mkdir -p /www; hostname > /www/index.html; exec httpd -f -p {PORT} -
 
 def start(cluster: Cluster, pods_count: int) -> None:
     """
-    Creates this many pods and their Service, and returns at once.
+    Creates or scales the workload's Deployment and Service, without waiting for the pods.
 
     Raises:
-        CannotStartError: the API server refuses.
+        CannotStartError: the API server rejected the objects.
     """
     apply(cluster, [_deployment(pods_count), _service()])
 
 
 def has(pod: str) -> bool:
-    """Whether a pod, named with its namespace, is one of these."""
+    """Returns whether a pod, given as `NAMESPACE/NAME`, belongs to the workload."""
     return pod.startswith(f"default/{NAME}-")
 
 
 def apply(cluster: Cluster, documents: list[dict[str, Any]]) -> None:
-    """Applies objects; errors as of `start`."""
+    """Applies objects with `kubectl apply`. Raises `CannotStartError` if they are rejected."""
     text = json.dumps({"apiVersion": "v1", "kind": "List", "items": documents})
     response = cluster.control.kubectl(["apply", "--filename=-"], text=text)
     if response.returncode != 0:
@@ -39,14 +39,14 @@ def apply(cluster: Cluster, documents: list[dict[str, Any]]) -> None:
 
 
 def sticky_pod(name: str, node: str) -> dict[str, Any]:
-    """A pod on a certain node, whose address belongs to its name."""
+    """Returns the manifest for an idle pod on the given node, with a sticky address."""
     pod = idle_pod(name, node)
     pod["metadata"]["annotations"] = {"weaveipam.io/sticky": "true"}
     return pod
 
 
 def idle_pod(name: str, node: str) -> dict[str, Any]:
-    """A pod on a certain node, which only sleeps."""
+    """Returns the manifest for a pod that runs on the given node and only sleeps."""
     container = {"name": "idle", "image": BUSYBOX, "imagePullPolicy": "Never", "command": ["sleep", "86400"]}
     return {
         "apiVersion": "v1",

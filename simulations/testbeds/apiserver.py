@@ -1,7 +1,7 @@
 """
-A real Kubernetes API server with its etcd on loopback, without nodes, for tests.
+Runs a real Kubernetes API server and its etcd on the loopback interface, for tests that need no nodes.
 
-Its programs are looked up in `$KUBEBUILDER_ASSETS` and then on `PATH`, as controller tests do.
+The binaries are looked up in `$KUBEBUILDER_ASSETS` and then on `PATH`, as is usual for controller tests.
 """
 
 from __future__ import annotations
@@ -21,9 +21,10 @@ from simulations.testbeds.ports import free_port
 from weaveipam.kube.access import from_kubeconfig
 
 ADMISSION_PLUGINS = "NodeRestriction,OwnerReferencesPermissionEnforcement"
-"""Hardened clusters turn these on. With them, a role that lacks a right fails here as it does there."""
+"""Admission plugins that hardened clusters enable, so that a missing RBAC permission also fails in tests."""
 PROGRAMS = ("kube-apiserver", "etcd", "openssl")
 START_S = 120.0
+"""Seconds to wait for the API server to become ready."""
 
 _KUBECONFIG = """\
 apiVersion: v1
@@ -36,14 +37,14 @@ current-context: test
 
 
 def find_programs(environ: Mapping[str, str]) -> dict[str, str]:
-    """The paths of the PROGRAMS that are installed on this machine."""
+    """Returns the path of each installed binary in `PROGRAMS`, keyed by name."""
     places = os.pathsep.join([environ.get("KUBEBUILDER_ASSETS", ""), environ.get("PATH", "")])
     found = {name: shutil.which(name, path=places) for name in PROGRAMS}
     return {name: path for name, path in found.items() if path}
 
 
 class ApiServer:
-    """A context manager that runs the server; call `stop` and `start` in between to simulate an outage."""
+    """A context manager that runs etcd and the API server. Call `stop` and `start` to simulate an outage."""
 
     def __init__(self, folder: Path, environ: Mapping[str, str] = os.environ) -> None:
         self._folder = folder
@@ -51,13 +52,13 @@ class ApiServer:
         self._port, self._store_port, self._store_peer_port = (free_port() for _ in range(3))
         self._running: dict[str, subprocess.Popen[bytes]] = {}
         self.kubeconfig = folder / "kubeconfig"
-        """Credentials of a user with all permissions."""
+        """The path of the cluster administrator's kubeconfig."""
 
     def __enter__(self) -> Self:
         self._sign("ca", "/CN=test")
         self.renew_certificate()
         self._sign("admin", "/O=system:masters/CN=admin", "extendedKeyUsage=clientAuth")
-        # With the whole path, a copy for another user works in any directory.
+        # The CA's path is absolute, so that a copy of the kubeconfig for another user works in any directory.
         self.kubeconfig.write_text(_KUBECONFIG.format(port=self._port, ca=self._folder.absolute() / "ca.crt"))
         store, peers = f"http://127.0.0.1:{self._store_port}", f"http://127.0.0.1:{self._store_peer_port}"
         self._run(
@@ -68,7 +69,7 @@ class ApiServer:
             f"--listen-peer-urls={peers}",
             f"--initial-advertise-peer-urls={peers}",
             f"--initial-cluster=default={peers}",
-            "--heartbeat-interval=20",  # its only member waits for an election before it serves
+            "--heartbeat-interval=20",  # even a single member waits for an election before it serves
             "--election-timeout=100",
         )
         try:
@@ -82,13 +83,13 @@ class ApiServer:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         for process in self._running.values():
-            process.kill()  # a clean stop takes a second, and nobody needs the objects any more
+            process.kill()  # a graceful shutdown takes a second, and the data is no longer needed
         self.stop()
         self._end("etcd")
 
     def start(self, *flags: str) -> None:
         """
-        Start the API server, with further flags if any, and wait until it is ready.
+        Starts the API server with optional extra flags, and waits until it is ready.
 
         Raises:
             RuntimeError: the server exited, or was not ready in time.
@@ -110,7 +111,7 @@ class ApiServer:
             f"--enable-admission-plugins={ADMISSION_PLUGINS}",
             "--service-cluster-ip-range=10.96.0.0/16,fd00:96::/112",
             "--disable-admission-plugins=ServiceAccount",  # no controller creates the default accounts
-            "--shutdown-watch-termination-grace-period=1s",  # or else open watches delay `stop`
+            "--shutdown-watch-termination-grace-period=1s",  # otherwise open watches delay `stop`
             *flags,
         )
         until = time.monotonic() + START_S
@@ -123,27 +124,27 @@ class ApiServer:
             time.sleep(0.1)
 
     def stop(self) -> None:
-        """Stop the API server; its stored objects stay."""
+        """Stops the API server. etcd keeps running, so the stored objects survive."""
         self._end("kube-apiserver")
 
     def renew_certificate(self) -> None:
-        """Replace the server's certificate. The server reads it again within a minute, or when it starts."""
+        """Replaces the server's certificate. The server reloads it within a minute, or when it starts."""
         self._sign("server", "/CN=kube-apiserver", "subjectAltName=IP:127.0.0.1")
 
     def _is_ready(self) -> bool:
-        """Whether it serves, and has created the namespace that all clusters have."""
+        """Returns whether the API server is ready and has created the `default` namespace."""
         access = from_kubeconfig([self.kubeconfig])
         try:
             for path in ("/readyz", "/api/v1/namespaces/default"):
                 address = f"{access.server}{path}"
                 with urllib.request.urlopen(address, timeout=5, context=access.tls()):  # noqa: S310 - https
-                    pass  # any other status raises an error
+                    pass  # an error status raises `HTTPError`
         except OSError:
             return False
         return True
 
     def _run(self, name: str, *arguments: str) -> None:
-        environ = {"GOGC": "400", **os.environ}  # fewer collections of garbage save a fifth of the start
+        environ = {"GOGC": "400", **os.environ}  # less garbage collection speeds up startup by a fifth
         with (self._folder / f"{name}.log").open("ab") as log:
             self._running[name] = subprocess.Popen(
                 [self._programs[name], *arguments], cwd=self._folder, env=environ, stdout=log, stderr=log
@@ -159,7 +160,7 @@ class ApiServer:
                 process.wait()
 
     def _sign(self, name: str, subject: str, extensions: str = "") -> None:
-        """Write a key, and a certificate for it from the authority; the first one is the authority's own."""
+        """Writes a private key and a certificate signed by the CA. The name `ca` creates the CA itself."""
         (self._folder / f"{name}.ext").write_text(f"{extensions}\n")
         new = [
             "req",

@@ -1,4 +1,4 @@
-"""The definitions of Cluster API that claims need, for tests: Clusters, IPAddressClaims and IPAddresses."""
+"""Minimal Cluster API CRDs for testing IP address claims: Cluster, IPAddressClaim and IPAddress."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ _CONDITIONS = {
 
 def definitions(*versions: str) -> list[dict[str, Any]]:
     """
-    The CustomResourceDefinitions.
+    Returns the CRDs for Cluster, IPAddressClaim and IPAddress.
 
     Args:
-        versions: Which of `v1beta2` and `v1beta1` the API server offers. It stores the first.
+        versions: The API versions to serve, `v1beta2` or `v1beta1`. The first is the storage version.
     """
     return [
         _definition(Kind("clusters", "cluster.x-k8s.io", name="Cluster"), {v: _cluster() for v in versions}),
@@ -69,7 +69,7 @@ def _address() -> dict[str, Any]:
 
 
 def _definition(kind: Kind, versions: dict[str, dict[str, Any]]) -> dict[str, Any]:
-    """A definition with these fields in each version."""
+    """Builds the CRD for a kind. `versions` maps each API version to its top-level schema properties."""
     names = {"plural": kind.plural, "singular": kind.name.lower(), "kind": kind.name}
     offered = [
         {

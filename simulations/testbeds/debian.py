@@ -1,9 +1,9 @@
 """
-Gets the files of other releases of Debian from this machine's mirror: single packages, or a whole system.
+Downloads single packages or a whole system of another Debian release from this machine's mirror.
 
-`bootstrap` stands in for Debian's slim container image, on machines that reach no image registry.
-Its result has the packages of the official image, and those of its settings that a build notices.
-In addition, it has this machine's mirrors, proxies and certificate authorities, for apt and pip.
+`bootstrap` builds a substitute for Debian's slim container image, for machines that cannot reach an image
+registry. The result has the same packages as the official image, and the same settings as far as they affect
+a build. It also inherits this machine's mirrors, proxies and CA certificates for apt and pip.
 """
 
 from __future__ import annotations
@@ -19,25 +19,26 @@ from collections.abc import Sequence
 from pathlib import Path
 
 _LEFT_OUT = ("doc", "info", "locale", "man")
-"""The directories below /usr/share that a slim image keeps empty, except for the files `copyright`."""
+"""The directories under /usr/share that a slim image keeps empty, except for `copyright` files."""
 
 _KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 _AUTHORITIES = "usr/local/share/ca-certificates"
 _PIP_SETTINGS = ("index-url", "trusted-host", "proxy", "timeout", "default-timeout")
-"""Those that name no file of this machine."""
+"""The pip settings that are copied to the new system. None of them refers to a file on this machine."""
 
 
 def bootstrap(release: str, root: Path) -> None:
     """
-    Fills a new directory with a release, such as `trixie`. Needs root, and downloads 50 MB.
+    Installs a Debian release, such as `trixie`, into a new directory. Requires root, and downloads 50 MB.
 
     Raises:
-        subprocess.CalledProcessError: debootstrap has failed. The error has its output.
+        subprocess.CalledProcessError: debootstrap failed. The exception contains its output.
     """
     found = _own_mirrors()
     proxies = _output("apt-config", "dump", "Acquire::http::Proxy", "Acquire::https::Proxy")
     environ = {f"{scheme}_proxy": url for scheme, url in re.findall(r'(https?)::Proxy "(.+)"', proxies)}
-    # Without a mirror, debootstrap takes Debian's own. Its mounts end with its namespace.
+    # debootstrap runs in its own mount namespace, so that its mounts disappear when it exits. Without a
+    # mirror argument, it uses Debian's default mirror.
     command = ["unshare", "--mount", "debootstrap", "--variant=minbase", release, str(root)]
     command += [found["Debian"]] if "Debian" in found else []
     subprocess.run(command, check=True, capture_output=True, text=True, env={**os.environ, **environ})
@@ -51,10 +52,10 @@ def bootstrap(release: str, root: Path) -> None:
 
 def unpack(suite: str, packages: Sequence[str], root: Path) -> None:
     """
-    Puts the files of packages of a suite, such as `testing`, below a directory. Needs no root.
+    Extracts packages from a suite, such as `testing`, into a directory. Does not require root.
 
     Raises:
-        OSError: this machine has no mirror of Debian, or apt has failed.
+        OSError: this machine has no Debian mirror configured, or apt failed.
     """
     mirror = _own_mirrors().get("Debian")
     if mirror is None:
@@ -63,7 +64,8 @@ def unpack(suite: str, packages: Sequence[str], root: Path) -> None:
         folder = Path(name)
         (folder / "lists" / "partial").mkdir(parents=True)
         (folder / "sources.list").write_text(f"deb [signed-by={_KEYRING}] {mirror} {suite} main\n")
-        # Of the machine's settings only those count that reach the mirror, such as a proxy.
+        # Override the machine's package sources and state, but keep the settings that apt needs to reach the
+        # mirror, such as a proxy.
         settings = {
             "Dir::Etc::SourceList": folder / "sources.list",
             "Dir::Etc::SourceParts": "-",
@@ -79,13 +81,13 @@ def unpack(suite: str, packages: Sequence[str], root: Path) -> None:
 
 
 def mirrors(targets: str) -> dict[str, str]:
-    """The first URL of each label, from lines with a label and a URL."""
+    """Parses lines of the form `LABEL URL`, and returns the first URL for each label."""
     rows = [line.rpartition(" ") for line in reversed(targets.splitlines())]
     return {label: url.rstrip("/") for label, _, url in rows}
 
 
 def pip_settings(listed: str) -> str:
-    """The text of a `pip.conf`, from the output of `pip config list`. Variables override files."""
+    """Converts the output of `pip config list` into a `pip.conf`. Environment variables override files."""
     settings = {"cert": "/etc/ssl/certs/ca-certificates.crt"}
     for section in ("global", "install", ":env:"):
         for name, value in re.findall(rf"^{section}\.([\w-]+)=(.*)$", listed, re.MULTILINE):
@@ -99,7 +101,7 @@ def _own_mirrors() -> dict[str, str]:
 
 
 def _write_sources(root: Path, release: str, security: str | None) -> None:
-    """Replaces the list that debootstrap writes by one in the format of the official image."""
+    """Replaces debootstrap's `sources.list` with a deb822 file like the one in the official image."""
     listed = root / "etc/apt/sources.list"
     suites = {f"{release} {release}-updates": listed.read_text().split()[1]}
     if security is not None:
@@ -131,7 +133,7 @@ def _run(command: Sequence[str], folder: Path) -> None:
 
 
 def _output(*command: str) -> str:
-    """The output of a command; empty if this machine lacks the program."""
+    """Returns a command's output, or an empty string if the command is not installed."""
     if shutil.which(command[0]) is None:
         return ""
     return subprocess.run(command, check=False, capture_output=True, text=True).stdout

@@ -1,8 +1,8 @@
 """
-Hosts with a real dockerd: alone, or with a daemon and the driver for Docker.
+Test hosts that run a real dockerd, either alone or with a weaveipam daemon and its Docker IPAM driver.
 
-Each host has its own network, mount and pid namespaces, its own /run and /var/lib, and its own containerd.
-No program here uses a socket of the machine's Docker.
+Each host has its own network, mount and PID namespaces, its own /run and /var/lib, and its own containerd.
+Nothing in this module uses the sockets of a Docker installation that already runs on the machine.
 """
 
 from __future__ import annotations
@@ -38,12 +38,14 @@ from simulations.testbeds.kubernetes.programs import find, program
 
 IMAGE = "busybox"
 PROGRAMS = {"dockerd": "docker.io", "busybox": "busybox-static", "containerd": "containerd", "runc": "runc"}
-"""What a host needs, with Debian's packages."""
+"""The binaries that a host requires, each mapped to its Debian package."""
 NEW_DOCKERD = "dockerd-testing"
-"""The name under which `install` stores the dockerd of Debian's testing."""
+"""The file name under which `install` saves the dockerd from Debian testing."""
 
 _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
-"""The programs of the distribution come first, because a newer client may refuse its dockerd."""
+"""
+The start of `PATH`. The distribution's binaries come first, because a newer client may reject its dockerd.
+"""
 DOCKERD, CONTAINERD = "dockerd", "containerd"
 _INIT = "init"
 _COMMAND_TIMEOUT_S = 2 * READY_TIMEOUT_S
@@ -63,21 +65,30 @@ touch /run/booted
 trap '' CHLD
 exec sleep infinity
 """
-"""The first process of a host. When it ends, the kernel ends all others, and removes the mounts."""
+"""
+The script for a host's init process.
+
+When it exits, the kernel kills the host's other processes. The host's mounts disappear with them.
+"""
 
 
 class DockerError(Exception):
-    """A command has failed, or a process did not start. The message has its output."""
+    """A command failed, or a process did not start. The message includes its output."""
 
 
 def why_no_docker() -> str | None:
-    """Which program is missing, as a sentence; None if all are there."""
+    """Returns a message that lists the missing Debian packages, or None if everything is installed."""
     missing = [package for name, package in PROGRAMS.items() if find(name) is None]
     return f"needs apt-get install {' '.join(missing)}" if missing else None
 
 
 def install(directory: Path) -> None:
-    """Downloads 30 MB, and puts `NEW_DOCKERD` into a directory. Raises OSError if it cannot be had or run."""
+    """
+    Downloads the dockerd from Debian testing (30 MB), and saves it in a directory as `NEW_DOCKERD`.
+
+    Raises:
+        OSError: the download failed, or the binary does not run on this machine.
+    """
     with tempfile.TemporaryDirectory() as folder:
         debian.unpack("testing", ["docker.io"], Path(folder))
         path = Path(folder, "usr", "sbin", DOCKERD)
@@ -88,7 +99,7 @@ def install(directory: Path) -> None:
 
 
 class DriverProcess(Closable):
-    """`weaveipam docker` beside a daemon. All its paths are below `run`, which stands for /run."""
+    """The `weaveipam docker` process for one daemon. Its Docker paths are under `run` instead of /run."""
 
     def __init__(self, daemon: Daemon, run: Path) -> None:
         self.socket = run / "docker" / "plugins" / "weaveipam.sock"
@@ -100,18 +111,22 @@ class DriverProcess(Closable):
         self._process: Process | None = None
 
     def start(self, interval_s: int = 3600) -> None:
-        """Starts it with a new log, and waits until it listens. By default it collects nothing in a test."""
+        """
+        Starts the driver with an empty log, and waits until it is listening.
+
+        The default interval is so long that no periodic garbage collection happens during a test.
+        """
         self.log.write_text("")
         self._process = self._daemon.launch([*self.command, f"--interval={interval_s}"], self.log)
         self.wait_for("docker-listening")
 
     def events(self, name: str) -> list[dict[str, Any]]:
-        """The lines of the log with an event."""
+        """Returns the driver's log entries with the given event name."""
         lines = self.log.read_text().split("\n")[:-1]
         return [json.loads(line) for line in lines if f'"event": "{name}"' in line]
 
     def wait_for(self, event: str) -> None:
-        """Waits until the log has an event."""
+        """Waits until the driver has logged an event. Raises `DockerError` if it exits or time runs out."""
         process = self._process
         assert process is not None
         _wait(lambda: bool(self.events(event)) or process.poll() is not None, f"no {event}", self.log)
@@ -119,7 +134,7 @@ class DriverProcess(Closable):
             raise DockerError(f"the driver has ended:\n{self.log.read_text()}")
 
     def close(self) -> None:
-        """`kill -9`, if it runs."""
+        """Kills the driver with SIGKILL, if it is running."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
@@ -127,21 +142,21 @@ class DriverProcess(Closable):
 
 
 class Engine(Closable):
-    """A host for dockerd in a network namespace, by its name. It has no power at first."""
+    """A host that runs dockerd in a named network namespace. It is powered off until `boot` is called."""
 
     def __init__(self, namespace: str, directory: Path) -> None:
         self.directory = directory
         self.environ: dict[str, str] = {}
-        """Further variables of its commands."""
+        """Extra environment variables for the commands that run on the host."""
         self.dockerd = DOCKERD
-        """The program that `start_dockerd` starts."""
+        """The name of the binary that `start_dockerd` starts."""
         self._namespace = namespace
         self._url = f"unix://{self.directory}/run/docker.sock"
         self._records = Records(self.directory / "processes")
         self._log = self.directory / "dockerd.log"
 
     def boot(self) -> None:
-        """Makes the namespaces, with an empty /run. It starts none of the programs."""
+        """Creates the host's mount and PID namespaces with an empty /run, but does not start Docker."""
         for name in ("run", "lib", "etc"):
             (self.directory / name).mkdir(parents=True, exist_ok=True)
         cgroups.create(self._namespace)
@@ -153,11 +168,12 @@ class Engine(Closable):
         _wait((self.directory / "run" / "booted").exists, "no boot", self._log)
 
     def start_dockerd(self, *options: str, storage: str = "vfs") -> None:
-        """Starts containerd and dockerd unless they run, and waits until dockerd answers."""
+        """Starts containerd and dockerd unless they are running, and waits until dockerd responds."""
         config, runtime = self.directory / "containerd.toml", self.directory / "run" / "containerd.sock"
         config.write_text(_CONTAINERD_CONFIG)
         self._launch(CONTAINERD, [program(CONTAINERD), f"--config={config}", f"--address={runtime}"])
-        # As under systemd. An earlier dockerd shows its old containers as running, without their networks.
+        # Wait for containerd, as systemd does. If dockerd starts first, it reports its old containers as
+        # running, but without their networks.
         _wait(lambda: _is_listening(runtime), "no answer of containerd", self._log)
         command = [
             program(self.dockerd),
@@ -167,28 +183,28 @@ class Engine(Closable):
         ]
         command += [f"--storage-driver={storage}", "--bridge=none", "--iptables=false", "--ip-forward=false"]
         command += ["--exec-opt=native.cgroupdriver=cgroupfs", f"--containerd={runtime}"]
-        # Docker 29 refuses older clients by default.
+        # Docker 29 rejects older clients by default.
         self._launch(DOCKERD, [program("env"), "DOCKER_MIN_API_VERSION=1.24", *command, "--ip6tables=false"])
         _wait(lambda: self._run(["docker", "version"]).returncode == 0, "no answer of dockerd", self._log)
 
     def end(self, name: str, number: signal.Signals = signal.SIGKILL) -> None:
-        """Sends a signal to `DOCKERD` or `CONTAINERD`, and waits for its end."""
+        """Sends a signal to `DOCKERD` or `CONTAINERD`, and waits for the process to exit."""
         self._records.end([name], number, READY_TIMEOUT_S)
 
     def docker(self, arguments: str, timeout_s: float = _COMMAND_TIMEOUT_S) -> str:
-        """The output of `docker`, whose arguments are written as for a shell. Raises DockerError."""
+        """Runs `docker` with shell-style arguments, and returns its output. Raises `DockerError`."""
         return self.run(["docker", *shlex.split(arguments)], timeout_s)
 
     def run(self, command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -> str:
-        """The output of a command on the host, in its directory. Raises DockerError."""
+        """Runs a command on the host in `directory`, and returns its output. Raises `DockerError`."""
         done = self._run(command, timeout_s)
         if done.returncode != 0:
             raise DockerError(f"{shlex.join(command)}: {done.stdout}{done.stderr}")
         return done.stdout.strip()
 
     def close(self) -> None:
-        """Cuts the power: all processes end at once, /run is lost, and the disk stays."""
-        # The first process ends last: the kernel waits until all others have been reaped.
+        """Simulates a power failure: all processes are killed and /run is lost, but the disk survives."""
+        # Kill init last, because it cannot exit until the other processes in its PID namespace are reaped.
         self._records.end([DOCKERD, CONTAINERD], signal.SIGKILL)
         self._records.end([_INIT], signal.SIGKILL)
         cgroups.remove(self._namespace)
@@ -227,7 +243,7 @@ class Engine(Closable):
 
 
 class DockerHost(Engine):
-    """The host of a daemon that runs in a network namespace. It has no power at first."""
+    """A Docker host in the network namespace of a weaveipam daemon. It is powered off until `boot`."""
 
     def __init__(self, daemon: Daemon) -> None:
         assert daemon.plan.place.namespace is not None
@@ -237,7 +253,7 @@ class DockerHost(Engine):
         self.driver = DriverProcess(daemon, self.directory / "run")
 
     def import_image(self) -> None:
-        """Makes `IMAGE` from the machine's static busybox. Its containers sleep."""
+        """Builds `IMAGE` from the machine's static busybox. Its default command only sleeps."""
         archive = io.BytesIO()
         with tarfile.open(fileobj=archive, mode="w", dereference=True) as tar:
             tar.add(program("busybox"), "bin/busybox")
@@ -250,7 +266,7 @@ class DockerHost(Engine):
         self.docker(f"""import -c 'CMD ["sleep", "86400"]' {file} {IMAGE}""")
 
     def addresses(self, network: str) -> dict[str, list[str]]:
-        """The addresses of each running container in a network, by its name. IPv4 comes first."""
+        """Returns the addresses of a network's running containers, keyed by name. IPv4 comes first."""
         (document,) = json.loads(self.docker(f"network inspect {network}"))
         return {
             found["Name"]: [
@@ -260,7 +276,7 @@ class DockerHost(Engine):
         }
 
     def close(self) -> None:
-        """Cuts the power of the daemon and the driver too."""
+        """Simulates a power failure, which also kills the daemon and the driver."""
         self.driver.close()
         if self.daemon.pid is not None:
             self.daemon.kill()

@@ -1,8 +1,8 @@
 """
 Runs a command in a copy of the checkout, on a minimal Debian that has only the README's prerequisites.
 
-CI installs many programs for the end-to-end tests, so it cannot otherwise notice a test that needs one of
-them without saying so. Run it with `make test-fresh`.
+CI installs many tools for the end-to-end tests, so it would not otherwise detect a test that has an
+undeclared dependency on one of them. Run this module with `make test-fresh`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ RELEASE = "trixie"
 PREREQUISITES = "ca-certificates make python3-venv"
 _PASSED_ON = ("http_proxy", "https_proxy", "no_proxy")
 
-# pivot_root rather than chroot, because the kernel denies user namespaces to a process in a chroot.
+# Use pivot_root rather than chroot, because a process in a chroot cannot create user namespaces.
 _ENTER = f"""
 mount --bind "$0" "$0"
 cd "$0"
@@ -41,7 +41,7 @@ exit $?
 
 
 def _copy_checkout(target: Path) -> None:
-    """Copies the files that Git tracks, with their uncommitted changes."""
+    """Copies the files that Git tracks into `target`, including their uncommitted changes."""
     listed = subprocess.run(["git", "ls-files", "-z"], check=True, capture_output=True, text=True).stdout
     for name in listed.split("\0"):
         if os.path.lexists(name):
@@ -65,7 +65,7 @@ def main(command: tuple[str, ...]) -> None:
         except subprocess.CalledProcessError as error:
             sys.exit(f"{error}\n{error.stdout}{error.stderr}")
         _copy_checkout(root / "checkout")
-        # All mounts and processes end with these namespaces, before the directory is removed.
+        # Private namespaces ensure that all mounts and processes are gone before the directory is removed.
         unshare = ["unshare", "--mount", "--propagation=private", "--pid", "--fork", "--kill-child"]
         done = subprocess.run([*unshare, "bash", "-ec", _ENTER, root, *command], check=False, env=environ)
     sys.exit(done.returncode)

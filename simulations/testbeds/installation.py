@@ -1,7 +1,8 @@
 """
-Install weaveipam's objects on an API server without controllers, for tests of the daemons' requests.
+Installs weaveipam's Kubernetes objects on a bare API server, to test the daemons' API requests.
 
-This module creates what controllers would: the EndpointSlice of the Service, and the DaemonSet's status.
+No controller manager runs there, so this module also writes what Kubernetes' controllers normally would: the
+Service's EndpointSlice and the DaemonSet's status.
 """
 
 from __future__ import annotations
@@ -30,9 +31,9 @@ from weaveipam.kube.objects import DEFINITIONS
 NAMESPACE = "kube-system"
 ACCOUNT = "weaveipam"
 MANIFESTS = Path("deploy/kubernetes").absolute()
-"""Tests and benchmarks start in the root of a checkout."""
+"""The manifest directory. Tests and benchmarks are expected to start in the root of the checkout."""
 SERVED_S = 60.0
-"""The time limit for the API server to serve a new kind."""
+"""Seconds to wait for the API server to start serving a new CRD."""
 
 _ACCOUNTS = Kind("serviceaccounts")
 _RBAC = "rbac.authorization.k8s.io"
@@ -56,14 +57,14 @@ _KINDS = {
 
 async def install(client: Client, addresses: Mapping[str, str]) -> str:
     """
-    Create everything, for daemons on these nodes.
+    Creates all the objects that the daemons on the given nodes need.
 
     Args:
-        client: With an administrator's credentials.
-        addresses: Of the nodes, by name.
+        client: A client with administrator credentials.
+        addresses: The IP address of each node, keyed by node name.
 
     Returns:
-        A token of the daemons' account, which has the roles of the manifests.
+        A token for the daemons' service account, which has the RBAC permissions from the manifests.
     """
     await apply(client, MANIFESTS / "cluster.yaml")
     template = {
@@ -83,15 +84,15 @@ async def install(client: Client, addresses: Mapping[str, str]) -> str:
 
 async def install_controller(client: Client, manifests: Path, kubeconfig: str) -> str:
     """
-    Create the controller's objects, and the definitions of those that it keeps.
+    Creates the controller's objects, and the CRDs for the resources that it manages.
 
     Args:
-        client: With an administrator's credentials.
-        manifests: The directory with `controller.yaml` and `objects.yaml`.
-        kubeconfig: The administrator's, as text.
+        client: A client with administrator credentials.
+        manifests: The directory that contains `controller.yaml` and `objects.yaml`.
+        kubeconfig: The text of the administrator's kubeconfig.
 
     Returns:
-        A kubeconfig of the controller's own account.
+        The text of a kubeconfig for the controller's service account.
     """
     await apply(client, manifests / "objects.yaml", manifests / "controller.yaml")
     table = yaml.safe_load(kubeconfig)
@@ -101,9 +102,10 @@ async def install_controller(client: Client, manifests: Path, kubeconfig: str) -
 
 async def apply(client: Client, *files: Path) -> None:
     """
-    Create all objects in some manifests, whose definitions may exist already.
+    Creates all objects in the given manifest files. CRDs that already exist are left unchanged.
 
-    A Lease is free, as after a controller has stopped. With an empty one, the next controller would wait.
+    Leases are marked as released, as if a controller had shut down cleanly, because a Lease without a spec
+    would make the next controller wait.
     """
     for file in files:
         for item in yaml.safe_load_all(file.read_text()):
@@ -118,20 +120,20 @@ async def apply(client: Client, *files: Path) -> None:
 
 async def define(client: Client, *definitions: dict[str, Any]) -> None:
     """
-    Create the CustomResourceDefinitions that are missing, and wait until their kinds are served.
+    Creates any missing CRDs, and waits until the API server serves them.
 
     Raises:
-        TimeoutError: a kind is not served after `SERVED_S`.
+        TimeoutError: a CRD is still not served after `SERVED_S` seconds.
     """
     for definition in definitions:
-        with contextlib.suppress(ExistsError):  # deleting one takes long
+        with contextlib.suppress(ExistsError):  # reuse it, because deleting a CRD is slow
             await client.create(DEFINITIONS, definition)
     async with asyncio.timeout(SERVED_S):
         for definition in definitions:
             spec = (await client.get(DEFINITIONS, definition["metadata"]["name"]))["spec"]
             for version in spec["versions"]:
                 kind = Kind(spec["names"]["plural"], spec["group"], version["name"])
-                while version["served"] and not await _is_served(client, kind):  # noqa: ASYNC110 - no event tells
+                while version["served"] and not await _is_served(client, kind):  # noqa: ASYNC110 - must poll
                     await asyncio.sleep(0.05)
 
 
@@ -144,7 +146,7 @@ async def _is_served(client: Client, kind: Kind) -> bool:
 
 
 def claims_definition() -> dict[str, Any]:
-    """The CustomResourceDefinition of IPAMClaims, as of version 0.5.1."""
+    """Returns the IPAMClaim CRD, as defined by upstream version 0.5.1."""
     text = {"type": "string"}
     condition = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
     status = {
@@ -178,7 +180,7 @@ def claims_definition() -> dict[str, Any]:
 
 
 async def schedule(client: Client, count: int) -> None:
-    """Set the number of daemons that the DaemonSet wants."""
+    """Sets the desired number of pods in the DaemonSet's status."""
     status = {
         "observedGeneration": 1,
         "desiredNumberScheduled": count,
@@ -190,7 +192,7 @@ async def schedule(client: Client, count: int) -> None:
 
 
 def slice_of(addresses: Mapping[str, str]) -> dict[str, Any]:
-    """An EndpointSlice as Kubernetes makes it for the Service of the daemons."""
+    """Builds the EndpointSlice for the daemons' Service. `addresses` maps node names to IP addresses."""
     return {
         "metadata": {"name": f"{SERVICE}-1", "labels": {"kubernetes.io/service-name": SERVICE}},
         "addressType": "IPv4",
@@ -200,12 +202,13 @@ def slice_of(addresses: Mapping[str, str]) -> dict[str, Any]:
 
 
 async def _create(client: Client, kind: Kind, item: dict[str, Any], namespace: str | None) -> None:
-    """Create an object anew: an earlier test on the same server may have left it there."""
+    """Creates an object, replacing any copy that an earlier test has left on the same API server."""
     try:
         await client.create(kind, item, namespace)
     except ExistsError:
         name = item["metadata"]["name"]
-        # The API server caches accounts and roles. It would refuse requests for a moment after a deletion.
+        # Patch service accounts and roles in place. The API server caches them, and would briefly reject
+        # requests if they were deleted and recreated.
         if kind is _ACCOUNTS or kind.group == _RBAC:
             await client.patch(kind, name, item, namespace)
         else:

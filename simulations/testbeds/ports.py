@@ -1,4 +1,4 @@
-"""Ports on loopback for programs that start later, or start several times."""
+"""Reserves loopback ports for processes that start later, or that restart on the same port."""
 
 from __future__ import annotations
 
@@ -7,15 +7,17 @@ import socket
 from contextlib import ExitStack, suppress
 
 _PORTS = range(20_000, 30_000)
-"""Below the ports that the kernel chooses for other sockets, and below the node ports of Kubernetes."""
+"""The candidate ports, which lie below both the kernel's ephemeral range and Kubernetes' NodePort range."""
 
 
 def free_port() -> int:
     """
-    A port that is free for datagrams and streams. No other call gets it while this process runs.
+    Returns a port that is free for both TCP and UDP, and reserves it until this process exits.
+
+    The reservation is an abstract Unix socket, so concurrent test processes never get the same port.
 
     Raises:
-        OSError: none was found.
+        OSError: no free port was found.
     """
     for port in random.SystemRandom().sample(_PORTS, 100):
         with suppress(OSError), ExitStack() as sockets:
@@ -23,6 +25,6 @@ def free_port() -> int:
             reservation.bind(f"\0weaveipam-port-{port}")
             for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
                 sockets.enter_context(socket.socket(type=kind)).bind(("127.0.0.1", port))
-            reservation.detach()  # so it stays open
+            reservation.detach()  # keep the socket open, and with it the reservation
             return port
     raise OSError("found no free port on 127.0.0.1")

@@ -1,1 +1,1 @@
-"""A fake NetBox REST API for tests, with fault injection. Start with `server`."""
+"""A fake NetBox REST API for tests, with fault injection. Start reading with `server`."""

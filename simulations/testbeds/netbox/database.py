@@ -1,4 +1,4 @@
-"""The records of the NetBox test server, with the filters and checks of NetBox 4.6."""
+"""The in-memory database of the fake NetBox server, with the filters and validation rules of NetBox 4.6."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _DEFAULTS = {"vrf": None, "tenant": None, "status": "active", "description": "",
 
 
 class RefusalError(Exception):
-    """An answer with a status of 400 or more."""
+    """An error that the server turns into an HTTP response with a status of 400 or higher."""
 
     def __init__(self, status: int, body: Any) -> None:
         super().__init__(status, body)
@@ -31,6 +31,7 @@ class RefusalError(Exception):
 
 
 def _place(record: Record) -> str:
+    """Returns a record's address or prefix, or the first address of a range."""
     return str(record.get("address") or record.get("prefix") or record["start_address"])
 
 
@@ -47,7 +48,7 @@ def _is_child(inner: str, outer: str) -> bool:
 
 
 def _ends(record: Record) -> list[tuple[int, int]]:
-    """Family and number of the first and the last address of an IP address or an IP range."""
+    """Returns the first and last address of an IP address or range record, as (IP version, integer) pairs."""
     texts = (record.get("address") or record[field] for field in ("start_address", "end_address"))
     return [(host.version, int(host)) for host in map(ip_interface, texts)]
 
@@ -69,32 +70,32 @@ _FILTERS: Mapping[str, Callable[[Record, str], bool]] = {
 
 
 class Database:
-    """Tables of records by their id. A record names its VRF and tenant by id."""
+    """Tables of records, keyed by ID. A record refers to its VRF and tenant by their IDs."""
 
     def __init__(self) -> None:
         self.tables: dict[str, dict[int, Record]] = {
             name: {} for name in (ADDRESSES, PREFIXES, RANGES, VRFS, TENANTS, TAGS)
         }
         self.ignored_filters: set[str] = set()
-        """Treated as unknown, which NetBox does not report."""
+        """Filters to treat as unknown. NetBox silently ignores unknown filters."""
         self.refused: set[str] = set()
-        """Addresses and prefixes that cannot be written, as with a custom validator."""
+        """Addresses and prefixes for which writes are rejected, as a custom validator might do."""
         self.custom_fields: dict[str, dict[str, bool]] = {ADDRESSES: {}, PREFIXES: {}}
-        """Whether each field is required, by table and name."""
+        """Whether each custom field is required, keyed by table and then by field name."""
         self.allows_updates_in_ranges = True
-        """False: as in NetBox 4.3 to 4.4.8, which also reject updates of addresses in a populated range."""
+        """Set it to False to reject updates of addresses in a populated range, as NetBox 4.3 to 4.4.8 do."""
         self._ticks = itertools.count(1)
 
     def add(self, table: str, **fields: Any) -> Record:
-        """Creates a record, and returns it."""
+        """Validates and stores a new record, and returns it."""
         return self.store(table, self.checked(table, fields))
 
     def all(self, table: str) -> list[Record]:
-        """The records of a table, by id."""
+        """Returns all records in a table, ordered by ID."""
         return list(self.tables[table].values())
 
     def store(self, table: str, record: Record) -> Record:
-        """Stores a checked record, with a new time."""
+        """Stores a validated record with a new `last_updated` time, and returns it."""
         tick = next(self._ticks)
         time = f"{_BEGIN + timedelta(microseconds=tick):%Y-%m-%dT%H:%M:%S.%fZ}"
         stored = {"id": tick, **record, "last_updated": time}
@@ -102,7 +103,7 @@ class Database:
         return stored
 
     def checked(self, table: str, fields: Record) -> Record:
-        """The record as it would be stored. Raises `RefusalError` if it is invalid."""
+        """Validates a record, and returns it as it would be stored. Raises `RefusalError` if invalid."""
         record = {**_DEFAULTS, **fields}
         for field in ("description", "comments"):
             record[field] = record[field].strip()
@@ -129,7 +130,12 @@ class Database:
         return record
 
     def check_ranges(self, table: str, record: Record) -> None:
-        """Checks a range, or a posted address. A script or an edit can put an address in any range."""
+        """
+        Rejects an IP range that is too large or overlaps another, or an address in a populated range.
+
+        NetBox checks an address when it is created with POST. A script or a later edit can still put an
+        address in any range.
+        """
         first, last = _ends(record)
         if last[1] - first[1] + 1 >= 2**31:
             raise RefusalError(500, "The size of the range does not fit into its column.")
@@ -148,7 +154,7 @@ class Database:
                 raise RefusalError(400, {"address": [f"{_place(record)} is inside range {_place(other)}."]})
 
     def changed(self, table: str, number: int, fields: Record) -> Record:
-        """A record with other values, not checked yet. Custom fields that are not named stay."""
+        """Returns an unvalidated copy of a record with updated fields. Custom fields are merged."""
         record = self.tables[table][number]
         custom = {**record.get("custom_fields", {}), **fields.get("custom_fields", {})}
         return {**record, **fields, "custom_fields": custom}
@@ -167,7 +173,7 @@ class Database:
                 raise RefusalError(400, {"tags": [[why]]})
 
     def matching(self, table: str, query: Mapping[str, Sequence[str]]) -> Iterator[Record]:
-        """The records that match one value of each known filter."""
+        """Yields the records that match every known filter. A filter matches if any of its values does."""
         slugs = {record["slug"]: record["id"] for record in self.all(TENANTS)}
         filters = dict(_FILTERS)
         filters["tenant"] = lambda record, value: record["tenant"] == slugs[value]
@@ -179,7 +185,7 @@ class Database:
                 yield record
 
     def shown(self, record: Record) -> Record:
-        """A record as the API returns it."""
+        """Returns a record in the form in which the API serializes it."""
         vrf, tenant = self.tables[VRFS].get(record["vrf"]), self.tables[TENANTS].get(record["tenant"])
         return {
             **record,
@@ -189,7 +195,7 @@ class Database:
         }
 
     def free_addresses(self, prefix: Record) -> Iterator[str]:
-        """The addresses of a prefix that have no record, and are in no range that is marked as populated."""
+        """Yields the addresses in a prefix that have no record, and are not in a populated range."""
         network = ip_network(prefix["prefix"])
         hosts = (
             ip_interface(each["address"]).ip for each in self.all(ADDRESSES) if each["vrf"] == prefix["vrf"]
@@ -210,7 +216,7 @@ class Database:
             at = max(at, last + 1)
 
     def free_prefix(self, parent: Record, length: int) -> str:
-        """The first block of a prefix that no child prefix overlaps. Addresses and ranges do not count."""
+        """Returns a prefix's first block that overlaps no child prefix, ignoring addresses and ranges."""
         outer = ip_network(parent["prefix"])
         children = [
             ip_network(record["prefix"])

@@ -1,5 +1,5 @@
 """
-A NetBox for tests, on loopback. It can be slow, fail, lose answers, redirect, and expire tokens.
+A fake NetBox server on loopback, which can be slow, fail, lose responses, redirect, and expire tokens.
 
     async with NetBoxServer() as netbox:
         tenant = netbox.database.add(TENANTS, slug="shop")
@@ -26,24 +26,24 @@ from simulations.testbeds.netbox.database import ADDRESSES, PREFIXES, Database, 
 
 TOKEN = "nbt_abcdefghijkl.0123456789abcdef0123456789abcdef01234567"  # noqa: S105 - only for this server
 OLD_TOKEN = "0123456789abcdef0123456789abcdef01234567"  # noqa: S105 - as above
-"""Of version 1."""
+"""A token in NetBox's older v1 format."""
 _TABLE = "/api/{table:(?:ipam|tenancy)/[a-z-]+}/"
 
 
 @dataclass(slots=True)
 class Fault:
-    """An error status for the next requests."""
+    """An injected error, which makes the next `times` matching requests fail with `status`."""
 
     status: int
     method: str = ""
-    """Empty: all methods."""
+    """The HTTP method to match. An empty string matches all methods."""
     times: int = 1
     carried_out: bool = False
-    """Whether the request is carried out first, so that only its answer is lost."""
+    """Whether the request is executed before it fails, so that only its response is lost."""
 
 
 class NetBoxServer:
-    """Change its attributes at any time."""
+    """The fake server. Tests can change its attributes at any time to alter its behaviour."""
 
     def __init__(self, tls: ssl.SSLContext | None = None) -> None:
         self.database = Database()
@@ -51,27 +51,29 @@ class NetBoxServer:
         self.tokens = {TOKEN, OLD_TOKEN}
         self.expired: set[str] = set()
         self.login_url: str | None = None
-        """Where a wrong token is redirected, as by a proxy for single sign-on. None: status 403."""
+        """The URL to which an invalid token is redirected, as by a single sign-on proxy. None means 403."""
         self.public_url: str | None = None
-        """What `next` begins with, as behind a proxy. None: the true URL."""
+        """The base URL for the `next` links in pages, as behind a proxy. None means the server's real URL."""
         self.has_etags = True
-        """False: as before NetBox 4.6."""
+        """Whether ETags and `If-Match` are supported, as they are since NetBox 4.6."""
         self.rejects_missing_ids = False
-        """True: as since NetBox 4.7, a bulk update fails if the token cannot see one of its records."""
+        """
+        Whether a bulk update fails if the token cannot see one of its records, as it does since NetBox 4.7.
+        """
         self.read_only = False
         self.forbidden: set[tuple[str, str]] = set()
-        """Methods and tables for which the token has no permission."""
+        """The (method, table) pairs for which the token has no permission."""
         self.constraint: Callable[[Record], bool] = lambda _: True
-        """Which records the token may view and change."""
+        """A predicate that selects the records that the token may view and change."""
         self.page_max = 1000
         self.delay_s = 0.0
         self.faults: list[Fault] = []
         self.requests: list[tuple[str, str]] = []
-        """Method and path of each request so far."""
+        """The method and path of every request received so far."""
         self.after_request: Callable[[], object] = lambda: None
         """Called after each request is handled, before its response is sent."""
         self.address_lock = asyncio.Lock()
-        """NetBox creates addresses under this lock. Hold it to act as a client that has not committed yet."""
+        """The lock under which NetBox creates addresses. Hold it to imitate another uncommitted client."""
         self._tls = tls
         application = web.Application(middlewares=[self._guard])
         application.add_routes(
@@ -86,7 +88,7 @@ class NetBoxServer:
                 web.post(_TABLE + "{id:[0-9]+}/available-prefixes/", self._carve),
             ]
         )
-        # Gunicorn, which serves NetBox, refuses longer request lines.
+        # NetBox runs behind Gunicorn, which rejects request lines longer than 4094 bytes.
         self._runner = web.AppRunner(application, access_log=None, shutdown_timeout=0.1, max_line_size=4094)
 
     async def __aenter__(self) -> Self:
@@ -100,7 +102,7 @@ class NetBoxServer:
 
     @contextmanager
     def in_thread(self) -> Iterator[Self]:
-        """Runs the server in a thread of its own."""
+        """Runs the server in a background thread inside a `with` block."""
         loop = asyncio.new_event_loop()
         thread = threading.Thread(target=loop.run_forever, daemon=True)
         thread.start()
@@ -114,8 +116,9 @@ class NetBoxServer:
 
     @web.middleware
     async def _guard(self, request: web.Request, handler: Any) -> web.StreamResponse:
+        """Logs and authenticates each request, and applies the injected delay and faults."""
         self.requests.append((request.method, request.path))
-        await request.read()  # a handler then waits only for `address_lock`, so it is atomic
+        await request.read()  # so that handlers are atomic, apart from waiting for `address_lock`
         await asyncio.sleep(self.delay_s)
         fault = next((each for each in self.faults if each.times and each.method in request.method), None)
         try:
@@ -171,7 +174,7 @@ class NetBoxServer:
         return min(int(request.query.get("limit", 50)) or self.page_max, self.page_max)
 
     async def _available(self, request: web.Request) -> web.Response:
-        """Only the prefix must be visible. Addresses count although the token may not view them."""
+        """Lists a visible prefix's free addresses. Addresses hidden from the token still count as used."""
         free = islice(self.database.free_addresses(self._one(request)), self._limit(request))
         return web.json_response([{"address": address} for address in free])
 
@@ -215,7 +218,7 @@ class NetBoxServer:
         return self._store_all(table, changed, 200)
 
     def _store_all(self, table: str, records: list[Record], status: int) -> web.Response:
-        """Stores all records or none."""
+        """Stores either all records or, if one is invalid, none of them."""
         checked = [self.database.checked(table, record) for record in records]
         shown = [self.database.shown(self.database.store(table, record)) for record in checked]
         return web.json_response(shown, status=status)

@@ -38,8 +38,8 @@ current-context: test
 
 def find_programs(environ: Mapping[str, str]) -> dict[str, str]:
     """Returns the path of each installed binary in `PROGRAMS`, keyed by name."""
-    places = os.pathsep.join([environ.get("KUBEBUILDER_ASSETS", ""), environ.get("PATH", "")])
-    found = {name: shutil.which(name, path=places) for name in PROGRAMS}
+    search_path = os.pathsep.join([environ.get("KUBEBUILDER_ASSETS", ""), environ.get("PATH", "")])
+    found = {name: shutil.which(name, path=search_path) for name in PROGRAMS}
     return {name: path for name, path in found.items() if path}
 
 
@@ -49,8 +49,8 @@ class ApiServer:
     def __init__(self, folder: Path, environ: Mapping[str, str] = os.environ) -> None:
         self._folder = folder
         self._programs = find_programs(environ)
-        self._port, self._store_port, self._store_peer_port = (free_port() for _ in range(3))
-        self._running: dict[str, subprocess.Popen[bytes]] = {}
+        self._port, self._etcd_port, self._etcd_peer_port = (free_port() for _ in range(3))
+        self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self.kubeconfig = folder / "kubeconfig"
         """The path of the cluster administrator's kubeconfig."""
 
@@ -60,32 +60,35 @@ class ApiServer:
         self._sign("admin", "/O=system:masters/CN=admin", "extendedKeyUsage=clientAuth")
         # The CA's path is absolute, so that a copy of the kubeconfig for another user works in any directory.
         self.kubeconfig.write_text(_KUBECONFIG.format(port=self._port, ca=self._folder.absolute() / "ca.crt"))
-        store, peers = f"http://127.0.0.1:{self._store_port}", f"http://127.0.0.1:{self._store_peer_port}"
-        self._run(
+        client_url, peer_url = (
+            f"http://127.0.0.1:{self._etcd_port}",
+            f"http://127.0.0.1:{self._etcd_peer_port}",
+        )
+        self._start_process(
             "etcd",
             "--data-dir=etcd",
-            f"--listen-client-urls={store}",
-            f"--advertise-client-urls={store}",
-            f"--listen-peer-urls={peers}",
-            f"--initial-advertise-peer-urls={peers}",
-            f"--initial-cluster=default={peers}",
+            f"--listen-client-urls={client_url}",
+            f"--advertise-client-urls={client_url}",
+            f"--listen-peer-urls={peer_url}",
+            f"--initial-advertise-peer-urls={peer_url}",
+            f"--initial-cluster=default={peer_url}",
             "--heartbeat-interval=20",  # even a single member waits for an election before it serves
             "--election-timeout=100",
         )
         try:
             self.start()
         except BaseException:
-            self._end("etcd")
+            self._stop_process("etcd")
             raise
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        for process in self._running.values():
+        for process in self._processes.values():
             process.kill()  # a graceful shutdown takes a second, and the data is no longer needed
         self.stop()
-        self._end("etcd")
+        self._stop_process("etcd")
 
     def start(self, *flags: str) -> None:
         """
@@ -94,9 +97,9 @@ class ApiServer:
         Raises:
             RuntimeError: the server exited, or was not ready in time.
         """
-        self._run(
+        self._start_process(
             "kube-apiserver",
-            f"--etcd-servers=http://127.0.0.1:{self._store_port}",
+            f"--etcd-servers=http://127.0.0.1:{self._etcd_port}",
             "--bind-address=127.0.0.1",
             f"--secure-port={self._port}",
             "--advertise-address=192.0.2.1",
@@ -114,18 +117,18 @@ class ApiServer:
             "--shutdown-watch-termination-grace-period=1s",  # otherwise open watches delay `stop`
             *flags,
         )
-        until = time.monotonic() + START_S
+        deadline = time.monotonic() + START_S
         while not self._is_ready():
-            ended = self._running["kube-apiserver"].poll() is not None
-            if ended or time.monotonic() > until:
+            has_exited = self._processes["kube-apiserver"].poll() is not None
+            if has_exited or time.monotonic() > deadline:
                 self.stop()
-                last = (self._folder / "kube-apiserver.log").read_text()[-1000:]
-                raise RuntimeError(f"kube-apiserver {'ended' if ended else 'is not ready'}: {last}")
+                log_tail = (self._folder / "kube-apiserver.log").read_text()[-1000:]
+                raise RuntimeError(f"kube-apiserver {'ended' if has_exited else 'is not ready'}: {log_tail}")
             time.sleep(0.1)
 
     def stop(self) -> None:
         """Stops the API server. etcd keeps running, so the stored objects survive."""
-        self._end("kube-apiserver")
+        self._stop_process("kube-apiserver")
 
     def renew_certificate(self) -> None:
         """Replaces the server's certificate. The server reloads it within a minute, or when it starts."""
@@ -143,15 +146,15 @@ class ApiServer:
             return False
         return True
 
-    def _run(self, name: str, *arguments: str) -> None:
+    def _start_process(self, name: str, *arguments: str) -> None:
         environ = {"GOGC": "400", **os.environ}  # less garbage collection speeds up startup by a fifth
         with (self._folder / f"{name}.log").open("ab") as log:
-            self._running[name] = subprocess.Popen(
+            self._processes[name] = subprocess.Popen(
                 [self._programs[name], *arguments], cwd=self._folder, env=environ, stdout=log, stderr=log
             )
 
-    def _end(self, name: str) -> None:
-        if process := self._running.pop(name, None):
+    def _stop_process(self, name: str) -> None:
+        if process := self._processes.pop(name, None):
             process.terminate()
             try:
                 process.wait(10)
@@ -162,7 +165,7 @@ class ApiServer:
     def _sign(self, name: str, subject: str, extensions: str = "") -> None:
         """Writes a private key and a certificate signed by the CA. The name `ca` creates the CA itself."""
         (self._folder / f"{name}.ext").write_text(f"{extensions}\n")
-        new = [
+        request_args = [
             "req",
             "-newkey",
             "ec",
@@ -175,9 +178,9 @@ class ApiServer:
             f"{name}.key",
         ]
         if name == "ca":
-            self._openssl(*new, "-x509", "-days", "30", "-out", "ca.crt")
+            self._openssl(*request_args, "-x509", "-days", "30", "-out", "ca.crt")
             return
-        self._openssl(*new, "-out", f"{name}.csr")
+        self._openssl(*request_args, "-out", f"{name}.csr")
         self._openssl(
             *("x509", "-req", "-in", f"{name}.csr", "-CA", "ca.crt", "-CAkey", "ca.key", "-CAcreateserial"),
             *("-days", "30", "-extfile", f"{name}.ext", "-out", f"{name}.crt"),

@@ -6,14 +6,14 @@ from typing import Any
 
 from weaveipam.kube.client import Kind
 
-_TEXT = {"type": "string"}
-_NUMBER = {"type": "integer"}
-_POOL = {
+_STRING = {"type": "string"}
+_INTEGER = {"type": "integer"}
+_POOL_REF = {
     "type": "object",
     "required": ["name", "kind", "apiGroup"],
-    "properties": {"name": _TEXT, "kind": _TEXT, "apiGroup": _TEXT},
+    "properties": {"name": _STRING, "kind": _STRING, "apiGroup": _STRING},
 }
-_NAME = {"type": "object", "required": ["name"], "properties": {"name": _TEXT}}
+_NAME_REF = {"type": "object", "required": ["name"], "properties": {"name": _STRING}}
 _CONDITIONS = {
     "v1beta2": ("type", "status", "reason", "message", "lastTransitionTime", "observedGeneration"),
     "v1beta1": ("type", "status", "reason", "message", "lastTransitionTime", "severity"),
@@ -28,50 +28,53 @@ def definitions(*versions: str) -> list[dict[str, Any]]:
         versions: The API versions to serve, `v1beta2` or `v1beta1`. The first is the storage version.
     """
     return [
-        _definition(Kind("clusters", "cluster.x-k8s.io", name="Cluster"), {v: _cluster() for v in versions}),
-        _definition(
-            Kind("ipaddressclaims", "ipam.cluster.x-k8s.io", name="IPAddressClaim"),
-            {version: _claim(version) for version in versions},
+        _build_crd(
+            Kind("clusters", "cluster.x-k8s.io", name="Cluster"), {v: _cluster_schema() for v in versions}
         ),
-        _definition(
-            Kind("ipaddresses", "ipam.cluster.x-k8s.io", name="IPAddress"), {v: _address() for v in versions}
+        _build_crd(
+            Kind("ipaddressclaims", "ipam.cluster.x-k8s.io", name="IPAddressClaim"),
+            {version: _claim_schema(version) for version in versions},
+        ),
+        _build_crd(
+            Kind("ipaddresses", "ipam.cluster.x-k8s.io", name="IPAddress"),
+            {v: _address_schema() for v in versions},
         ),
     ]
 
 
-def _cluster() -> dict[str, Any]:
+def _cluster_schema() -> dict[str, Any]:
     return {"spec": {"type": "object", "properties": {"paused": {"type": "boolean"}}}}
 
 
-def _claim(version: str) -> dict[str, Any]:
-    condition = {name: _NUMBER if name == "observedGeneration" else _TEXT for name in _CONDITIONS[version]}
+def _claim_schema(version: str) -> dict[str, Any]:
+    condition = {name: _INTEGER if name == "observedGeneration" else _STRING for name in _CONDITIONS[version]}
     conditions = {"type": "array", "items": {"type": "object", "properties": condition}}
     return {
         "spec": {
             "type": "object",
             "required": ["poolRef"],
-            "properties": {"clusterName": {**_TEXT, "minLength": 1}, "poolRef": _POOL},
+            "properties": {"clusterName": {**_STRING, "minLength": 1}, "poolRef": _POOL_REF},
         },
-        "status": {"type": "object", "properties": {"addressRef": _NAME, "conditions": conditions}},
+        "status": {"type": "object", "properties": {"addressRef": _NAME_REF, "conditions": conditions}},
     }
 
 
-def _address() -> dict[str, Any]:
+def _address_schema() -> dict[str, Any]:
     fields = {
-        "claimRef": _NAME,
-        "poolRef": _POOL,
-        "address": {**_TEXT, "minLength": 1, "maxLength": 39},
-        "prefix": {**_NUMBER, "minimum": 0, "maximum": 128},
-        "gateway": {**_TEXT, "minLength": 1, "maxLength": 39},
+        "claimRef": _NAME_REF,
+        "poolRef": _POOL_REF,
+        "address": {**_STRING, "minLength": 1, "maxLength": 39},
+        "prefix": {**_INTEGER, "minimum": 0, "maximum": 128},
+        "gateway": {**_STRING, "minLength": 1, "maxLength": 39},
     }
     required = ["claimRef", "poolRef", "address", "prefix"]
     return {"spec": {"type": "object", "required": required, "properties": fields}}
 
 
-def _definition(kind: Kind, versions: dict[str, dict[str, Any]]) -> dict[str, Any]:
+def _build_crd(kind: Kind, versions: dict[str, dict[str, Any]]) -> dict[str, Any]:
     """Builds the CRD for a kind. `versions` maps each API version to its top-level schema properties."""
     names = {"plural": kind.plural, "singular": kind.name.lower(), "kind": kind.name}
-    offered = [
+    served = [
         {
             "name": name,
             "served": True,
@@ -81,5 +84,5 @@ def _definition(kind: Kind, versions: dict[str, dict[str, Any]]) -> dict[str, An
         }
         for number, (name, fields) in enumerate(versions.items())
     ]
-    spec = {"group": kind.group, "scope": "Namespaced", "names": names, "versions": offered}
+    spec = {"group": kind.group, "scope": "Namespaced", "names": names, "versions": served}
     return {"metadata": {"name": f"{kind.plural}.{kind.group}"}, "spec": spec}

@@ -18,11 +18,11 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-_LEFT_OUT = ("doc", "info", "locale", "man")
+_EXCLUDED_DIRECTORIES = ("doc", "info", "locale", "man")
 """The directories under /usr/share that a slim image keeps empty, except for `copyright` files."""
 
 _KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
-_AUTHORITIES = "usr/local/share/ca-certificates"
+_CA_CERTIFICATES = "usr/local/share/ca-certificates"
 _PIP_SETTINGS = ("index-url", "trusted-host", "proxy", "timeout", "default-timeout")
 """The pip settings that are copied to the new system. None of them refers to a file on this machine."""
 
@@ -34,20 +34,20 @@ def bootstrap(release: str, root: Path) -> None:
     Raises:
         subprocess.CalledProcessError: debootstrap failed. The exception contains its output.
     """
-    found = _own_mirrors()
+    mirror_urls = _local_mirrors()
     proxies = _output("apt-config", "dump", "Acquire::http::Proxy", "Acquire::https::Proxy")
     environ = {f"{scheme}_proxy": url for scheme, url in re.findall(r'(https?)::Proxy "(.+)"', proxies)}
     # debootstrap runs in its own mount namespace, so that its mounts disappear when it exits. Without a
     # mirror argument, it uses Debian's default mirror.
     command = ["unshare", "--mount", "debootstrap", "--variant=minbase", release, str(root)]
-    command += [found["Debian"]] if "Debian" in found else []
+    command += [mirror_urls["Debian"]] if "Debian" in mirror_urls else []
     subprocess.run(command, check=True, capture_output=True, text=True, env={**os.environ, **environ})
-    _write_sources(root, release, found.get("Debian-Security"))
+    _write_sources(root, release, mirror_urls.get("Debian-Security"))
     _make_slim(root)
     (root / "etc/apt/apt.conf.d/machine").write_text(proxies)
     (root / "etc/pip.conf").write_text(pip_settings(_output(sys.executable, "-m", "pip", "config", "list")))
-    if Path("/", _AUTHORITIES).is_dir():
-        shutil.copytree(Path("/", _AUTHORITIES), root / _AUTHORITIES, dirs_exist_ok=True)
+    if Path("/", _CA_CERTIFICATES).is_dir():
+        shutil.copytree(Path("/", _CA_CERTIFICATES), root / _CA_CERTIFICATES, dirs_exist_ok=True)
 
 
 def unpack(suite: str, packages: Sequence[str], root: Path) -> None:
@@ -57,7 +57,7 @@ def unpack(suite: str, packages: Sequence[str], root: Path) -> None:
     Raises:
         OSError: this machine has no Debian mirror configured, or apt failed.
     """
-    mirror = _own_mirrors().get("Debian")
+    mirror = _local_mirrors().get("Debian")
     if mirror is None:
         raise OSError("apt knows no mirror of Debian on this machine. On Debian, run `apt-get update`")
     with tempfile.TemporaryDirectory() as name:
@@ -86,27 +86,27 @@ def mirrors(targets: str) -> dict[str, str]:
     return {label: url.rstrip("/") for label, _, url in rows}
 
 
-def pip_settings(listed: str) -> str:
+def pip_settings(config_list: str) -> str:
     """Converts the output of `pip config list` into a `pip.conf`. Environment variables override files."""
     settings = {"cert": "/etc/ssl/certs/ca-certificates.crt"}
     for section in ("global", "install", ":env:"):
-        for name, value in re.findall(rf"^{section}\.([\w-]+)=(.*)$", listed, re.MULTILINE):
+        for name, value in re.findall(rf"^{section}\.([\w-]+)=(.*)$", config_list, re.MULTILINE):
             if name in _PIP_SETTINGS:
                 settings[name] = " ".join(ast.literal_eval(value).split())
     return "[global]\n" + "".join(f"{name} = {value}\n" for name, value in settings.items())
 
 
-def _own_mirrors() -> dict[str, str]:
+def _local_mirrors() -> dict[str, str]:
     return mirrors(_output("apt-get", "indextargets", "--format", "$(LABEL) $(REPO_URI)"))
 
 
 def _write_sources(root: Path, release: str, security: str | None) -> None:
     """Replaces debootstrap's `sources.list` with a deb822 file like the one in the official image."""
-    listed = root / "etc/apt/sources.list"
-    suites = {f"{release} {release}-updates": listed.read_text().split()[1]}
+    sources_list = root / "etc/apt/sources.list"
+    suites = {f"{release} {release}-updates": sources_list.read_text().split()[1]}
     if security is not None:
         suites[f"{release}-security"] = security
-    listed.unlink()
+    sources_list.unlink()
     (root / "etc/apt/sources.list.d/debian.sources").write_text(
         "\n".join(
             f"Types: deb\nURIs: {url}\nSuites: {names}\nComponents: main\nSigned-By: {_KEYRING}\n"
@@ -116,20 +116,24 @@ def _write_sources(root: Path, release: str, security: str | None) -> None:
 
 
 def _make_slim(root: Path) -> None:
-    rules = ["force-unsafe-io", *(f"path-exclude /usr/share/{name}/*" for name in _LEFT_OUT)]
+    rules = ["force-unsafe-io", *(f"path-exclude /usr/share/{name}/*" for name in _EXCLUDED_DIRECTORIES)]
     rules.append("path-include /usr/share/doc/*/copyright")
     (root / "etc/dpkg/dpkg.cfg.d/slim").write_text("\n".join(rules) + "\n")
     (root / "etc/apt/apt.conf.d/slim").write_text('Acquire::Languages "none";\n')
-    for folder in (*(f"usr/share/{name}" for name in _LEFT_OUT), "var/cache/apt", "var/lib/apt/lists"):
+    for folder in (
+        *(f"usr/share/{name}" for name in _EXCLUDED_DIRECTORIES),
+        "var/cache/apt",
+        "var/lib/apt/lists",
+    ):
         for path in list((root / folder).rglob("*")):
             if not path.is_dir() and path.name != "copyright":
                 path.unlink()
 
 
 def _run(command: Sequence[str], folder: Path) -> None:
-    done = subprocess.run(command, check=False, capture_output=True, text=True, cwd=folder)
-    if done.returncode != 0:
-        raise OSError(f"{command[0]} has failed: {done.stderr.strip()}")
+    result = subprocess.run(command, check=False, capture_output=True, text=True, cwd=folder)
+    if result.returncode != 0:
+        raise OSError(f"{command[0]} has failed: {result.stderr.strip()}")
 
 
 def _output(*command: str) -> str:

@@ -92,9 +92,9 @@ def install(directory: Path) -> None:
     with tempfile.TemporaryDirectory() as folder:
         debian.unpack("testing", ["docker.io"], Path(folder))
         path = Path(folder, "usr", "sbin", DOCKERD)
-        done = subprocess.run([path, "--version"], check=False, capture_output=True, text=True)
-        if done.returncode != 0:
-            raise OSError(f"it does not run on this machine: {done.stderr.strip()}")
+        result = subprocess.run([path, "--version"], check=False, capture_output=True, text=True)
+        if result.returncode != 0:
+            raise OSError(f"it does not run on this machine: {result.stderr.strip()}")
         shutil.copy(path, directory / NEW_DOCKERD)
 
 
@@ -197,10 +197,10 @@ class Engine(Closable):
 
     def run(self, command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -> str:
         """Runs a command on the host in `directory`, and returns its output. Raises `DockerError`."""
-        done = self._run(command, timeout_s)
-        if done.returncode != 0:
-            raise DockerError(f"{shlex.join(command)}: {done.stdout}{done.stderr}")
-        return done.stdout.strip()
+        result = self._run(command, timeout_s)
+        if result.returncode != 0:
+            raise DockerError(f"{shlex.join(command)}: {result.stdout}{result.stderr}")
+        return result.stdout.strip()
 
     def close(self) -> None:
         """Simulates a power failure: all processes are killed and /run is lost, but the disk survives."""
@@ -212,9 +212,9 @@ class Engine(Closable):
 
     def _launch(self, name: str, command: list[str]) -> None:
         if self._records.pid(name) is None:
-            self._records.add(name, in_node(self._init(), lambda: spawn(command, self._log)))
+            self._records.add(name, in_node(self._init_pid(), lambda: spawn(command, self._log)))
 
-    def _init(self) -> int:
+    def _init_pid(self) -> int:
         pid = self._records.pid(_INIT)
         assert pid is not None, f"{self._namespace} has no power"
         return pid
@@ -229,7 +229,7 @@ class Engine(Closable):
             **self.environ,
         }
         return in_node(
-            self._init(),
+            self._init_pid(),
             lambda: subprocess.run(
                 command,
                 check=False,
@@ -269,10 +269,10 @@ class DockerHost(Engine):
         """Returns the addresses of a network's running containers, keyed by name. IPv4 comes first."""
         (document,) = json.loads(self.docker(f"network inspect {network}"))
         return {
-            found["Name"]: [
-                text.split("/")[0] for text in (found["IPv4Address"], found["IPv6Address"]) if text
+            container["Name"]: [
+                text.split("/")[0] for text in (container["IPv4Address"], container["IPv6Address"]) if text
             ]
-            for found in document["Containers"].values()
+            for container in document["Containers"].values()
         }
 
     def close(self) -> None:
@@ -288,9 +288,9 @@ def _is_listening(path: Path) -> bool:
         return client.connect_ex(str(path)) == 0
 
 
-def _wait(holds: Callable[[], bool], what: str, log: Path) -> None:
+def _wait(condition: Callable[[], bool], what: str, log: Path) -> None:
     deadline = time.monotonic() + READY_TIMEOUT_S
-    while not holds():
+    while not condition():
         if time.monotonic() > deadline:
             raise DockerError(
                 f"{what} after {READY_TIMEOUT_S:g} s; {log} ends with:\n{log.read_text()[-2000:]}"

@@ -20,10 +20,10 @@ from simulations.testbeds import debian
 
 RELEASE = "trixie"
 PREREQUISITES = "ca-certificates make python3-venv"
-_PASSED_ON = ("http_proxy", "https_proxy", "no_proxy")
+_INHERITED_VARIABLES = ("http_proxy", "https_proxy", "no_proxy")
 
 # Use pivot_root rather than chroot, because a process in a chroot cannot create user namespaces.
-_ENTER = f"""
+_ENTER_SCRIPT = f"""
 mount --bind "$0" "$0"
 cd "$0"
 mount -t proc proc proc
@@ -42,8 +42,8 @@ exit $?
 
 def _copy_checkout(target: Path) -> None:
     """Copies the files that Git tracks into `target`, including their uncommitted changes."""
-    listed = subprocess.run(["git", "ls-files", "-z"], check=True, capture_output=True, text=True).stdout
-    for name in listed.split("\0"):
+    tracked = subprocess.run(["git", "ls-files", "-z"], check=True, capture_output=True, text=True).stdout
+    for name in tracked.split("\0"):
         if os.path.lexists(name):
             (target / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(name, target / name, follow_symlinks=False)
@@ -55,7 +55,7 @@ def main(command: tuple[str, ...]) -> None:
     """Run COMMAND as root on a new minimal Debian, and exit with its status."""
     if os.geteuid() != 0 or shutil.which("debootstrap") is None:
         sys.exit("This needs root, and debootstrap: apt-get install debootstrap")
-    environ = {name: os.environ[name] for name in _PASSED_ON if name in os.environ}
+    environ = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
     environ |= {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "DEBIAN_FRONTEND": "noninteractive"}
     with tempfile.TemporaryDirectory() as folder:
         root = Path(folder, "root")
@@ -67,8 +67,10 @@ def main(command: tuple[str, ...]) -> None:
         _copy_checkout(root / "checkout")
         # Private namespaces ensure that all mounts and processes are gone before the directory is removed.
         unshare = ["unshare", "--mount", "--propagation=private", "--pid", "--fork", "--kill-child"]
-        done = subprocess.run([*unshare, "bash", "-ec", _ENTER, root, *command], check=False, env=environ)
-    sys.exit(done.returncode)
+        result = subprocess.run(
+            [*unshare, "bash", "-ec", _ENTER_SCRIPT, root, *command], check=False, env=environ
+        )
+    sys.exit(result.returncode)
 
 
 if __name__ == "__main__":

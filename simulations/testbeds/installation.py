@@ -95,9 +95,9 @@ async def install_controller(client: Client, manifests: Path, kubeconfig: str) -
         The text of a kubeconfig for the controller's service account.
     """
     await apply(client, manifests / "objects.yaml", manifests / "controller.yaml")
-    table = yaml.safe_load(kubeconfig)
-    table["users"][0]["user"] = {"token": await _token(client, "weaveipam-controller")}
-    return str(yaml.safe_dump(table))
+    config = yaml.safe_load(kubeconfig)
+    config["users"][0]["user"] = {"token": await _token(client, "weaveipam-controller")}
+    return str(yaml.safe_dump(config))
 
 
 async def apply(client: Client, *files: Path) -> None:
@@ -172,11 +172,11 @@ def claims_definition() -> dict[str, Any]:
     plural, group = IPAM_CLAIMS.plural, IPAM_CLAIMS.group
     names = {"plural": plural, "singular": "ipamclaim", "kind": IPAM_CLAIMS.name}
     spec = {"group": group, "scope": "Namespaced", "names": names, "versions": [version]}
-    about = {
+    metadata = {
         "name": f"{plural}.{group}",
         "annotations": {"api-approved.kubernetes.io": "unapproved, for a test"},
     }
-    return {"metadata": about, "spec": spec}
+    return {"metadata": metadata, "spec": spec}
 
 
 async def schedule(client: Client, count: int) -> None:

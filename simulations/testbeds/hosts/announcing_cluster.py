@@ -48,8 +48,8 @@ PORT = 80
 OTHER_PORT = 22
 """A port that belongs to no Service, but on which every node listens at all its addresses."""
 PATIENCE_S = 90.0
-_SPACE = "default"
-_TRY_S = 0.1
+_SERVICE_NAMESPACE = "default"
+_CONNECT_TIMEOUT_S = 0.1
 """The timeout for one connection attempt by the client, in seconds."""
 
 
@@ -63,9 +63,9 @@ class _PodPlan(DaemonPlan):
     def command(self) -> list[str]:
         """Returns a command line that starts the daemon with its service account in a private /run."""
         script = f'mount -t tmpfs none /run && mkdir -p {ACCOUNT} && cp "$0"/* {ACCOUNT} && exec env "$@"'
-        apart = ["unshare", "--mount", "--propagation", "private", "sh", "-c", script, str(self.account)]
+        unshare = ["unshare", "--mount", "--propagation", "private", "sh", "-c", script, str(self.account)]
         variables = ["KUBERNETES_SERVICE_HOST=127.0.0.1", f"KUBERNETES_SERVICE_PORT={self.port}"]
-        return [*apart, *variables, *DaemonPlan.command(self), "--kubernetes"]
+        return [*unshare, *variables, *DaemonPlan.command(self), "--kubernetes"]
 
 
 class AnnouncingCluster(Closable):
@@ -123,12 +123,12 @@ class AnnouncingCluster(Closable):
         shutil.copy(authority, account)
         return account
 
-    def administer(self, act: Callable[[Client], Awaitable[T]]) -> T:
+    def administer(self, action: Callable[[Client], Awaitable[T]]) -> T:
         """Calls an async function with an administrator's API client, and returns its result."""
 
         async def run() -> T:
             async with Client(self._access) as client:
-                return await act(client)
+                return await action(client)
 
         return asyncio.run(run())
 
@@ -145,7 +145,7 @@ class AnnouncingCluster(Closable):
     def move_endpoints(self, name: str, nodes: Iterable[str]) -> None:
         """Replaces a Service's endpoints with one on each of the given nodes."""
         self.administer(
-            lambda client: client.patch(SLICES[0], name, {"endpoints": _endpoints(nodes)}, _SPACE)
+            lambda client: client.patch(SLICES[0], name, {"endpoints": _endpoints(nodes)}, _SERVICE_NAMESPACE)
         )
 
     @contextmanager
@@ -179,8 +179,8 @@ class AnnouncingCluster(Closable):
         """Adds DNAT rules for the addresses on all nodes, as kube-proxy does whichever node has them."""
         for address in addresses:
             for number, host in enumerate(self._hosts.values(), 1):
-                program, own = ("ip6tables", "fd30::") if ":" in address else ("iptables", "172.30.0.")
-                rule = f"-t nat -A PREROUTING -d {address} -p tcp --dport {PORT} -j DNAT --to {own}{number}"
+                program, base = ("ip6tables", "fd30::") if ":" in address else ("iptables", "172.30.0.")
+                rule = f"-t nat -A PREROUTING -d {address} -p tcp --dport {PORT} -j DNAT --to {base}{number}"
                 subprocess.run(["ip", "netns", "exec", host, program, "-w", *rule.split()], check=True)
 
     def set_pod(self, name: str, *, is_ready: bool) -> None:
@@ -189,7 +189,7 @@ class AnnouncingCluster(Closable):
 
         A daemon that has no pod counts as ready.
         """
-        about = {"name": f"weaveipam-{name}", "labels": dict([DAEMON_LABEL])}
+        metadata = {"name": f"weaveipam-{name}", "labels": dict([DAEMON_LABEL])}
         containers = [{"name": "weaveipam", "image": "weaveipam"}]
         spec = {
             "nodeName": name,
@@ -201,7 +201,7 @@ class AnnouncingCluster(Closable):
 
         async def write(client: Client) -> None:
             with suppress(ExistsError):
-                await client.create(PODS, {"metadata": about, "spec": spec}, NAMESPACE)
+                await client.create(PODS, {"metadata": metadata, "spec": spec}, NAMESPACE)
             await client.patch(PODS, f"weaveipam-{name}", {"status": status}, NAMESPACE, part="status")
 
         self.administer(write)
@@ -248,7 +248,10 @@ class AnnouncingCluster(Closable):
         """
 
         def connect() -> str | None:
-            with suppress(OSError), socket.create_connection((address, port), _TRY_S) as connection:
+            with (
+                suppress(OSError),
+                socket.create_connection((address, port), _CONNECT_TIMEOUT_S) as connection,
+            ):
                 connection.settimeout(1)
                 return connection.recv(64).decode() or None
             return None
@@ -271,9 +274,9 @@ class AnnouncingCluster(Closable):
         Raises:
             TimeoutError: time ran out. The message includes `what` and the logs of the routes processes.
         """
-        until = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + PATIENCE_S
         while not (found := look()):
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 logs = [f"{name}:\n{routes.log.read_text()[-1500:]}" for name, routes in self.routes.items()]
                 raise TimeoutError("\n".join([f"waited in vain until {what}", *logs]))
             time.sleep(0.05)
@@ -283,14 +286,14 @@ class AnnouncingCluster(Closable):
         """Stops all processes and removes the network. Safe to call more than once."""
         self._stack.close()
 
-    def _forward(self, port: int, near: socket.socket) -> None:
+    def _forward(self, port: int, downstream: socket.socket) -> None:
         """Proxies a connection from a node's loopback interface to the API server on the machine's."""
-        with socket.create_connection(("127.0.0.1", port)) as far:
+        with socket.create_connection(("127.0.0.1", port)) as upstream:
             while self.has_api_server:
-                for source in select.select([near, far], [], [], 0.2)[0]:
+                for source in select.select([downstream, upstream], [], [], 0.2)[0]:
                     if not (data := source.recv(1 << 16)):
                         return
-                    (far if source is near else near).sendall(data)
+                    (upstream if source is downstream else downstream).sendall(data)
 
 
 async def create_service(
@@ -312,16 +315,16 @@ async def create_service(
         "loadBalancer": {"ingress": [{"ip": entry.address} for entry in addresses]},
         "conditions": with_conditions({"metadata": {"generation": 0}}, record),
     }
-    await client.create(SERVICES, {"metadata": {"name": name}, "spec": spec}, _SPACE)
-    await client.patch(SERVICES, name, {"status": status}, _SPACE, part="status")
+    await client.create(SERVICES, {"metadata": {"name": name}, "spec": spec}, _SERVICE_NAMESPACE)
+    await client.patch(SERVICES, name, {"status": status}, _SERVICE_NAMESPACE, part="status")
     await create_slice(client, name, nodes)
 
 
 async def create_slice(client: Client, name: str, nodes: Iterable[str]) -> None:
     """Creates the EndpointSlice for a Service in `default`, with a ready endpoint on each given node."""
-    about = {"name": name, "labels": {"kubernetes.io/service-name": name}}
-    new = {"metadata": about, "addressType": "IPv4", "endpoints": _endpoints(nodes)}
-    await client.create(SLICES[0], new, _SPACE)
+    metadata = {"name": name, "labels": {"kubernetes.io/service-name": name}}
+    new = {"metadata": metadata, "addressType": "IPv4", "endpoints": _endpoints(nodes)}
+    await client.create(SLICES[0], new, _SERVICE_NAMESPACE)
 
 
 def _endpoints(nodes: Iterable[str]) -> list[dict[str, Any]]:
@@ -334,19 +337,23 @@ def _greet(name: str, connection: socket.socket) -> None:
         connection.sendall(data)
 
 
-def _serve(stack: ExitStack, host: str, at: tuple[str, int], handle: Callable[[socket.socket], None]) -> None:
+def _serve(
+    stack: ExitStack, host: str, endpoint: tuple[str, int], handle: Callable[[socket.socket], None]
+) -> None:
     """Listens on a host until the exit stack is closed, and handles each connection in a thread."""
-    listener = within(host, lambda: socket.create_server(at, family=socket.AF_INET6, dualstack_ipv6=True))
+    listener = within(
+        host, lambda: socket.create_server(endpoint, family=socket.AF_INET6, dualstack_ipv6=True)
+    )
     stack.enter_context(listener)
     stack.callback(listener.shutdown, socket.SHUT_RDWR)
 
-    def talk(connection: socket.socket) -> None:
+    def handle_and_close(connection: socket.socket) -> None:
         with suppress(OSError), connection:
             handle(connection)
 
     def accept() -> None:
         with suppress(OSError):
             while True:
-                threading.Thread(target=talk, args=(listener.accept()[0],), daemon=True).start()
+                threading.Thread(target=handle_and_close, args=(listener.accept()[0],), daemon=True).start()
 
     threading.Thread(target=accept, daemon=True).start()

@@ -21,21 +21,22 @@ OPEN = 5
 The number of long-lived connections per address. The first successful connections are the ones kept open.
 """
 _PAUSE_S = 0.02
-_PATIENCE_S = 20.0
+_TIMEOUT_S = 20.0
 
 
 class Callers(Closable):
     """Client threads that run until `close`. The server must send its name, and then echo its input."""
 
-    def __init__(self, namespace: str, places: Sequence[tuple[str, int]]) -> None:
+    def __init__(self, namespace: str, endpoints: Sequence[tuple[str, int]]) -> None:
         """Starts one thread in the given network namespace for each (address, port) pair."""
-        self.responses: dict[str, Counter[str]] = {address: Counter() for address, _ in places}
+        self.responses: dict[str, Counter[str]] = {address: Counter() for address, _ in endpoints}
         """The number of successful new connections, keyed by address and then by server name."""
         self.failures: list[str] = []
         """A message for each connection that has failed."""
-        self._ended = threading.Event()
+        self._stop = threading.Event()
         self._threads = [
-            threading.Thread(target=within, args=(namespace, partial(self._call, place))) for place in places
+            threading.Thread(target=within, args=(namespace, partial(self._run_client, endpoint)))
+            for endpoint in endpoints
         ]
         for thread in self._threads:
             thread.start()
@@ -46,32 +47,32 @@ class Callers(Closable):
 
     def close(self) -> None:
         """Stops the client threads. Safe to call more than once."""
-        self._ended.set()
+        self._stop.set()
         for thread in self._threads:
             thread.join()
 
-    def _call(self, place: tuple[str, int]) -> None:
-        kept: list[socket.socket] = []
+    def _run_client(self, endpoint: tuple[str, int]) -> None:
+        long_lived: list[socket.socket] = []
         with ExitStack() as stack:
-            while not self._ended.wait(_PAUSE_S):
-                kept = [connection for connection in kept if self._echoes(connection, place)]
+            while not self._stop.wait(_PAUSE_S):
+                long_lived = [connection for connection in long_lived if self._echoes(connection, endpoint)]
                 try:
-                    with socket.create_connection(place, _PATIENCE_S) as connection:
+                    with socket.create_connection(endpoint, _TIMEOUT_S) as connection:
                         name = connection.recv(64).decode()
-                        if self._echoes(connection, place):
-                            if self.responses[place[0]].total() < OPEN:
-                                kept.append(stack.enter_context(connection.dup()))
-                            self.responses[place[0]][name] += 1
+                        if self._echoes(connection, endpoint):
+                            if self.responses[endpoint[0]].total() < OPEN:
+                                long_lived.append(stack.enter_context(connection.dup()))
+                            self.responses[endpoint[0]][name] += 1
                 except OSError as error:
-                    self.failures.append(f"a new connection to {place[0]}: {error}")
+                    self.failures.append(f"a new connection to {endpoint[0]}: {error}")
 
-    def _echoes(self, connection: socket.socket, place: tuple[str, int]) -> bool:
+    def _echoes(self, connection: socket.socket, endpoint: tuple[str, int]) -> bool:
         """Returns whether a connection still echoes, and records a failure if it does not."""
         try:
             connection.sendall(b"?")
-            trouble = "" if connection.recv(1) == b"?" else "the server has closed it"
+            failure = "" if connection.recv(1) == b"?" else "the server has closed it"
         except OSError as error:
-            trouble = str(error)
-        if trouble:
-            self.failures.append(f"an open connection to {place[0]}: {trouble}")
-        return not trouble
+            failure = str(error)
+        if failure:
+            self.failures.append(f"an open connection to {endpoint[0]}: {failure}")
+        return not failure

@@ -69,7 +69,7 @@ class HostRuntime:
         self._program = program
         self._socket = socket
         self._namespace = namespace
-        self._answers = responses
+        self._responses = responses
         self._results: dict[str, dict[str, Any]] = {}
 
     def add(self, container: str) -> tuple[str, ...]:
@@ -81,7 +81,7 @@ class HostRuntime:
         """
         result = self.call("ADD", container)
         addresses = addresses_of(result)
-        self._answers.given(container, addresses)
+        self._responses.given(container, addresses)
         self._results[container] = result
         return addresses
 
@@ -101,7 +101,7 @@ class HostRuntime:
         Raises:
             PluginError: the plugin reported an error.
         """
-        self._answers.returned(container)
+        self._responses.returned(container)
         self.call("DEL", container)
         self._results.pop(container, None)
 

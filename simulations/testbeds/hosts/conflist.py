@@ -66,7 +66,7 @@ def call_plugin(
             "CNI_IFNAME": attachment.ifname,
             "CNI_ARGS": attachment.args,
         }
-    done = subprocess.run(  # the exit status is checked below
+    process = subprocess.run(  # the exit status is checked below
         [program],
         check=False,
         env=environ,
@@ -75,12 +75,12 @@ def call_plugin(
         timeout=PLUGIN_TIMEOUT_S,
     )
     try:
-        reply = json.loads(done.stdout) if done.stdout.strip() else {}
+        reply = json.loads(process.stdout) if process.stdout.strip() else {}
     except ValueError:
-        reply = {"code": 999, "msg": f"no JSON: {done.stdout[:200]!r}"}
-    if done.returncode != 0 or "code" in reply:
+        reply = {"code": 999, "msg": f"no JSON: {process.stdout[:200]!r}"}
+    if process.returncode != 0 or "code" in reply:
         text = "; ".join(str(reply[key]) for key in ("msg", "details") if reply.get(key))
-        stderr = done.stderr.decode(errors="replace").strip()
+        stderr = process.stderr.decode(errors="replace").strip()
         raise PluginError(program.name, verb, int(reply.get("code", 999)), text or stderr)
     return dict(reply)
 
@@ -153,10 +153,12 @@ class ConflistRunner:
         self, verb: str, plugin: dict[str, Any], attachment: Attachment, result: dict[str, Any]
     ) -> dict[str, Any]:
         config = {**plugin, "name": self.name, "cniVersion": self.version}
-        known = config.pop("capabilities", {})
-        asked = {name: value for name, value in attachment.capabilities.items() if known.get(name)}
-        if asked:
-            config["runtimeConfig"] = asked
+        declared = config.pop("capabilities", {})
+        runtime_config = {
+            name: value for name, value in attachment.capabilities.items() if declared.get(name)
+        }
+        if runtime_config:
+            config["runtimeConfig"] = runtime_config
         if result:
             config["prevResult"] = result
         program = find_plugin(plugin["type"], self._paths)

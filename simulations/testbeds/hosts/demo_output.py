@@ -88,7 +88,7 @@ class DemoOutput:
         """Records a claim and prints it, marked as passed or failed according to `held`."""
         claim = Claim(text, bool(held), evidence)
         self.claims.append(claim)
-        line = Text("   ").append(_mark(claim)).append(f" {text}").append(_aside(claim), "dim")
+        line = Text("   ").append(_mark(claim)).append(f" {text}").append(_format_evidence(claim), "dim")
         self._console.print(line, soft_wrap=True)
 
     def table(self, columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
@@ -110,21 +110,21 @@ class DemoOutput:
             used: The number of addresses in use, keyed by daemon name.
         """
         self.strip(pool, runs)
-        whole = parse_cidr(pool)[1]
-        counts = {name: size_of(runs, name, whole) for name in self._colours}
+        pool_range = parse_cidr(pool)[1]
+        counts = {name: size_of(runs, name, pool_range) for name in self._colours}
         rows = [
-            (name, str(count), f"{100 * count / whole.size:.0f} %", str(used.get(name, 0)))
+            (name, str(count), f"{100 * count / pool_range.size:.0f} %", str(used.get(name, 0)))
             for name, count in counts.items()
         ]
         self.table(("daemon", "owns", "of the pool", "in use"), rows)
 
     def strip(self, pool: str, runs: Sequence[Mapping[str, Any]]) -> None:
         """Prints a pool as a row of cells, each showing the initial of its first address's owner."""
-        whole = parse_cidr(pool)[1]
+        pool_range = parse_cidr(pool)[1]
         spans = [(parse_range(run["range"])[1], str(run["owner"])) for run in runs]
         strip = Text("   ")
         for cell in range(STRIP_CELLS):
-            start = whole.start + cell * whole.size // STRIP_CELLS
+            start = pool_range.start + cell * pool_range.size // STRIP_CELLS
             owner = next((name for span, name in spans if start in span), "-")
             strip.append(owner[0], f"reverse {self._colours.get(owner, '')}".strip())
         self._console.print(strip)
@@ -163,7 +163,7 @@ def _mark(claim: Claim) -> Text:
     return Text("✓", "bold green") if claim.held else Text("✗", "bold red")
 
 
-def _aside(claim: Claim) -> str:
+def _format_evidence(claim: Claim) -> str:
     return f"  {claim.evidence}" if claim.evidence else ""
 
 

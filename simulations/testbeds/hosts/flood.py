@@ -50,11 +50,11 @@ class Flood:
 
 def packets(kind: Kind) -> list[bytes]:
     """Generates the packets for a kind of flood. They are the same on every call."""
-    chance = Random(7)
+    rng = Random(7)
     if kind == "noise":
-        return [chance.randbytes(chance.randrange(1, DATAGRAM_BYTES_MAX)) for _ in range(PACKETS)]
-    lives = [Peer(f"stranger-{number}", chance.getrandbits(60)) for number in range(PACKETS)]
-    headers = [Header(b"elsewise", life, Endpoint("127.0.0.3", 1)) for life in lives]
+        return [rng.randbytes(rng.randrange(1, DATAGRAM_BYTES_MAX)) for _ in range(PACKETS)]
+    senders = [Peer(f"stranger-{number}", rng.getrandbits(60)) for number in range(PACKETS)]
+    headers = [Header(b"elsewise", sender, Endpoint("127.0.0.3", 1)) for sender in senders]
     return [encode_packet(header, [Ping(1, header.sender, 1)]) for header in headers]
 
 
@@ -67,18 +67,18 @@ def main() -> None:
     options = parser.parse_args()
     host, _, port = options.target.rpartition(":")
     content, target = packets(options.kind), (host, int(port))
-    over = False
+    is_stopping = False
 
-    def end(_number: int, _frame: FrameType | None) -> None:
-        nonlocal over
-        over = True
+    def stop(_number: int, _frame: FrameType | None) -> None:
+        nonlocal is_stopping
+        is_stopping = True
 
-    signal.signal(signal.SIGTERM, end)
+    signal.signal(signal.SIGTERM, stop)
     sent_count = 0
     print("sending", flush=True)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         sender.bind((options.source, 0))
-        while not over:
+        while not is_stopping:
             for packet in content:
                 sender.sendto(packet, target)
             sent_count += len(content)

@@ -55,16 +55,16 @@ class Forked:
         """Starts the process, with `streams` as its stdin, stdout and stderr."""
         self.args = ["weaveipam", *map(str, arguments)]
         self.returncode: int | None = None
-        self._reading = threading.Lock()
-        self._reports, writing = os.pipe()
+        self._read_lock = threading.Lock()
+        self._reports, write_end = os.pipe()
         request = json.dumps([self.args, dict(environ), str(directory or Path.cwd())]).encode()
-        with _lock, _NETWORK.open("rb") as network, os.fdopen(writing, "wb") as reports:
+        with _lock, _NETWORK.open("rb") as network, os.fdopen(write_end, "wb") as reports:
             socket.send_fds(_server(), [request], [file.fileno() for file in (reports, network, *streams)])
         self.pid = self._read("pid")
 
     def poll(self) -> int | None:
         """Returns the exit status, or None if the process is still running."""
-        with self._reading:
+        with self._read_lock:
             if self.returncode is None and _is_readable(self._reports, 0):
                 self.returncode = self._read("status")
                 os.close(self._reports)
@@ -108,8 +108,8 @@ class Forked:
 
 def start(arguments: Sequence[str | Path], log: Path, environ: Mapping[str, str] = os.environ) -> Forked:
     """Starts `weaveipam` with an empty stdin, and appends its stdout and stderr to a log file."""
-    with Path(os.devnull).open("rb") as nothing, log.open("ab") as output:
-        return Forked(arguments, (nothing, output, output), environ)
+    with Path(os.devnull).open("rb") as devnull, log.open("ab") as output:
+        return Forked(arguments, (devnull, output, output), environ)
 
 
 def run(
@@ -126,13 +126,13 @@ def run(
         subprocess.TimeoutExpired: the command did not exit in time, and was killed.
     """
     with (
-        tempfile.TemporaryFile("w+") as given,
+        tempfile.TemporaryFile("w+") as stdin,
         tempfile.TemporaryFile("w+") as output,
         tempfile.TemporaryFile("w+") as errors,
     ):
-        given.write(typed)
-        given.seek(0)
-        process = Forked(arguments, (given, output, errors), environ, directory)
+        stdin.write(typed)
+        stdin.seek(0)
+        process = Forked(arguments, (stdin, output, errors), environ, directory)
         try:
             process.wait(timeout_s)
         finally:
@@ -152,15 +152,15 @@ def _is_readable(descriptor: int, timeout_s: float | None) -> bool:
 @cache
 def _server() -> socket.socket:
     """Starts the fork server on first use, and returns its socket. Closing the socket stops the server."""
-    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-    with theirs:
+    client_end, server_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    with server_end:
         command = [sys.executable, "-m", __name__]
         server = subprocess.Popen(
-            command, stdin=theirs.fileno(), stdout=subprocess.DEVNULL, start_new_session=True
+            command, stdin=server_end.fileno(), stdout=subprocess.DEVNULL, start_new_session=True
         )
     atexit.register(server.wait)
-    atexit.register(ours.close)
-    return ours
+    atexit.register(client_end.close)
+    return client_end
 
 
 def _import_all() -> None:
@@ -197,7 +197,7 @@ def _serve() -> None:
         _report(reports, status=os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
         os._exit(0)
     _enter(network)
-    _take_over(streams, *json.loads(request))
+    _adopt_environment(streams, *json.loads(request))
     _report(reports, pid=os.getpid())
     os.close(reports)
 
@@ -215,16 +215,18 @@ def _enter(network: int) -> None:
     os.close(network)
 
 
-def _take_over(streams: list[int], arguments: list[str], environ: dict[str, str], directory: str) -> None:
+def _adopt_environment(
+    streams: list[int], arguments: list[str], environ: dict[str, str], directory: str
+) -> None:
     """Sets up the session, streams, arguments, environment and directory of a newly started process."""
     os.setsid()
     signal.signal(signal.SIGINT, signal.default_int_handler)
     for number, stream in enumerate(streams):
         os.dup2(stream, number)
         os.close(stream)
-    typed = io.FileIO(0, closefd=False)
-    typed.name = "<stdin>"
-    sys.stdin = io.TextIOWrapper(io.BufferedReader(typed))
+    raw_stdin = io.FileIO(0, closefd=False)
+    raw_stdin.name = "<stdin>"
+    sys.stdin = io.TextIOWrapper(io.BufferedReader(raw_stdin))
     sys.stdout = os.fdopen(1, "w", closefd=False)
     sys.stderr = os.fdopen(2, "w", buffering=1, errors="backslashreplace", closefd=False)
     sys.argv = arguments
@@ -241,12 +243,12 @@ def _run_program() -> NoReturn:
     """
     try:
         main()
-    except SystemExit as ending:
-        if not isinstance(ending.code, int):
+    except SystemExit as exit_request:
+        if not isinstance(exit_request.code, int):
             raise
         sys.stdout.flush()
         sys.stderr.flush()
-        os._exit(ending.code)
+        os._exit(exit_request.code)
     sys.exit()
 
 

@@ -72,9 +72,9 @@ class Segment(Closable):
         Raises:
             CannotError: nftables is not installed.
         """
-        self._demand_nft()
+        self._require_nft()
         self.cuts |= set(pairs)
-        self._filter()
+        self._apply_ruleset()
 
     def impair(self, hosts: Iterable[str], *, delay_s: float, loss: float, bytes_per_s: float) -> None:
         """
@@ -84,31 +84,31 @@ class Segment(Closable):
             CannotError: loss was requested, but nftables is not installed. The other impairments still apply.
         """
         for host in hosts:
-            self._slow(host, delay_s, bytes_per_s)
+            self._shape_link(host, delay_s, bytes_per_s)
             self._losses[host] = loss
         if loss:
-            self._demand_nft()
-        self._filter()
+            self._require_nft()
+        self._apply_ruleset()
 
     def heal(self) -> None:
         """Removes all partitions and impairments."""
         for host in sorted(self._slowed):
-            self._slow(host, 0.0, 0.0)
+            self._shape_link(host, 0.0, 0.0)
         self.cuts.clear()
         self._losses.clear()
-        self._filter()
+        self._apply_ruleset()
 
-    def _demand_nft(self) -> None:
+    def _require_nft(self) -> None:
         if not self._has_nft:
             raise CannotError("cuts and loss need the program nft (apt-get install nftables)")
 
-    def _filter(self) -> None:
+    def _apply_ruleset(self) -> None:
         if self._has_nft:
             rules = ruleset(self.cuts, self._losses)
             run = partial(subprocess.run, ["nft", "-f", "-"], input=rules, text=True, check=True)
             within(self.lab.switch, run)
 
-    def _slow(self, host: str, delay_s: float, bytes_per_s: float) -> None:
+    def _shape_link(self, host: str, delay_s: float, bytes_per_s: float) -> None:
         if delay_s or bytes_per_s:
             self._slowed.add(host)
         elif host in self._slowed:
@@ -157,11 +157,13 @@ def ruleset(cuts: Iterable[tuple[str, str]], losses: dict[str, float]) -> str:
         "    iifname . oifname @cut drop",
     ]
     for host, loss in sorted(losses.items()):
-        share = round(loss * _LOSS_STEPS)
-        if share:
+        threshold = round(loss * _LOSS_STEPS)
+        if threshold:
             # nft rejects a comparison that is always true, so omit it for 100% loss.
-            draw = f"numgen random mod {_LOSS_STEPS} < {share} " if share < _LOSS_STEPS else ""
-            lines += [f'    {way} "{port_of(host)}" {draw}drop' for way in ("iifname", "oifname")]
+            condition = f"numgen random mod {_LOSS_STEPS} < {threshold} " if threshold < _LOSS_STEPS else ""
+            lines += [
+                f'    {direction} "{port_of(host)}" {condition}drop' for direction in ("iifname", "oifname")
+            ]
     return "\n".join([*lines, "  }", "}"])
 
 

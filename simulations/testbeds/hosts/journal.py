@@ -32,7 +32,7 @@ class Journal:
         # On real hosts we cannot tell how many free addresses a daemon had when it received a request, so the
         # checkers cannot judge whether it reused an address before the cooldown was over.
         self.checkers = AllCheckers(all_checkers(cooldown_s=0.0))
-        self.checkers.on_first = self._on_first
+        self.checkers.on_first = self._on_first_violation
         self.given_count = 0
         """The number of allocation requests that succeeded."""
         self.failures: Counter[str] = Counter()
@@ -41,31 +41,31 @@ class Journal:
         self.marks: list[Mark] = []
         self.tail: tuple[str, ...] = ()
         """The facts leading up to the first violation. Empty if there was no violation."""
-        self._lasting: set[int] = set()
+        self._open_marks: set[int] = set()
         """The indexes in `marks` of the intervals that are still open."""
-        self._last: deque[Fact] = deque(maxlen=TAIL_MAX)
-        self._began = time.monotonic()
+        self._recent_facts: deque[Fact] = deque(maxlen=TAIL_MAX)
+        self._started_at = time.monotonic()
         self._requests = count(1)
 
     @property
     def now(self) -> float:
         """Seconds since the start of the run."""
-        return time.monotonic() - self._began
+        return time.monotonic() - self._started_at
 
     def next_request(self) -> int:
         """Returns a new, unique request number."""
         with self.lock:
             return next(self._requests)
 
-    def state(self, fact: Callable[[float], Fact]) -> None:
+    def state(self, make_fact: Callable[[float], Fact]) -> None:
         """Records a fact and runs the checkers on it. The callable builds the fact from the current time."""
         with self.lock:
-            stated = fact(self.now)
+            fact = make_fact(self.now)
             self.facts_count += 1
-            if not isinstance(stated, Observed):
-                self._last.append(stated)
-            self.given_count += isinstance(stated, Given)
-            self.checkers.hear(stated)
+            if not isinstance(fact, Observed):
+                self._recent_facts.append(fact)
+            self.given_count += isinstance(fact, Given)
+            self.checkers.hear(fact)
 
     def accuse(self, checker: str, text: str) -> None:
         """Records a violation that was detected outside the checkers, under the given checker's name."""
@@ -78,22 +78,22 @@ class Journal:
             now = self.now
             self.marks.append(Mark(kind, now, now if lasting else None, tuple(machines), text))
             if lasting:
-                self._lasting.add(len(self.marks) - 1)
+                self._open_marks.add(len(self.marks) - 1)
 
     def end(self, kind: str, machines: Sequence[str] = ()) -> None:
         """Closes the open marks of a kind. If `machines` is given, a mark must involve one of them."""
         with self.lock:
-            for number in sorted(self._lasting):
+            for number in sorted(self._open_marks):
                 mark = self.marks[number]
                 if mark.kind == kind and (not machines or set(mark.machines) & {*machines}):
                     self.marks[number] = replace(mark, until=self.now)
-                    self._lasting.discard(number)
+                    self._open_marks.discard(number)
 
     def close(self) -> None:
         """Closes all open marks."""
         with self.lock:
-            for kind in {self.marks[number].kind for number in self._lasting}:
+            for kind in {self.marks[number].kind for number in self._open_marks}:
                 self.end(kind)
 
-    def _on_first(self) -> None:
-        self.tail = tuple(f"{fact.when:9.3f}  {fact}" for fact in self._last)
+    def _on_first_violation(self) -> None:
+        self.tail = tuple(f"{fact.when:9.3f}  {fact}" for fact in self._recent_facts)

@@ -53,7 +53,7 @@ _REASONS = {
 The CNI error codes that guarantee that nothing was allocated. After any other code, the outcome is unknown.
 """
 
-_FORGOTTEN = frozenset({Code.NOTHING_HELD, Code.DIFFERENT})
+_ALLOCATION_MISSING = frozenset({Code.NOTHING_HELD, Code.DIFFERENT})
 """The CHECK error codes that mean that the daemon no longer has the pod's allocation."""
 
 Addresses = tuple[tuple[RingId, Range], ...]
@@ -85,7 +85,7 @@ class Clients:
         """
         self._hosts = hosts
         self._journal = journal
-        self._chance = chance
+        self._rng = chance
         self._lab = lab
         self._demand = _Demand()
         self._next_add_at = 0.0
@@ -106,7 +106,7 @@ class Clients:
         """Sets the rate of new pods, their mean lifetime, and the hosts to use (all if `at` is empty)."""
         with self._changed:
             self._demand = _Demand(adds_per_s, hold_s, tuple(at))
-            self._plan_add()
+            self._schedule_next_add()
             self._changed.notify()
 
     def burst(self, number: int, at: Sequence[str]) -> int:
@@ -132,7 +132,7 @@ class Clients:
         with self._changed:
             self._journal.state(partial(Emptied, machine=host.name))
             for pod in self.pods_of(host):
-                self._drop(host, pod)
+                self._forget_lost_pod(host, pod)
 
     def roll_back(self, host: Host, pods: Sequence[Pod]) -> None:
         """Kills the host's processes, and discards the pods that are not in its snapshot, `pods`."""
@@ -141,9 +141,9 @@ class Clients:
             known = {pod.container for pod in pods}
             for pod in self.pods_of(host):
                 if pod.container not in known:
-                    number = self._ask(host, pod, give=False)
+                    number = self._record_request(host, pod, give=False)
                     self._journal.state(partial(Vanished, request=number))
-                    self._drop(host, pod)
+                    self._forget_lost_pod(host, pod)
             host.lost = [pod for pod in pods if pod.container not in self._pods]
 
     def power_on(self, host: Host) -> None:
@@ -208,25 +208,25 @@ class Clients:
         while self._due and self._due[0][0] <= now:
             self._submit(self._delete, heappop(self._due)[1])
         if self._demand.adds_per_s and self._next_add_at <= now:
-            self._plan_add()
+            self._schedule_next_add()
             names = self._demand.hosts or tuple(self._hosts)
             hosts = [self._hosts[name] for name in names if self._hosts[name].running]
             if hosts and self._busy_count < WORKERS:
-                hold_s = self._chance.expovariate(1 / max(self._demand.hold_s, 1e-3))
-                self._submit(self._add, self._chance.choice(hosts), hold_s)
+                hold_s = self._rng.expovariate(1 / max(self._demand.hold_s, 1e-3))
+                self._submit(self._add, self._rng.choice(hosts), hold_s)
 
-    def _plan_add(self) -> None:
+    def _schedule_next_add(self) -> None:
         if self._demand.adds_per_s:
-            self._next_add_at = self._journal.now + self._chance.expovariate(self._demand.adds_per_s)
+            self._next_add_at = self._journal.now + self._rng.expovariate(self._demand.adds_per_s)
 
     def _submit(self, job: Callable[..., object], *args: object) -> None:
         with self._changed:
             if self._closing:
                 return
             self._busy_count += 1
-            self._workers.submit(job, *args).add_done_callback(self._done)
+            self._workers.submit(job, *args).add_done_callback(self._on_call_done)
 
-    def _done(self, job: Future[object]) -> None:
+    def _on_call_done(self, job: Future[object]) -> None:
         with self._changed:
             self._busy_count -= 1
         error = None if job.cancelled() else job.exception()
@@ -237,21 +237,21 @@ class Clients:
 
     def _add(self, host: Host, hold_s: float | None) -> bool:
         """Adds a pod and returns whether it got an address. It is deleted after `hold_s`, unless None."""
-        pod, powers = self._make_pod(may_plug=hold_s is not None), host.powers_count
-        if not self._ask_for(host, pod, powers):
+        pod, power_failures = self._make_pod(may_plug=hold_s is not None), host.powers_count
+        if not self._run_add(host, pod, power_failures):
             return False
-        if pod.namespace is None and self._chance.random() < REPEATED:
-            self._ask_for(host, pod, powers)
+        if pod.namespace is None and self._rng.random() < REPEATED:
+            self._run_add(host, pod, power_failures)
         with self._changed:
-            lives = host.powers_count == powers
-            if lives:
+            is_alive = host.powers_count == power_failures
+            if is_alive:
                 self._pods[pod.container] = host, pod
                 if hold_s is not None:
                     heappush(self._due, (self._journal.now + hold_s, pod.container))
                     self._changed.notify()
-        if not lives:
+        if not is_alive:
             self._end(host, pod)
-        return lives
+        return is_alive
 
     def _make_pod(self, *, may_plug: bool) -> Pod:
         container = f"pod{next(self._numbers)}"
@@ -268,37 +268,39 @@ class Clients:
             self._lab.remove_pod(pod.namespace)
             pod.namespace = None
 
-    def _drop(self, host: Host, pod: Pod) -> None:
+    def _forget_lost_pod(self, host: Host, pod: Pod) -> None:
         """Forgets a pod that died without a DEL, and queues it for deletion after the next power-on."""
         del self._pods[pod.container]
         self._unplug(pod)
         host.lost.append(pod)
 
-    def _ask_for(self, host: Host, pod: Pod, powers: int) -> bool:
+    def _run_add(self, host: Host, pod: Pod, power_failures: int) -> bool:
         """
         Runs ADD for a pod, records the outcome, and returns whether the pod now holds addresses.
 
-        The result is discarded if the host has lost power since its `powers_count` was `powers`.
+        The result is discarded if the host has lost power since its `powers_count` was `power_failures`.
         """
-        number = self._ask(host, pod, give=True)
+        number = self._record_request(host, pod, give=True)
         try:
             host.add(pod)
         except PluginError as error:
             reason = _REASONS.get(Code(error.code)) if error.code in set(Code) else None
-            self._fail(host, pod, number, reason, str(error))
+            self._handle_failed_add(host, pod, number, reason, str(error))
             return False
-        addresses = _addresses(pod.addresses)
+        addresses = _parse_addresses(pod.addresses)
         with self._changed:
-            lives = host.powers_count == powers
-            if lives:
+            is_alive = host.powers_count == power_failures
+            if is_alive:
                 self._journal.state(partial(Given, request=number, addresses=addresses, immediate=False))
             else:  # the host lost power during the call, so the pod is gone
                 self._journal.state(partial(Vanished, request=number))
-        if not lives:
+        if not is_alive:
             self._end(host, pod)
-        return lives
+        return is_alive
 
-    def _fail(self, host: Host, pod: Pod, number: int, reason: Reason | None, detail: str) -> None:
+    def _handle_failed_add(
+        self, host: Host, pod: Pod, number: int, reason: Reason | None, detail: str
+    ) -> None:
         with self._changed:
             self._journal.failures[str(reason or "no-answer")] += 1
             if reason is None:
@@ -320,32 +322,32 @@ class Clients:
 
     def _end(self, host: Host, pod: Pod, *, checked: bool = False) -> None:
         """Runs DEL for a pod. If `checked` is true, first asks whether the allocation still exists."""
-        shown = self._checked(host, pod) if checked else None
+        confirmed = self._run_check(host, pod) if checked else None
         for _ in range(DELETIONS_MAX):
-            number = self._ask(host, pod, give=False)
+            number = self._record_request(host, pod, give=False)
             try:
                 host.delete(pod)
             except PluginError:  # the plugin was killed by a power failure, so retry
                 self._journal.state(partial(Vanished, request=number))
                 continue
-            if shown is None:
+            if confirmed is None:
                 self._journal.state(partial(Vanished, request=number))
             else:
-                self._journal.state(partial(Taken, request=number, addresses=shown))
+                self._journal.state(partial(Taken, request=number, addresses=confirmed))
             break
         self._unplug(pod)
 
-    def _checked(self, host: Host, pod: Pod) -> Addresses | None:
+    def _run_check(self, host: Host, pod: Pod) -> Addresses | None:
         """Runs CHECK, and returns the addresses that the daemon confirms, or None if it does not respond."""
         if not host.running:
             return None
         try:
             host.check(pod)
         except PluginError as error:
-            return () if error.code in _FORGOTTEN else None
-        return _addresses(pod.addresses)
+            return () if error.code in _ALLOCATION_MISSING else None
+        return _parse_addresses(pod.addresses)
 
-    def _ask(self, host: Host, pod: Pod, *, give: bool) -> int:
+    def _record_request(self, host: Host, pod: Pod, *, give: bool) -> int:
         """Records the start of an ADD (if `give` is true) or a DEL, and returns its request number."""
         number, key = self._journal.next_request(), host.key(pod)
         self._journal.state(
@@ -354,9 +356,9 @@ class Clients:
         return number
 
 
-def _addresses(printed: Sequence[str]) -> Addresses:
+def _parse_addresses(texts: Sequence[str]) -> Addresses:
     found = []
-    for line in printed:
-        family, address = parse_address(line)
+    for text in texts:
+        family, address = parse_address(text)
         found.append((RingId(DEFAULT_NETWORK, family), Range(address, address + 1)))
     return tuple(found)

@@ -246,8 +246,8 @@ def _create(name: str) -> None:
             raise OSError(ctypes.get_errno(), f"unshare: {os.strerror(ctypes.get_errno())}")
         netns.attach(name, threading.get_native_id())
 
-    with ThreadPoolExecutor(max_workers=1) as lane:
-        lane.submit(unshare_and_attach).result()
+    with ThreadPoolExecutor(max_workers=1) as executor:
+        executor.submit(unshare_and_attach).result()
 
 
 def processes_in(names: list[str]) -> list[int]:
@@ -308,5 +308,5 @@ def _echo_request(identifier: int, sequence: int, *, v6: bool) -> bytes:
 def _is_reply(packet: bytes, identifier: int, *, v6: bool) -> bool:
     # A raw IPv4 socket includes the IP header (RFC 791, section 3.1), but a raw IPv6 socket does not.
     header_bytes = 0 if v6 else (packet[0] & 0x0F) * 4
-    kind, _, _, theirs, _ = _PING_HEADER.unpack_from(packet, header_bytes)
-    return bool(kind == (_ECHO_REPLY_V6 if v6 else _ECHO_REPLY) and theirs == identifier)
+    kind, _, _, reply_identifier, _ = _PING_HEADER.unpack_from(packet, header_bytes)
+    return bool(kind == (_ECHO_REPLY_V6 if v6 else _ECHO_REPLY) and reply_identifier == identifier)

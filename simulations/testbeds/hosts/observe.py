@@ -35,14 +35,14 @@ def look(hosts: Iterable[Host], rings: Sequence[RingId]) -> tuple[dict[str, View
     hosts = list(hosts)
     views: dict[str, View] = {}
     for _ in range(_ATTEMPTS):
-        views = {host.name: view for host in hosts if (view := _view(host, rings)) is not None}
-        again = {host.name: _rings_of(host, rings) for host in hosts if host.name in views}
-        if all(view.rings == again[name] for name, view in views.items()):
+        views = {host.name: view for host in hosts if (view := _fetch_view(host, rings)) is not None}
+        second_read = {host.name: _fetch_rings(host, rings) for host in hosts if host.name in views}
+        if all(view.rings == second_read[name] for name, view in views.items()):
             return views, True
     return views, False
 
 
-def _view(host: Host, rings: Sequence[RingId]) -> View | None:
+def _fetch_view(host: Host, rings: Sequence[RingId]) -> View | None:
     """Returns the view of one host's daemon, or None if the daemon does not respond."""
     try:
         status = _get(host, "/v1/status")
@@ -50,13 +50,13 @@ def _view(host: Host, rings: Sequence[RingId]) -> View | None:
         allocations = _get(host, "/v1/allocations")
     except (HttpError, OSError):
         return None
-    shown = _rings_of(host, rings)
-    if shown is None:
+    current_rings = _fetch_rings(host, rings)
+    if current_rings is None:
         return None
     return View(
         life=_peer(status["name"], status["incarnation"]),
         serving=status["ready"],
-        rings=shown,
+        rings=current_rings,
         free={pool["name"]: pool["free"] for pool in status["pools"]},
         used={pool["name"]: pool["used"] for pool in status["pools"]},
         size=sum(pool["size"] for pool in status["pools"]),
@@ -73,25 +73,25 @@ def _view(host: Host, rings: Sequence[RingId]) -> View | None:
     )
 
 
-def _rings_of(host: Host, rings: Sequence[RingId]) -> Rings | None:
+def _fetch_rings(host: Host, rings: Sequence[RingId]) -> Rings | None:
     try:
         runs = _get(host, "/v1/ring")
     except (HttpError, OSError):
         return None
     found: dict[RingId, list[Run]] = {ring: [] for ring in rings}
     for run in runs:
-        found.setdefault(RingId(run["network"], Family(run["family"])), []).append(_run(run))
+        found.setdefault(RingId(run["network"], Family(run["family"])), []).append(_parse_run(run))
     return {ring: tuple(ring_runs) for ring, ring_runs in found.items()}
 
 
-def _run(shown: Mapping[str, Any]) -> Run:
-    _, span = parse_range(shown["range"])
+def _parse_run(document: Mapping[str, Any]) -> Run:
+    _, span = parse_range(document["range"])
     return Run(
         span.start,
         span.stop,
-        Token(shown["generation"], shown["epoch"]),
-        _peer(shown["owner"], shown["owner_incarnation"]),
-        _peer(shown["author"], shown["author_incarnation"]),
+        Token(document["generation"], document["epoch"]),
+        _peer(document["owner"], document["owner_incarnation"]),
+        _peer(document["author"], document["author_incarnation"]),
     )
 
 

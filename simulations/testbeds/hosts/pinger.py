@@ -19,7 +19,7 @@ The ICMP echo header: type, code, checksum, identifier and sequence number (RFC 
 """
 _REQUEST, _REPLY = {4: 8, 6: 128}, {4: 0, 6: 129}
 """The ICMP types for echo requests and replies, keyed by IP version."""
-_LATE_S = 1.0
+_REPLY_TIMEOUT_S = 1.0
 """Seconds after which a ping without a reply counts as lost."""
 
 _identifiers = count(1)
@@ -96,7 +96,7 @@ class Pinger(Closable):
         self._interval_s = interval_s
         self._sent: dict[int, float] = {}
         self._replied: dict[int, float] = {}
-        self._ended = threading.Event()
+        self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()
 
@@ -111,25 +111,25 @@ class Pinger(Closable):
         now = time.monotonic()
         return [
             number
-            for number, at in dict(self._sent).items()
-            if self._replied.get(number, now) - at >= _LATE_S
+            for number, sent_at in dict(self._sent).items()
+            if self._replied.get(number, now) - sent_at >= _REPLY_TIMEOUT_S
         ]
 
     def close(self) -> None:
         """Stops pinging, and waits for the last replies. Safe to call more than once."""
-        self._ended.set()
+        self._stop.set()
         self._thread.join()
         self._echo.close()
 
     def _run(self) -> None:
         due = time.monotonic()
-        while not self._ended.is_set():
+        while not self._stop.is_set():
             if (left_s := due - time.monotonic()) <= 0:
                 self._sent[len(self._sent)] = time.monotonic()
                 self._echo.send(len(self._sent) - 1)
                 due += self._interval_s
             self._receive(max(left_s, 0))
-        deadline = time.monotonic() + _LATE_S
+        deadline = time.monotonic() + _REPLY_TIMEOUT_S
         while len(self._replied) < len(self._sent) and (left_s := deadline - time.monotonic()) > 0:
             self._receive(left_s)
 

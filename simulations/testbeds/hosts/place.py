@@ -53,6 +53,8 @@ def within(namespace: str | None, job: Callable[[], T]) -> T:
     """
     if namespace is None:
         return job()
-    with ThreadPoolExecutor(max_workers=1) as lane:  # the thread never leaves the namespace, so discard it
-        lane.submit(netns.setns, namespace, 0).result()
-        return lane.submit(job).result()
+    with ThreadPoolExecutor(
+        max_workers=1
+    ) as executor:  # the thread never leaves the namespace, so discard it
+        executor.submit(netns.setns, namespace, 0).result()
+        return executor.submit(job).result()

@@ -84,10 +84,10 @@ def http_request(
     finally:
         connection.close()
     is_json = "json" in response.headers.get_content_type()
-    answer = json.loads(content) if is_json and content else content.decode()
+    decoded = json.loads(content) if is_json and content else content.decode()
     if response.status >= http.HTTPStatus.BAD_REQUEST:
-        raise HttpError(response.status, answer)
-    return answer
+        raise HttpError(response.status, decoded)
+    return decoded
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -50,11 +50,11 @@ class _Station:
 class _Datagrams(asyncio.DatagramProtocol):
     """Passes each datagram that arrives at a stand-in address to a callback, with its source address."""
 
-    def __init__(self, arrived: Callable[[bytes, str], None]) -> None:
-        self._arrived = arrived
+    def __init__(self, on_datagram: Callable[[bytes, str], None]) -> None:
+        self._on_datagram = on_datagram
 
     def datagram_received(self, data: bytes, addr: tuple[str | Any, int]) -> None:
-        self._arrived(data, addr[0])
+        self._on_datagram(data, addr[0])
 
     def error_received(self, exc: Exception) -> None:
         """Ignores the ICMP errors caused by daemons that are down. The datagram is simply lost."""
@@ -114,14 +114,14 @@ class Relay(Closable):
 
     async def _open(self) -> None:
         """Assigns addresses from a random loopback /24 to the daemons, and listens on their stand-ins."""
-        chance = random.Random(os.urandom(8))
+        rng = random.Random(os.urandom(8))
         for attempt in range(1, _SUBNET_ATTEMPTS + 1):
-            subnet = f"127.{chance.randint(1, 254)}.{chance.randint(0, 254)}"
+            subnet = f"127.{rng.randint(1, 254)}.{rng.randint(0, 254)}"
             try:
                 for number, name in enumerate(self._names, 1):
                     station = _Station(f"{subnet}.{number}", f"{subnet}.{number + 100}")
                     self._stations[name] = self._by_host[station.host] = station
-                    _refuse_taken(station.host)
+                    _check_bindable(station.host)
                     await self._listen(station)
             except OSError:  # another relay is using this subnet, so try a different one
                 await self._close()
@@ -133,7 +133,7 @@ class Relay(Closable):
     async def _listen(self, station: _Station) -> None:
         local = (station.stand_in, GOSSIP_PORT)
         station.datagrams, _ = await self._loop.create_datagram_endpoint(
-            lambda: _Datagrams(partial(self._pass_on, station)), local_addr=local
+            lambda: _Datagrams(partial(self._forward_datagram, station)), local_addr=local
         )
         station.listener = await asyncio.start_server(partial(self._accept, station), *local)
 
@@ -143,7 +143,7 @@ class Relay(Closable):
                 station.datagrams.close()
             if station.listener is not None:
                 station.listener.close()
-            _break(station)
+            _abort_connections(station)
         for task in list(self._tasks):
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -154,9 +154,9 @@ class Relay(Closable):
     async def _set_cut(self, station: _Station, *, cut: bool) -> None:
         station.cut = cut
         if cut:
-            _break(station)
+            _abort_connections(station)
 
-    def _pass_on(self, target: _Station, datagram: bytes, host: str) -> None:
+    def _forward_datagram(self, target: _Station, datagram: bytes, host: str) -> None:
         source = self._by_host.get(host)
         if source is None or source.datagrams is None or not _connected(source, target):
             return
@@ -169,12 +169,12 @@ class Relay(Closable):
         assert task is not None
         self._tasks.add(task)
         try:
-            await self._join(target, reader, writer)
+            await self._forward_connection(target, reader, writer)
         finally:
             writer.transport.abort()
             self._tasks.discard(task)
 
-    async def _join(
+    async def _forward_connection(
         self, target: _Station, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         """Connects an accepted connection to the target daemon, and copies data in both directions."""
@@ -201,14 +201,14 @@ def _connected(source: _Station, target: _Station) -> bool:
     return not (source.cut or target.cut)
 
 
-def _refuse_taken(host: str) -> None:
+def _check_bindable(host: str) -> None:
     """Raises `OSError` if a daemon could not bind to the gossip port on this address."""
     for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):
         with socket.socket(socket.AF_INET, kind) as probe:
             probe.bind((host, GOSSIP_PORT))
 
 
-def _break(station: _Station) -> None:
+def _abort_connections(station: _Station) -> None:
     for connection in list(station.connections):
         connection.abort()
 

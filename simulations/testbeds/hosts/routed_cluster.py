@@ -26,7 +26,7 @@ from weaveipam.routing.state import read_state
 
 POD_MTU = 1450
 """The Ethernet MTU minus the VXLAN overhead."""
-_END_S = 10.0
+_EXIT_TIMEOUT_S = 10.0
 
 
 class Pod(NamedTuple):
@@ -68,7 +68,7 @@ class RoutesProcess(Closable):
         if self._process is not None and self._process.poll() is None:
             self._process.send_signal(signal.SIGTERM)
             try:
-                self._process.wait(_END_S)
+                self._process.wait(_EXIT_TIMEOUT_S)
             except subprocess.TimeoutExpired:
                 self.kill()
 

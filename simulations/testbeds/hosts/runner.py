@@ -44,7 +44,7 @@ MINUTES_MAX = 1.0
 PRESET = "test"
 """The daemons' timing preset. It overrides the scenario's, because these runs last minutes on one machine."""
 
-_RUNNING = re.compile(r"weaveipam-hosts-(\d+)-")
+_RUN_DIRECTORY = re.compile(r"weaveipam-hosts-(\d+)-")
 """Matches the directory name of a run in progress, and captures the PID of the process that owns it."""
 
 
@@ -79,21 +79,21 @@ def play(
     if reason is not None:
         raise CannotError(f"real hosts cannot be had here: {reason}")
     remove_leftovers()
-    _remove_directories()
+    _remove_stale_directories()
     began = time.monotonic()
-    with _tidy() as stack:
+    with _cleanup_stack() as stack:
         directory = Path(tempfile.mkdtemp(prefix=f"weaveipam-hosts-{os.getpid()}-"))
         stack.callback(shutil.rmtree, directory, ignore_errors=True)
         segment = stack.enter_context(Segment())
-        stage = HostStage(_setting(module, nodes, minutes, seed, directory), segment, watch)
+        stage = HostStage(_build_setting(module, nodes, minutes, seed, directory), segment, watch)
         stack.callback(stage.close)
-        _shorter(stage, module, nodes, minutes)
-        _perform(stage, module)
+        _note_scaled_down(stage, module, nodes, minutes)
+        _run_scenario(stage, module)
         stage.close()
-        reached, tail = _reached(directory), stage.journal.tail
+        reached, tail = _count_landmarks(directory), stage.journal.tail
         if stage.journal.checkers.violations:
-            tail = (*tail, f"the daemons' logs and data are in {_keep(directory)}")
-        return _outcome(stage, scenario, seed, reached, tail, time.monotonic() - began)
+            tail = (*tail, f"the daemons' logs and data are in {_keep_directory(directory)}")
+        return _build_outcome(stage, scenario, seed, reached, tail, time.monotonic() - began)
 
 
 def _load(scenario: str) -> ModuleType:
@@ -111,7 +111,7 @@ def _load(scenario: str) -> ModuleType:
     return module
 
 
-def _setting(
+def _build_setting(
     module: ModuleType, nodes: int | None, minutes: float | None, seed: int, directory: Path
 ) -> Setting:
     pool = scenarios.pool(module)
@@ -130,7 +130,7 @@ def _setting(
     )
 
 
-def _shorter(stage: HostStage, module: ModuleType, nodes: int | None, minutes: float | None) -> None:
+def _note_scaled_down(stage: HostStage, module: ModuleType, nodes: int | None, minutes: float | None) -> None:
     """Notes in the outcome if the default limits make the run smaller than the scenario specifies."""
     if nodes is None and module.NODES > NODES_MAX:
         stage.lack(f"the scenario is written for {module.NODES} daemons, here there were {NODES_MAX}")
@@ -138,7 +138,7 @@ def _shorter(stage: HostStage, module: ModuleType, nodes: int | None, minutes: f
         stage.lack(f"the scenario is written for {module.MINUTES:g} minutes, here it had {MINUTES_MAX:g}")
 
 
-def _perform(stage: HostStage, module: ModuleType) -> None:
+def _run_scenario(stage: HostStage, module: ModuleType) -> None:
     try:
         stage.open()
         module.play(stage)
@@ -149,7 +149,7 @@ def _perform(stage: HostStage, module: ModuleType) -> None:
         raise CannotError(str(error)) from None
 
 
-def _outcome(
+def _build_outcome(
     stage: HostStage, scenario: str, seed: int, reached: dict[str, int], tail: tuple[str, ...], wall_s: float
 ) -> Outcome:
     chart, journal = stage.watcher.chart(), stage.journal
@@ -157,7 +157,7 @@ def _outcome(
     last = chart.samples[-1] if chart.samples else None
     sent = sum(last.sent_bytes) if last is not None else 0
     minutes = f"{stage.seconds / 60:g}"
-    words = ["python", "-m", "simulations", "hosts", "--scenario", scenario, "--seed", str(seed)]
+    command = ["python", "-m", "simulations", "hosts", "--scenario", scenario, "--seed", str(seed)]
     return Outcome(
         seed=seed,
         scenario=scenario,
@@ -176,14 +176,14 @@ def _outcome(
         reached=reached,
         faults={},
         unavailable=tuple(stage.unavailable),
-        replay=shlex.join([*words, "--nodes", str(stage.nodes), "--minutes", minutes]),
+        replay=shlex.join([*command, "--nodes", str(stage.nodes), "--minutes", minutes]),
         commit=commit(),
         tail=tail,
         chart=chart,
     )
 
 
-def _reached(directory: Path) -> dict[str, int]:
+def _count_landmarks(directory: Path) -> dict[str, int]:
     """
     Counts the landmarks (notable code paths) in the daemons' logs, omitting those that never occurred.
 
@@ -200,7 +200,7 @@ def _reached(directory: Path) -> dict[str, int]:
 
 
 @contextmanager
-def _tidy() -> Iterator[ExitStack]:
+def _cleanup_stack() -> Iterator[ExitStack]:
     """
     Yields an exit stack that is unwound even if the run is interrupted.
 
@@ -225,14 +225,14 @@ def _tidy() -> Iterator[ExitStack]:
                 signal.signal(number, before[number])
 
 
-def _keep(directory: Path) -> Path:
+def _keep_directory(directory: Path) -> Path:
     """Renames a run's directory so that later runs do not remove it, and returns the new path."""
     return directory.rename(directory.with_name(directory.name.replace("-hosts-", "-kept-")))
 
 
-def _remove_directories() -> None:
+def _remove_stale_directories() -> None:
     """Removes the directories left behind by runs that were killed."""
     for found in Path(tempfile.gettempdir()).glob("weaveipam-hosts-*"):
-        match = _RUNNING.match(found.name)
+        match = _RUN_DIRECTORY.match(found.name)
         if match is not None and not Path("/proc", match[1]).exists():
             shutil.rmtree(found, ignore_errors=True)

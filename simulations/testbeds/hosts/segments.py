@@ -84,7 +84,7 @@ def _build_router(count: int) -> None:
         for segment in range(count):
             route.link("add", ifname=_bridge(segment), kind="bridge")
             index = route.link_lookup(ifname=_bridge(segment))[0]
-            _address(route, index, segment, _ROUTER)
+            _add_addresses(route, index, segment, _ROUTER)
             route.link("set", index=index, state="up")
     Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
     Path("/proc/sys/net/ipv6/conf/all/forwarding").write_text("1")
@@ -100,7 +100,7 @@ def _build_host(segment: int, number: int) -> None:
     with IPRoute() as route:
         route.link("set", index=route.link_lookup(ifname="lo")[0], state="up")
         index = route.link_lookup(ifname=UPLINK)[0]
-        _address(route, index, segment, number)
+        _add_addresses(route, index, segment, number)
         route.link("set", index=index, state="up")
         route.route("add", dst="default", gateway=f"172.30.{segment}.{_ROUTER}")
         route.route("add", dst="default", gateway=f"fd30:{segment}::{_ROUTER}", family=10)
@@ -117,6 +117,6 @@ def _wait_for_carrier(*devices: str) -> None:
                 time.sleep(0.01)
 
 
-def _address(route: IPRoute, index: int, segment: int, number: int) -> None:
+def _add_addresses(route: IPRoute, index: int, segment: int, number: int) -> None:
     route.addr("add", index=index, address=f"172.30.{segment}.{number}", prefixlen=24)
     route.addr("add", index=index, address=f"fd30:{segment}::{number}", prefixlen=64, flags=2)  # IFA_F_NODAD

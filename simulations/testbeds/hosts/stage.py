@@ -99,10 +99,10 @@ class HostStage:
         self._segment = segment
         self._watch = watch
         self._ends_at = time.monotonic() + setting.seconds
-        self._closely_until = 0.0
-        self._looked_at = 0.0
+        self._fast_polling_until = 0.0
+        self._observed_at = 0.0
         self._hosts: dict[str, Host] = {}
-        self._saved: dict[str, list[Pod]] = {}
+        self._snapshot_pods: dict[str, list[Pod]] = {}
         self._gone: set[str] = set()
         """The hosts that are permanently lost."""
         self._retired: set[str] = set()
@@ -126,13 +126,13 @@ class HostStage:
             DaemonError: a daemon did not become ready in time.
             ConfigError: the CNI plugin has not been built.
         """
-        setting, names = self._setting, [self._plug_in() for _ in range(self.nodes)]
+        setting, names = self._setting, [self._add_host() for _ in range(self.nodes)]
         for plan in plan_cluster(names, self._segment.lab, setting.directory, (setting.pool_text,)):
             keyring = self._keyring(plan.name, setting.keyring) or plan.keyring
-            told = replace(plan, preset=setting.preset, keyring=keyring)
+            adjusted = replace(plan, preset=setting.preset, keyring=keyring)
             if setting.consensus:
-                told = replace(told, seeds=(), consensus=len(names))
-            self._hosts[plan.name] = Host(plan.name, told)
+                adjusted = replace(adjusted, seeds=(), consensus=len(names))
+            self._hosts[plan.name] = Host(plan.name, adjusted)
         for host in self._hosts.values():
             host.start()
         if setting.formed:
@@ -170,8 +170,8 @@ class HostStage:
             self._watch(min(max(fraction, 0.0), 1.0))
             if left_s <= 0:
                 return
-            closely = self.watcher.differ or time.monotonic() < self._closely_until
-            time.sleep(min(left_s, OBSERVE_CLOSELY_S if closely else OBSERVE_S))
+            polls_fast = self.watcher.differ or time.monotonic() < self._fast_polling_until
+            time.sleep(min(left_s, OBSERVE_CLOSELY_S if polls_fast else OBSERVE_S))
             self._observe()
 
     # Clients
@@ -219,7 +219,7 @@ class HostStage:
         self._segment.heal()
         self.journal.end("cut")
         self.journal.end("slow")
-        self._closely_until = time.monotonic() + CLOSELY_S
+        self._fast_polling_until = time.monotonic() + CLOSELY_S
         if self._hosts:
             self._observe()
 
@@ -227,12 +227,12 @@ class HostStage:
         self, at: Sequence[str], *, delay_s: float = 0.0, loss: float = 0.0, bytes_per_s: float = 0.0
     ) -> None:
         """Adds delay, packet loss or a bandwidth limit to the links of the given hosts."""
-        words = [f"{1000 * delay_s:g} ms"] if delay_s else []
-        words += [f"{100 * loss:g} % lost"] if loss else []
-        words += [f"{bytes_per_s / 1000:g} kB/s"] if bytes_per_s else []
+        parts = [f"{1000 * delay_s:g} ms"] if delay_s else []
+        parts += [f"{100 * loss:g} % lost"] if loss else []
+        parts += [f"{bytes_per_s / 1000:g} kB/s"] if bytes_per_s else []
         self.journal.end("slow", at)
-        self.journal.mark("slow", at, ", ".join(words), lasting=True)
-        with self._if_possible():
+        self.journal.mark("slow", at, ", ".join(parts), lasting=True)
+        with self._recording_limitations():
             self._segment.impair(at, delay_s=delay_s, loss=loss, bytes_per_s=bytes_per_s)
 
     # Host lifecycle and faults
@@ -242,23 +242,25 @@ class HostStage:
         running = tuple(
             host.daemon.plan.place.advertise for host in self._hosts.values() if host.daemon.pid is not None
         )
-        fresh = []
+        new_names = []
         for _ in range(count):
-            name = self._plug_in()
-            plan = replace(self._plan_alike(name), name=name, seeds=(), consensus=0, pools=(), join=running)
+            name = self._add_host()
+            plan = replace(
+                self._copy_first_plan(name), name=name, seeds=(), consensus=0, pools=(), join=running
+            )
             self._hosts[name] = Host(name, plan)
-            fresh.append(name)
-        self.journal.mark("join", fresh, "new daemons")
-        self._start(fresh)
-        return fresh
+            new_names.append(name)
+        self.journal.mark("join", new_names, "new daemons")
+        self._start(new_names)
+        return new_names
 
     def kill(self, *names: str) -> None:
         """Kills daemons with SIGKILL. Their pods keep running."""
-        self._end(names, "crash", "kill -9", Host.kill)
+        self._take_down(names, "crash", "kill -9", Host.kill)
 
     def stop(self, *names: str) -> None:
         """Stops daemons gracefully with SIGTERM."""
-        self._end(names, "stop", "SIGTERM", self._stop)
+        self._take_down(names, "stop", "SIGTERM", self._stop)
 
     def leave(self, *names: str) -> None:
         """Deletes the hosts' pods, and makes their daemons leave the cluster permanently."""
@@ -266,7 +268,7 @@ class HostStage:
         self._retired.update(names)
         for name in names:
             life = self._hosts[name].life
-            self._end([name], "stop", "told to leave", self._leave)
+            self._take_down([name], "stop", "told to leave", self._leave)
             self.journal.state(partial(Departed, machine=name, life=life))
 
     def start(self, *names: str) -> None:
@@ -282,11 +284,11 @@ class HostStage:
         self.lack(
             "a power cut ends all processes and pods of a host, but what they wrote without syncing survives"
         )
-        self._end(names, "power-cut", "power cut", self.clients.lose_power)
+        self._take_down(names, "power-cut", "power cut", self.clients.lose_power)
 
     def lose(self, *names: str) -> None:
         """Powers hosts off permanently, so that `settle` does not restart them."""
-        self._end(names, "crash", "lost for good", self.clients.lose_power)
+        self._take_down(names, "crash", "lost for good", self.clients.lose_power)
         self._gone.update(names)
 
     def remove(self, names: Sequence[str], at: str, wait_s: float, *, force: bool = False) -> bool:
@@ -357,7 +359,7 @@ class HostStage:
         for name in names:
             self._hosts[name].pause()
             self.journal.mark("pause", (name,), "SIGSTOP", lasting=True)
-        self.watcher.passes(self._reach())
+        self.watcher.passes(self._connectivity())
 
     def resume(self, *names: str) -> None:
         """Resumes suspended daemons."""
@@ -372,25 +374,27 @@ class HostStage:
             "when it is put back, pods made since are gone, and those deleted since are deleted once more"
         )
         host = self._hosts[name]
-        host.save(self._saved_at(name))
-        self._saved[name] = self.clients.pods_of(host)
+        host.save(self._snapshot_path(name))
+        self._snapshot_pods[name] = self.clients.pods_of(host)
         self.journal.mark("disk", (name,), "snapshot")
 
     def roll_back(self, name: str, *, apart: bool = False) -> None:
         """Restores a host from its snapshot, and restarts its daemon."""
-        self._end((name,), "disk", "rolled back", partial(self.clients.roll_back, pods=self._saved[name]))
-        self._hosts[name].restore(self._saved_at(name))
+        self._take_down(
+            (name,), "disk", "rolled back", partial(self.clients.roll_back, pods=self._snapshot_pods[name])
+        )
+        self._hosts[name].restore(self._snapshot_path(name))
         self._rolled_back = True
         self.journal.state(partial(Forgot, machine=name, older=True, apart=apart))
         self._start((name,))
 
     def clone(self, name: str) -> str:
         """Starts a new host from a copy of an existing host's disk, and returns the new host's name."""
-        original, copy = self._hosts[name], self._plug_in()
+        original, copy = self._hosts[name], self._add_host()
         source = self._setting.directory / f"{copy}.image"
         original.save(source)
         # A disk image includes the configuration, so the clone has the same daemon name at a new address.
-        self._hosts[copy] = Host(copy, replace(self._plan_alike(copy), name=original.daemon.plan.name))
+        self._hosts[copy] = Host(copy, replace(self._copy_first_plan(copy), name=original.daemon.plan.name))
         self._hosts[copy].restore(source)
         self.journal.mark("join", (copy,), f"a copy of {name}")
         self._start((copy,))
@@ -479,35 +483,35 @@ class HostStage:
                     "durability", f"{name} has keys that no client uses: {sorted(view.keys)[:5]}"
                 )
         if self.pool_size <= DRAIN_MAX:
-            left = [name for name in self._hosts if name not in self._gone | self._retired]
-            expected = self.pool_size - self._forgotten(views)
-            given = self.burst(self.pool_size, left)
-            if given != expected:
-                text = f"{given} of {expected} addresses could be had in the end"
+            remaining = [name for name in self._hosts if name not in self._gone | self._retired]
+            expected = self.pool_size - self._count_stranded(views)
+            allocated = self.burst(self.pool_size, remaining)
+            if allocated != expected:
+                text = f"{allocated} of {expected} addresses could be had in the end"
                 self.journal.accuse("coverage", text)
         self._observe()
 
-    def _forgotten(self, views: Mapping[str, View]) -> int:
+    def _count_stranded(self, views: Mapping[str, View]) -> int:
         """Counts the addresses of a rolled-back identity, which are unusable until an operator removes it."""
         return max((view.unreachable for view in views.values()), default=0) if self._rolled_back else 0
 
-    def lack(self, sentence: str) -> None:
+    def lack(self, message: str) -> None:
         """Records a limitation: something that this stage cannot do, or can only approximate."""
-        self.unavailable.setdefault(sentence)
+        self.unavailable.setdefault(message)
 
     # Helpers
 
     def _observe(self, *, settled: bool = False) -> dict[str, View]:
-        self._looked_at = time.monotonic()
+        self._observed_at = time.monotonic()
         for text in self.clients.misled():
             self.journal.accuse("uniqueness", text)
         for name, host in self._hosts.items():
             if host.expected and host.daemon.pid is None:
-                said = host.daemon.log_tail(1)
-                self.journal.accuse("node", f"the daemon of {name} has ended by itself; it said: {said}")
+                last_line = host.daemon.log_tail(1)
+                self.journal.accuse("node", f"the daemon of {name} has ended by itself; it said: {last_line}")
                 self.journal.state(partial(Down, machine=name))
                 host.expected = False
-        return self.watcher.observe(self._reach(), settled=settled)
+        return self.watcher.observe(self._connectivity(), settled=settled)
 
     def _problems(self, views: dict[str, View]) -> list[str]:
         """Returns the reasons why the cluster does not count as converged yet."""
@@ -515,7 +519,7 @@ class HostStage:
         silent = [f"{name} does not answer" for name in wanted if name not in views]
         return [*silent, *disagreements(views)]
 
-    def _reach(self) -> Reach:
+    def _connectivity(self) -> Reach:
         """Returns, for each running host, the running hosts that it can reach in both directions."""
         running = [name for name, host in self._hosts.items() if host.running]
         cuts = self._segment.cuts
@@ -528,20 +532,22 @@ class HostStage:
 
     def _cut(self, pairs: Iterable[tuple[str, str]], machines: Sequence[str], text: str) -> None:
         self.journal.mark("cut", machines, text, lasting=True)
-        with self._if_possible():
+        with self._recording_limitations():
             self._segment.cut(pairs)
-        self.watcher.passes(self._reach())
+        self.watcher.passes(self._connectivity())
 
-    def _end(self, names: Sequence[str], kind: str, text: str, how: Callable[[Host], object]) -> None:
-        """Stops the running daemons among `names` by calling `how`, and records that they are down."""
+    def _take_down(
+        self, names: Sequence[str], kind: str, text: str, action: Callable[[Host], object]
+    ) -> None:
+        """Stops the running daemons among `names` by calling `action`, and records that they are down."""
         running = [name for name in names if self._hosts[name].daemon.pid is not None]
         if running:
             self.journal.mark(kind, running, text)
         for name in running:
             self.journal.end("pause", (name,))
-            how(self._hosts[name])
+            action(self._hosts[name])
             self.journal.state(partial(Down, machine=name))
-        self.watcher.passes(self._reach())
+        self.watcher.passes(self._connectivity())
 
     def _stop(self, host: Host) -> None:
         try:
@@ -570,20 +576,20 @@ class HostStage:
             try:
                 host.daemon.ask("GET", "/readyz")
             except (HttpError, OSError):
-                if time.monotonic() > self._looked_at + OBSERVE_S:
+                if time.monotonic() > self._observed_at + OBSERVE_S:
                     self._observe()
                 time.sleep(0.05)
             else:
                 return
 
-    def _plug_in(self) -> str:
+    def _add_host(self) -> str:
         """Connects a new host to the network, and returns its name."""
         number = len(self._segment.names) + 1
         name = f"n{number}"
         self._segment.add_host(name, f"{_NETWORK + number}/16")
         return name
 
-    def _plan_alike(self, name: str) -> DaemonPlan:
+    def _copy_first_plan(self, name: str) -> DaemonPlan:
         """Returns a copy of the first daemon's plan, with the directory, address and keys of another host."""
         first = next(iter(self._hosts.values())).daemon.plan
         ring = None if first.keyring is None else KeyringFile(first.keyring).read()
@@ -602,11 +608,11 @@ class HostStage:
         KeyringFile(path).write(ring)
         return path
 
-    def _saved_at(self, name: str) -> Path:
+    def _snapshot_path(self, name: str) -> Path:
         return self._setting.directory / f"{name}.snapshot"
 
     @contextmanager
-    def _if_possible(self) -> Iterator[None]:
+    def _recording_limitations(self) -> Iterator[None]:
         """Records a `CannotError` from the `with` block as a limitation, instead of raising it."""
         try:
             yield

@@ -65,12 +65,12 @@ class Watcher:
         The observation is passed to the checkers only if it is a consistent snapshot.
         """
         running = [host for host in self._hosts.values() if host.running]
-        views, at_once = look(running, rings_of(self._pools))
+        views, is_consistent = look(running, rings_of(self._pools))
         for name, view in views.items():
             self._hosts[name].life = view.life
-        if at_once:
-            between = {name: others & views.keys() for name, others in self._reach.items()}
-            self._journal.state(partial(Observed, views=views, settled=settled, reach=between))
+        if is_consistent:
+            connected = {name: others & views.keys() for name, others in self._reach.items()}
+            self._journal.state(partial(Observed, views=views, settled=settled, reach=connected))
             self._reach = reach
         self._compare(views, reach)
         self._sample(views)
@@ -108,8 +108,8 @@ def _agree(one: View, other: View) -> bool:
 
 def _pairs(views: Mapping[str, View], reach: Reach) -> list[tuple[str, str]]:
     return [
-        (view, other)
-        for view in views
+        (name, other)
+        for name in views
         for other in views
-        if view < other and other in reach.get(view, frozenset())
+        if name < other and other in reach.get(name, frozenset())
     ]

@@ -26,7 +26,7 @@ _INTERFACE_REQUEST = struct.Struct("16sH22x")
 """The `struct ifreq` that TUNSETIFF expects, with the interface name and flags."""
 
 _FRAME_BYTES_MAX = 9216
-_FRAMES_A_TURN = 64
+_READ_BATCH_MAX = 64
 """The maximum number of frames to read from one device before serving the others."""
 
 _WAITING_MAX = 1000
@@ -59,17 +59,17 @@ class Wires(Closable):
         self._directions: dict[int, _Direction] = {}
         """The directions of all cables, keyed by the file descriptor from which their frames are read."""
         self._cables: dict[str, tuple[int, int]] = {}
-        self._under_way: list[tuple[float, int, _Direction, bytes]] = []
+        self._in_flight: list[tuple[float, int, _Direction, bytes]] = []
         """A heap of delayed frames, as (delivery time, tie-breaker, direction, frame) tuples."""
         self._numbers = count()
         self._poll = select.epoll()
-        self._bell = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-        self._poll.register(self._bell, select.EPOLLIN)
+        self._wakeup = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._poll.register(self._wakeup, select.EPOLLIN)
         self._closing = False
         self._thread = threading.Thread(target=self._run, name="wires", daemon=True)
         self._thread.start()
 
-    def cable(self, here: str, name: str, there: str, peer: str) -> None:
+    def cable(self, namespace: str, name: str, peer_namespace: str, peer: str) -> None:
         """
         Connects two namespaces with a cable that has no delay yet. Implements `namespaces.Cable`.
 
@@ -78,7 +78,7 @@ class Wires(Closable):
         Raises:
             OSError: the kernel does not support TAP devices.
         """
-        ends = _open_tap(here, name), _open_tap(there, peer)
+        ends = _open_tap(namespace, name), _open_tap(peer_namespace, peer)
         self._cables[name] = ends
         for source, target in (ends, ends[::-1]):
             self._directions[source] = _Direction(target)
@@ -95,23 +95,23 @@ class Wires(Closable):
         if self._poll.closed:
             return
         self._closing = True
-        os.eventfd_write(self._bell, 1)
+        os.eventfd_write(self._wakeup, 1)
         self._thread.join()
         self._poll.close()
-        for descriptor in [self._bell, *self._directions]:
+        for descriptor in [self._wakeup, *self._directions]:
             os.close(descriptor)
 
     def _run(self) -> None:
         while not self._closing:
-            wait_s = max(0.0, self._under_way[0][0] - time.monotonic()) if self._under_way else None
+            wait_s = max(0.0, self._in_flight[0][0] - time.monotonic()) if self._in_flight else None
             for source, _ in self._poll.poll(wait_s):
-                if source != self._bell:
+                if source != self._wakeup:
                     self._read(source)
             self._deliver()
 
     def _read(self, source: int) -> None:
         direction = self._directions[source]
-        for _ in range(_FRAMES_A_TURN):
+        for _ in range(_READ_BATCH_MAX):
             try:
                 frame = os.read(source, _FRAME_BYTES_MAX)
             except BlockingIOError:
@@ -119,9 +119,9 @@ class Wires(Closable):
             except OSError:  # the device was removed with its namespace
                 self._poll.unregister(source)
                 return
-            self._take(direction, frame)
+            self._enqueue(direction, frame)
 
-    def _take(self, direction: _Direction, frame: bytes) -> None:
+    def _enqueue(self, direction: _Direction, frame: bytes) -> None:
         if not direction.delay_s and not direction.bytes_per_s and not direction.waiting_count:
             _write(direction.target, frame)
         elif direction.waiting_count < _WAITING_MAX:
@@ -129,12 +129,12 @@ class Wires(Closable):
             if direction.bytes_per_s:
                 direction.free_at = left_at = left_at + len(frame) / direction.bytes_per_s
             direction.waiting_count += 1
-            heappush(self._under_way, (left_at + direction.delay_s, next(self._numbers), direction, frame))
+            heappush(self._in_flight, (left_at + direction.delay_s, next(self._numbers), direction, frame))
 
     def _deliver(self) -> None:
         now = time.monotonic()
-        while self._under_way and self._under_way[0][0] <= now:
-            _, _, direction, frame = heappop(self._under_way)
+        while self._in_flight and self._in_flight[0][0] <= now:
+            _, _, direction, frame = heappop(self._in_flight)
             direction.waiting_count -= 1
             _write(direction.target, frame)
 
@@ -145,7 +145,7 @@ def _write(target: int, frame: bytes) -> None:
 
 
 def _open_tap(namespace: str, name: str) -> int:
-    def open_it() -> int:
+    def open_device() -> int:
         tap = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
             request = _INTERFACE_REQUEST.pack(name.encode(), _IFF_TAP | _IFF_NO_PI)
@@ -155,4 +155,4 @@ def _open_tap(namespace: str, name: str) -> int:
             raise
         return tap
 
-    return within(namespace, open_it)
+    return within(namespace, open_device)

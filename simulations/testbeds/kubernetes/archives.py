@@ -43,15 +43,15 @@ def write(
     manifest = {
         "schemaVersion": 2,
         "mediaType": f"{_OCI}.manifest.v1+json",
-        "config": _described(config, "config.v1+json"),
+        "config": _descriptor(config, "config.v1+json"),
         "layers": [
             {"mediaType": f"{_OCI}.layer.v1.tar", "digest": f"sha256:{digest}", "size": path.stat().st_size}
             for path, digest in digests.items()
         ],
     }
     text = json.dumps(manifest).encode()
-    pointer = _described(text, "manifest.v1+json")
-    pointers = [{**pointer, "annotations": {"io.containerd.image.name": name}} for name in names]
+    descriptor = _descriptor(text, "manifest.v1+json")
+    descriptors = [{**descriptor, "annotations": {"io.containerd.image.name": name}} for name in names]
     with tarfile.open(archive, "w") as image:
         layers.add_text(image, "oci-layout", b'{"imageLayoutVersion": "1.0.0"}')
         for path, digest in digests.items():
@@ -59,10 +59,12 @@ def write(
                 image.add(path, f"blobs/sha256/{digest}")
         for content in (config, text):
             layers.add_text(image, f"blobs/sha256/{hashlib.sha256(content).hexdigest()}", content)
-        layers.add_text(image, "index.json", json.dumps({"schemaVersion": 2, "manifests": pointers}).encode())
+        layers.add_text(
+            image, "index.json", json.dumps({"schemaVersion": 2, "manifests": descriptors}).encode()
+        )
 
 
-def _described(content: bytes, kind: str) -> dict[str, object]:
+def _descriptor(content: bytes, kind: str) -> dict[str, object]:
     """Returns the OCI descriptor for a blob."""
     return {
         "mediaType": f"{_OCI}.{kind}",

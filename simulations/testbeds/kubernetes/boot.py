@@ -80,9 +80,9 @@ def _mount_directories(directory: Path) -> None:
     _mount("-t", "overlay", "-o", f"lowerdir=/etc,upperdir={changes},workdir={work}", "overlay", "/etc")
     _write_etc()
     for name in OWN_DIRECTORIES:
-        own = directory / "disk" / name.lstrip("/")
-        own.mkdir(parents=True, exist_ok=True)
-        _mount("--bind", own, name)
+        private = directory / "disk" / name.lstrip("/")
+        private.mkdir(parents=True, exist_ok=True)
+        _mount("--bind", private, name)
     for name in ("/run/lock", "/run/netns", "/opt/cni/bin"):
         Path(name).mkdir(parents=True, exist_ok=True)
 
@@ -100,9 +100,9 @@ def _write_etc() -> None:
         for path in configurations.iterdir():
             path.unlink()
         marker.touch()
-    names = Path("/etc/resolv.conf")
-    names.unlink(missing_ok=True)  # it may be a symlink into /run
-    names.write_text("nameserver 127.0.0.1\n")
+    resolv_conf = Path("/etc/resolv.conf")
+    resolv_conf.unlink(missing_ok=True)  # it may be a symlink into /run
+    resolv_conf.write_text("nameserver 127.0.0.1\n")
 
 
 def _mount(*arguments: str | Path) -> None:

@@ -19,9 +19,9 @@ def hierarchies(mounts: str | None = None) -> list[Path]:
     """
     lines = (Path("/proc/self/mounts").read_text() if mounts is None else mounts).splitlines()
     fields = [line.split() for line in lines]
-    if any(kind == "cgroup2" and Path(where) == _UNIFIED for _, where, kind, *_ in fields):
+    if any(kind == "cgroup2" and Path(mount_point) == _UNIFIED for _, mount_point, kind, *_ in fields):
         return [_UNIFIED]
-    return [Path(where) for _, where, kind, *_ in fields if kind == "cgroup"]
+    return [Path(mount_point) for _, mount_point, kind, *_ in fields if kind == "cgroup"]
 
 
 def create(group: str) -> None:
@@ -65,15 +65,15 @@ def remove(group: str) -> None:
     # In hybrid mode, a v2 hierarchy without controllers exists beside v1, and runc creates the group there
     # too.
     for hierarchy in (*hierarchies(), _UNIFIED / "unified"):
-        while not _removed(hierarchy / group) and time.monotonic() < deadline:
+        while not _try_remove(hierarchy / group) and time.monotonic() < deadline:
             time.sleep(0.05)  # the kernel briefly counts processes that have just exited
 
 
-def _removed(directory: Path) -> bool:
+def _try_remove(directory: Path) -> bool:
     """Tries to remove a cgroup and its descendants, and returns whether it is gone."""
-    for below in sorted((path for path in directory.rglob("*") if path.is_dir()), reverse=True):
+    for child in sorted((path for path in directory.rglob("*") if path.is_dir()), reverse=True):
         with suppress(OSError):
-            below.rmdir()
+            child.rmdir()
     with suppress(OSError):
         directory.rmdir()
     return not directory.exists()

@@ -27,7 +27,7 @@ A daemon scans every two minutes for pods that disappeared without a DEL, and mu
 scans. The addresses of a deleted node are reclaimed sooner.
 """
 
-_ANSWER_S = 2.0
+_RESPONSE_TIMEOUT_S = 2.0
 """Seconds within which a pod or a Service must respond."""
 
 _PAUSE_S = 0.5
@@ -36,9 +36,9 @@ _PAUSE_S = 0.5
 class _FinalError(Exception):
     """A violation that counts even if it is fixed later, so there is no point in waiting."""
 
-    def __init__(self, sentences: list[str]) -> None:
-        super().__init__("; ".join(sentences))
-        self.sentences = sentences
+    def __init__(self, messages: list[str]) -> None:
+        super().__init__("; ".join(messages))
+        self.sentences = messages
 
 
 def wait_well(cluster: Cluster, pods_count: int, timeout_s: float = SETTLE_S) -> list[str]:
@@ -48,18 +48,18 @@ def wait_well(cluster: Cluster, pods_count: int, timeout_s: float = SETTLE_S) ->
     An address that two daemons have allocated is reported immediately, because that must never happen, even
     temporarily.
     """
-    before: set[str] = set()
+    previous: set[str] = set()
 
-    def wrong() -> list[str]:
-        nonlocal before
+    def check() -> list[str]:
+        nonlocal previous
         # The daemons are not polled simultaneously, so a duplicate only counts if it is seen twice in a row.
-        twice = set(_given_twice(cluster))
-        if twice & before:
-            raise _FinalError(sorted(twice & before))
-        before = twice
-        return _wrong(cluster, pods_count)
+        duplicates = set(_find_duplicates(cluster))
+        if duplicates & previous:
+            raise _FinalError(sorted(duplicates & previous))
+        previous = duplicates
+        return _find_problems(cluster, pods_count)
 
-    return _wait(wrong, timeout_s)
+    return _wait(check, timeout_s)
 
 
 def wait_nothing_lost(cluster: Cluster, timeout_s: float = LEAK_S) -> list[str]:
@@ -69,11 +69,11 @@ def wait_nothing_lost(cluster: Cluster, timeout_s: float = LEAK_S) -> list[str]:
     An address has leaked if it is allocated but no pod has it, or if its owner is unreachable.
     """
 
-    def wrong() -> list[str]:
+    def check() -> list[str]:
         pods = observe.pods(cluster)
         return findings.without_pod(pods, observe.views(cluster, ())) + observe.out_of_reach(cluster)
 
-    return _wait(wrong, timeout_s)
+    return _wait(check, timeout_s)
 
 
 def wait_quiet(cluster: Cluster, timeout_s: float = SETTLE_S) -> list[str]:
@@ -81,21 +81,21 @@ def wait_quiet(cluster: Cluster, timeout_s: float = SETTLE_S) -> list[str]:
     return _wait(lambda: silent_outages.problems(cluster), timeout_s)
 
 
-def _wait(wrong: Callable[[], list[str]], timeout_s: float) -> list[str]:
+def _wait(check: Callable[[], list[str]], timeout_s: float) -> list[str]:
     deadline = time.monotonic() + timeout_s
     while True:
         try:
-            sentences = wrong()
+            messages = check()
         except OSError as error:  # a component is not responding yet
-            sentences = [str(error)]
+            messages = [str(error)]
         except _FinalError as error:
             return error.sentences
-        if not sentences or time.monotonic() > deadline:
-            return sentences
+        if not messages or time.monotonic() > deadline:
+            return messages
         time.sleep(_PAUSE_S)
 
 
-def _given_twice(cluster: Cluster) -> list[str]:
+def _find_duplicates(cluster: Cluster) -> list[str]:
     found = {}
     for node in cluster.nodes:
         with suppress(OSError):  # the node's daemon is not running
@@ -103,7 +103,7 @@ def _given_twice(cluster: Cluster) -> list[str]:
     return findings.given_twice(found)
 
 
-def _wrong(cluster: Cluster, pods_count: int) -> list[str]:
+def _find_problems(cluster: Cluster, pods_count: int) -> list[str]:
     """Returns the problems from the first check that fails, because later checks would fail as a result."""
     nodes = observe.objects(cluster, "nodes")
     waiting = [node["metadata"]["name"] for node in nodes if not observe.is_true(node, "Ready")]
@@ -115,11 +115,11 @@ def _wrong(cluster: Cluster, pods_count: int) -> list[str]:
     if ready_count < pods_count:
         return [f"{ready_count} of {pods_count} pods are Ready"]
     views = observe.views(cluster, {pod.address for pod in ready})
-    wrong = findings.wrong_addresses(ready, views) + findings.wrong_routes(ready, views)
-    return wrong or _silent(cluster, ready)
+    problems = findings.wrong_addresses(ready, views) + findings.wrong_routes(ready, views)
+    return problems or _check_connectivity(cluster, ready)
 
 
-def _silent(cluster: Cluster, pods: Sequence[Pod]) -> list[str]:
+def _check_connectivity(cluster: Cluster, pods: Sequence[Pod]) -> list[str]:
     """Returns a message for each pod that cannot reach another pod, or the workload's Service."""
     nodes = {node.name: node for node in cluster.nodes}
     service = next(
@@ -128,17 +128,17 @@ def _silent(cluster: Cluster, pods: Sequence[Pod]) -> list[str]:
         if item["metadata"]["name"] == workload.NAME
     )
 
-    def ask(pod: Pod) -> list[str]:
+    def probe_from(pod: Pod) -> list[str]:
         namespace = observe.network_namespace(nodes[pod.node], pod)
         others = {other.address: other for other in pods if other != pod}
-        wrong = [
+        problems = [
             f"{pod.name} on {pod.node} does not reach {others[address].name} on {others[address].node}: {why}"
-            for address, why in probes.unreachable(namespace, others, _ANSWER_S).items()
+            for address, why in probes.unreachable(namespace, others, _RESPONSE_TIMEOUT_S).items()
         ]
-        why = probes.fetch(namespace, service, workload.SERVICE_PORT, _ANSWER_S)
+        why = probes.fetch(namespace, service, workload.SERVICE_PORT, _RESPONSE_TIMEOUT_S)
         if why is not None:
-            wrong.append(f"the Service {workload.NAME} does not answer {pod.name} on {pod.node}: {why}")
-        return wrong
+            problems.append(f"the Service {workload.NAME} does not answer {pod.name} on {pod.node}: {why}")
+        return problems
 
     with ThreadPoolExecutor(max_workers=16) as pool:
-        return [sentence for sentences in pool.map(ask, pods) for sentence in sentences]
+        return [message for messages in pool.map(probe_from, pods) for message in messages]

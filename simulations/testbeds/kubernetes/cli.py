@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 F = TypeVar("F", bound=Callable[..., object])
 
 _DEFAULT_NAME = "test"
-_DRAWN_SEEDS_COUNT = 10**9
+_RANDOM_SEED_LIMIT = 10**9
 
 
 def _cluster_name(_context: click.Context, _option: click.Parameter, name: str) -> str:
@@ -140,7 +140,7 @@ def kubernetes(
         if not clean:
             from simulations.testbeds.kubernetes.session import carry_out  # noqa: PLC0415 - keeps --help fast
 
-            _demand_usable(images)
+            _require_available(images)
             sys.exit(carry_out(_plan(images=images, **options), measuring=measure, keep=keep))
 
 
@@ -153,7 +153,7 @@ def _plan(*, seed: int | None, faults: tuple[str, ...] | None, manifests: Path |
 
     try:
         return Plan(
-            seed=secrets.randbelow(_DRAWN_SEEDS_COUNT) if seed is None else seed,
+            seed=secrets.randbelow(_RANDOM_SEED_LIMIT) if seed is None else seed,
             faults=tuple(FAULTS) if faults is None else faults,
             manifests=manifests or shipped_manifests(),
             **others,
@@ -190,18 +190,18 @@ def up(*, name: str, nodes: int, detach: bool, with_image: bool, images: Path | 
     from simulations.testbeds.kubernetes.programs import CannotStartError  # noqa: PLC0415 - as above
     from simulations.testbeds.kubernetes.session import progress  # noqa: PLC0415 - as above
 
-    _demand_usable(images)
+    _require_available(images)
     _remove_leftovers()
     cluster = Cluster(name)
     if cluster.exists:
         raise CommandError(f"there is a cluster {name} already; `kubernetes down --name {name}` removes it")
-    stays = False
+    is_detached = False
     try:
         cluster.start(nodes, progress(), images, with_image=with_image, variant=Variant(**variant))
         print(f"The cluster {name} is up:\n{scripts.usage(cluster.layout)}", flush=True)
         if detach:
             cluster.detach()
-            stays = True
+            is_detached = True
             return
         print("Ctrl-C removes it.", flush=True)
         signal.pause()
@@ -210,7 +210,7 @@ def up(*, name: str, nodes: int, detach: bool, with_image: bool, images: Path | 
     except KeyboardInterrupt:
         print("removing the cluster", file=sys.stderr)
     finally:
-        if not stays:
+        if not is_detached:
             cluster.stop()
 
 
@@ -255,7 +255,7 @@ def load(*, name: str, image: str | None) -> None:
         raise CommandError(str(error)) from None
 
 
-def _demand_usable(images: Path | None) -> None:
+def _require_available(images: Path | None) -> None:
     """Raises `CommandError` with the reason if this machine cannot run a cluster."""
     from simulations.testbeds.kubernetes.programs import why_unavailable  # noqa: PLC0415 - keeps --help fast
 

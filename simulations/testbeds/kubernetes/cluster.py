@@ -105,7 +105,7 @@ class Cluster:
             archives.append(self.layout.directory / _WEAVEIPAM)
             image.Image().save(archives[-1])
             say("weaveipam's image is built")
-        self._note_images(archives)
+        self._record_images(archives)
         numbers = range(1, nodes_count + 1)
         self._boot_all([self.node(number) for number in numbers])
         say(f"containerd {runtime.version()} runs on every node")
@@ -124,14 +124,14 @@ class Cluster:
     def add(self) -> Node:
         """Starts an additional node and returns it. Raises `CannotStartError` on failure."""
         node = self.node(self.nodes[-1].number + 1)
-        self._boot_anew(node)
+        self._boot_fresh(node)
         self._start_agents(node)
         return node
 
     def replace(self, node: Node) -> None:
         """Replaces a halted node with one that has an empty disk. Raises `CannotStartError` on failure."""
         shutil.rmtree(node.directory)
-        self._boot_anew(node)
+        self._boot_fresh(node)
         self._start_agents(node)
 
     def _prepare(self, variant: Variant) -> None:
@@ -162,7 +162,7 @@ class Cluster:
     def _boot_all(self, nodes: Sequence[Node]) -> None:
         """Boots all nodes. Only the first one imports the images, and the others hard-link to its files."""
         first, *others = nodes
-        self._boot_anew(first)
+        self._boot_fresh(first)
         if others:
             first.stop_containerd()
 
@@ -175,7 +175,7 @@ class Cluster:
         if others:
             first.start_containerd()
 
-    def _boot_anew(self, node: Node) -> None:
+    def _boot_fresh(self, node: Node) -> None:
         """Boots a node with an empty disk, and imports all images into it."""
         node.boot()
         for archive in self._images():
@@ -209,7 +209,7 @@ class Cluster:
         update, whole = (self.layout.directory / file for file in ("update.tar", _WEAVEIPAM))
         built.save_update(update)
         built.save(whole)
-        self._note_images([*self._images(), whole])
+        self._record_images([*self._images(), whole])
 
         def load(node: Node) -> None:
             try:
@@ -224,7 +224,7 @@ class Cluster:
         """Returns the image archives to import into new nodes."""
         return [Path(line) for line in (self.layout.directory / _IMAGES).read_text().splitlines()]
 
-    def _note_images(self, archives: Iterable[Path]) -> None:
+    def _record_images(self, archives: Iterable[Path]) -> None:
         names = dict.fromkeys(map(str, archives))
         (self.layout.directory / _IMAGES).write_text("\n".join(names))
 
@@ -235,10 +235,10 @@ class Cluster:
     def stop(self) -> None:
         """Stops the cluster and removes everything that belongs to it. Safe to call more than once."""
         with ThreadPoolExecutor() as pool:
-            ends = [pool.submit(node.halt) for node in self.nodes]
-            ends.append(pool.submit(self.control.stop))
-        for end in ends:
-            end.result()
+            futures = [pool.submit(node.halt) for node in self.nodes]
+            futures.append(pool.submit(self.control.stop))
+        for future in futures:
+            future.result()
         self.network.remove()
         cgroups.remove(self.layout.network)
         if self.layout.directory.is_mount():

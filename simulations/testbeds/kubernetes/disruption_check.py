@@ -45,18 +45,18 @@ def pinging(cluster: Cluster, pods: Sequence[Pod], say: Say) -> Iterator[None]:
     stop = Event()
     with ThreadPoolExecutor(len(pods)) as threads:
         counts = [
-            threads.submit(probes.count_lost, namespace, to.address, stop)
-            for namespace, to in zip(namespaces, [*pods[1:], pods[0]], strict=True)
+            threads.submit(probes.count_lost, namespace, target.address, stop)
+            for namespace, target in zip(namespaces, [*pods[1:], pods[0]], strict=True)
         ]
         try:
             yield
         finally:
             stop.set()
     sent, lost = map(sum, zip(*(count.result() for count in counts), strict=True))
-    sentence = f"{lost} of {sent} pings were lost"
+    message = f"{lost} of {sent} pings were lost"
     if lost or not sent:
-        raise FaultError(sentence)
-    say(sentence)
+        raise FaultError(message)
+    say(message)
 
 
 def _running(cluster: Cluster) -> dict[Pod, list[str | None]]:

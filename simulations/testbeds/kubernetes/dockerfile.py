@@ -43,7 +43,7 @@ _RESOLVER = "10.0.2.3"
 """The address at which slirp4netns forwards DNS queries to the machine's resolver."""
 _PROXIES = ("http_proxy", "https_proxy", "no_proxy")
 _TIMEOUT_S = 3600.0
-_KEPT_BYTES = 3 * 10**9
+_CACHE_BYTES_MAX = 3 * 10**9
 """The size limit for the build cache."""
 
 
@@ -147,28 +147,28 @@ def build(say: Callable[[str], None]) -> None:
         command = ["docker", "build", "--network=host", f"--file={DOCKERFILE}", f"--tag={NAME}", str(ROOT)]
         docker.run([*command, *(f"--build-arg={argument}" for argument in arguments)], _TIMEOUT_S)
         docker.run(["docker", "save", f"--output={ARCHIVE}", NAME], _TIMEOUT_S)
-        docker.docker(f"builder prune --force --keep-storage={_KEPT_BYTES}", _TIMEOUT_S)
+        docker.docker(f"builder prune --force --keep-storage={_CACHE_BYTES_MAX}", _TIMEOUT_S)
         docker.docker("image prune --force --filter=until=24h", _TIMEOUT_S)
 
 
 @contextmanager
 def _connected(namespace: Path) -> Iterator[None]:
     """Gives a network namespace outbound connectivity through slirp4netns inside a `with` block."""
-    reading, writing = os.pipe()
+    read_end, write_end = os.pipe()
     command = [program("slirp4netns"), "--configure", "--mtu=65520", "--disable-host-loopback"]
     # slirp4netns writes a byte to the pipe when it is ready, and exits when its stdin is closed.
-    command += [f"--ready-fd={writing}", "--exit-fd=0", "--netns-type=path", str(namespace), "tap0"]
+    command += [f"--ready-fd={write_end}", "--exit-fd=0", "--netns-type=path", str(namespace), "tap0"]
     with (
-        os.fdopen(reading, "rb") as ready,
+        os.fdopen(read_end, "rb") as ready,
         subprocess.Popen(
             command,
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
-            pass_fds=[writing],
+            pass_fds=[write_end],
         ),
     ):
-        os.close(writing)
+        os.close(write_end)
         if not ready.read(1):
             raise DockerError(f"{shlex.join(command)} has failed. It needs /dev/net/tun")
         yield
@@ -198,7 +198,7 @@ def main(*, if_possible: bool) -> None:
         print(f"The image cannot be built here: {reason}", file=sys.stderr)
         sys.exit(0 if if_possible else 1)
     try:
-        build(lambda sentence: print(sentence, flush=True))
+        build(lambda message: print(message, flush=True))
     except DockerError as error:
         sys.exit(str(error))
     except subprocess.CalledProcessError as error:

@@ -26,80 +26,80 @@ from simulations.testbeds.kubernetes.steps import Say
 
 Fault = Callable[[Cluster, Random, Say], None]
 
-_WHILE_S = 5.0
+_DOWNTIME_S = 5.0
 """Seconds for which a killed component stays down."""
-_CUT_S = 15.0
+_PARTITION_S = 15.0
 """The duration of a network partition in seconds, long enough for daemons to declare each other dead."""
 
 DAEMONS = ("--namespace=kube-system", "--selector=app.kubernetes.io/name=weaveipam")
 """The `kubectl` options that select the daemons' pods."""
 
 
-def _kill_daemon(cluster: Cluster, chance: Random, say: Say) -> None:
-    node = chance.choice(cluster.nodes)
+def _kill_daemon(cluster: Cluster, rng: Random, say: Say) -> None:
+    node = rng.choice(cluster.nodes)
     say(f"kill the daemon of {node.name}")
     kill_container(cluster, node, "weaveipam")
 
 
-def _kill_routes(cluster: Cluster, chance: Random, say: Say) -> None:
-    node = chance.choice(cluster.nodes)
+def _kill_routes(cluster: Cluster, rng: Random, say: Say) -> None:
+    node = rng.choice(cluster.nodes)
     say(f"kill the routes process of {node.name}")
     kill_container(cluster, node, "routes")
 
 
-def _kill_kubelet(cluster: Cluster, chance: Random, say: Say) -> None:
-    node = chance.choice(cluster.nodes)
-    say(f"kill the kubelet of {node.name} for {_WHILE_S:.0f} s")
+def _kill_kubelet(cluster: Cluster, rng: Random, say: Say) -> None:
+    node = rng.choice(cluster.nodes)
+    say(f"kill the kubelet of {node.name} for {_DOWNTIME_S:.0f} s")
     node.kill(KUBELET)
-    time.sleep(_WHILE_S)
+    time.sleep(_DOWNTIME_S)
     node.start_kubelet()
 
 
-def _kill_containerd(cluster: Cluster, chance: Random, say: Say) -> None:
-    node = chance.choice(cluster.nodes)
-    say(f"kill containerd of {node.name} for {_WHILE_S:.0f} s")
+def _kill_containerd(cluster: Cluster, rng: Random, say: Say) -> None:
+    node = rng.choice(cluster.nodes)
+    say(f"kill containerd of {node.name} for {_DOWNTIME_S:.0f} s")
     node.kill(CONTAINERD)
-    time.sleep(_WHILE_S)
+    time.sleep(_DOWNTIME_S)
     node.start_containerd()
 
 
-def _stop_api_server(cluster: Cluster, _chance: Random, say: Say) -> None:
-    say(f"stop the API server for {_WHILE_S:.0f} s, and kill every daemon meanwhile")
+def _stop_api_server(cluster: Cluster, _rng: Random, say: Say) -> None:
+    say(f"stop the API server for {_DOWNTIME_S:.0f} s, and kill every daemon meanwhile")
     pids = [pid for node in cluster.nodes for pid in container_processes(cluster, node, "weaveipam")]
     cluster.control.stop_api_server()
     for pid in pids:
         _kill(pid)
-    time.sleep(_WHILE_S)
+    time.sleep(_DOWNTIME_S)
     cluster.control.start_api_server()
     cluster.control.wait_answering()
 
 
-def _cut_in_two(cluster: Cluster, chance: Random, say: Say) -> None:
+def _partition(cluster: Cluster, rng: Random, say: Say) -> None:
     nodes = cluster.nodes
-    away = chance.sample(nodes, max(1, len(nodes) // 2))
-    say(f"cut {', '.join(sorted(node.name for node in away))} off from all others for {_CUT_S:.0f} s")
-    numbers = [node.number for node in away]
+    group = rng.sample(nodes, max(1, len(nodes) // 2))
+    say(f"cut {', '.join(sorted(node.name for node in group))} off from all others for {_PARTITION_S:.0f} s")
+    numbers = [node.number for node in group]
     cluster.network.cut(numbers)
-    time.sleep(_CUT_S)
+    time.sleep(_PARTITION_S)
     cluster.network.heal(numbers)
 
 
-def _power_cut(cluster: Cluster, chance: Random, say: Say) -> None:
-    node = chance.choice(cluster.nodes)
+def _power_cut(cluster: Cluster, rng: Random, say: Say) -> None:
+    node = rng.choice(cluster.nodes)
     say(f"cut the power of {node.name}")
     node.halt()
     cluster.resume(node)
 
 
-def _replace_node(cluster: Cluster, chance: Random, say: Say) -> None:
-    node = chance.choice(cluster.nodes)
+def _replace_node(cluster: Cluster, rng: Random, say: Say) -> None:
+    node = rng.choice(cluster.nodes)
     say(f"delete {node.name} for ever, and start another node of that name with an empty disk")
     node.halt()
     cluster.control.kubectl(["delete", "node", node.name])
     cluster.replace(node)
 
 
-def _rolling_update(cluster: Cluster, _chance: Random, say: Say) -> None:
+def _rolling_update(cluster: Cluster, _rng: Random, say: Say) -> None:
     say("restart the DaemonSet, node by node")
     for verb in ("restart", "status"):
         cluster.control.kubectl(["rollout", verb, "daemonset/weaveipam", "--namespace=kube-system"])
@@ -113,7 +113,7 @@ FAULTS: Mapping[str, Fault] = {
     "containerd": _kill_containerd,
     "daemon": _kill_daemon,
     "kubelet": _kill_kubelet,
-    "partition": _cut_in_two,
+    "partition": _partition,
     "power-cut": _power_cut,
     "replace-node": _replace_node,
     "rolling-update": _rolling_update,

@@ -54,25 +54,27 @@ SELF = "this node"
 
 def wrong_addresses(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[str]:
     """Reports duplicate pod addresses, and those that the pod's node has not allocated or may not use."""
-    wrong = []
+    problems = []
     holders: dict[str, Pod] = {}
     for pod in pods:
         other = holders.setdefault(pod.address, pod)
         if other != pod:
-            wrong.append(f"{pod.name} on {pod.node} and {other.name} on {other.node} both have {pod.address}")
+            problems.append(
+                f"{pod.name} on {pod.node} and {other.name} on {other.node} both have {pod.address}"
+            )
         view = nodes.get(pod.node)
         if view is None:
             continue
         if pod.address not in view.allocated:
-            wrong.append(f"the daemon of {pod.node} has not allocated {pod.address}, which {pod.name} has")
+            problems.append(f"the daemon of {pod.node} has not allocated {pod.address}, which {pod.name} has")
         owner = _owner(view.runs, pod.address)
         lender = nodes.get(owner or "")
         if owner != pod.node and (lender is None or _owner(lender.lent, pod.address) != pod.node):
-            wrong.append(
+            problems.append(
                 f"{pod.name} on {pod.node} has {pod.address}, "
                 f"which {owner or 'nobody'} owns and has not lent to {pod.node}"
             )
-    return wrong
+    return problems
 
 
 def given_twice(allocated: Mapping[str, Iterable[str]]) -> list[str]:
@@ -104,17 +106,21 @@ def without_pod(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[str]
 
 def wrong_routes(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[str]:
     """Reports the nodes that route a pod's packets neither to its node nor to the owner of its address."""
-    places = {view.node: view.address for view in nodes.values()}
+    node_addresses = {view.node: view.address for view in nodes.values()}
     return [
         f"{view.node} sends packets for {pod.name} ({pod.address}) to {hop}, not to {wanted}"
         for pod in pods
         for view in nodes.values()
         if (hop := view.next_hops.get(pod.address, "nowhere"))
-        != (wanted := SELF if pod.node == view.node else places.get(node := _next(pod, view, nodes), node))
+        != (
+            wanted := SELF
+            if pod.node == view.node
+            else node_addresses.get(node := _expected_next_node(pod, view, nodes), node)
+        )
     ]
 
 
-def _next(pod: Pod, view: NodeView, nodes: Mapping[str, NodeView]) -> str:
+def _expected_next_node(pod: Pod, view: NodeView, nodes: Mapping[str, NodeView]) -> str:
     """
     Returns the name of the node to which `view`'s node should send a pod's packets.
 

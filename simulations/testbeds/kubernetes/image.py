@@ -23,7 +23,7 @@ NAME = f"docker.io/library/weaveipam:{__version__}"
 KEPT = Path(f"/var/tmp/weaveipam-image-{os.geteuid()}")  # noqa: S108 - later builds must find it
 """The directory in which the current user's layers are cached."""
 
-_KEPT_S = 86400.0
+_CACHE_TTL_S = 86400.0
 """Seconds after which an unused layer is removed from the cache."""
 
 _USER = 65532
@@ -51,14 +51,14 @@ class Image:
         self.name = name
         KEPT.mkdir(parents=True, exist_ok=True)
         key = image_contents.machine_key()
-        self._machine = _layer(f"machine-{key}") or _write(f"machine-{key}", _fill_machine)
+        self._machine = _cached_layer(f"machine-{key}") or _write_layer(f"machine-{key}", _fill_machine)
         os.utime(self._machine)
         # Most modules have not changed since the previous image, so reuse its bytecode.
-        former = _layer(f"sources-{key}")
-        compiled = {} if former is None else image_contents.compiled_modules(former)
-        self._sources = _write(f"sources-{key}", lambda layer: _fill_sources(layer, compiled))
+        previous = _cached_layer(f"sources-{key}")
+        compiled = {} if previous is None else image_contents.compiled_modules(previous)
+        self._sources = _write_layer(f"sources-{key}", lambda layer: _fill_sources(layer, compiled))
         for path in KEPT.iterdir():
-            if time.time() - path.stat().st_mtime > _KEPT_S:
+            if time.time() - path.stat().st_mtime > _CACHE_TTL_S:
                 path.unlink(missing_ok=True)
 
     def save(self, archive: Path) -> None:
@@ -74,13 +74,13 @@ class Image:
         archives.write(archive, [self.name], _SETTINGS, digests, left_out)
 
 
-def _layer(name: str) -> Path | None:
+def _cached_layer(name: str) -> Path | None:
     """Returns the newest cached layer with the given name, or None if there is none."""
     found = sorted(KEPT.glob(f"{name}-*.tar"), key=lambda path: path.stat().st_mtime)
     return found[-1] if found else None
 
 
-def _write(name: str, fill: Callable[[Layer], None]) -> Path:
+def _write_layer(name: str, fill: Callable[[Layer], None]) -> Path:
     """Writes a layer to the cache, and returns its path. The file name ends with the layer's digest."""
     new = KEPT / f"{name}.{os.getpid()}"
     layer = Layer(new)

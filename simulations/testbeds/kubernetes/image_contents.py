@@ -117,20 +117,20 @@ def own_packages(compiled: Compiled) -> Iterator[tuple[PurePosixPath, bytes]]:
     Args:
         compiled: Bytecode from an earlier build, which is reused for unchanged modules.
     """
-    _renew_cni_program()
+    _rebuild_cni_plugin()
     yield HOME / "pyvenv.cfg", f"home = {_INTERPRETER.parent}\n".encode()
     program = f"#!{HOME}/bin/python\nimport sys\nfrom weaveipam.cli import main\nsys.exit(main())\n"
     yield HOME / "bin" / "weaveipam", program.encode()
     for package in (ring, weaveipam, cni, simulations):
         folder = Path(package.__path__[0])
-        for source in _below(folder):
+        for source in _walk(folder):
             yield from _module(source, _PACKAGES / folder.name / source.relative_to(folder), compiled)
     for source, target in _files_of(metadata.distribution("weaveipam")):
         if target.parts[len(_PACKAGES.parts)].endswith(".dist-info"):
             yield target, source.read_bytes()
 
 
-def _renew_cni_program() -> None:
+def _rebuild_cni_plugin() -> None:
     """Rebuilds the CNI plugin if this is a checkout, and the plugin is older than its sources."""
     folder = Path(cni.__path__[0])
     sources = folder.glob("native/*.[ch]")
@@ -142,9 +142,9 @@ def _renew_cni_program() -> None:
 
 def libraries(programs: Iterable[Path]) -> list[Path]:
     """Returns the loader and the shared libraries that binaries need, with directory symlinks resolved."""
-    done = subprocess.run(["ldd", *programs], check=False, capture_output=True, text=True)
+    result = subprocess.run(["ldd", *programs], check=False, capture_output=True, text=True)
     found = {
-        _real_directory(Path(path)) for path in re.findall(r"^\s.*?(/\S+) \(0x", done.stdout, re.MULTILINE)
+        _real_directory(Path(path)) for path in re.findall(r"^\s.*?(/\S+) \(0x", result.stdout, re.MULTILINE)
     }
     packages = Path(sysconfig.get_path("platlib"))
     return sorted(Path(path) for path in found if not path.is_relative_to(packages))
@@ -160,15 +160,15 @@ def _programs() -> list[Path]:
 def _standard_library() -> Iterator[tuple[Path, PurePosixPath]]:
     for folder in sorted({sysconfig.get_path("stdlib"), sysconfig.get_path("platstdlib")}):
         base = Path(folder.replace(sys.prefix, sys.base_prefix, 1))
-        for source in _below(base):
+        for source in _walk(base):
             yield source, PurePosixPath(source)
 
 
 def _dependencies() -> Iterator[metadata.Distribution]:
     """Yields the installed packages that weaveipam and its `grpc` extra require, directly or indirectly."""
-    waiting, seen = ["weaveipam"], {"weaveipam"}
-    while waiting:
-        package = waiting.pop()
+    pending, seen = ["weaveipam"], {"weaveipam"}
+    while pending:
+        package = pending.pop()
         for requirement in metadata.requires(package) or ():
             extra = re.search(r"extra == .(\w+)", requirement)
             name = re.split(r"[^\w.-]", requirement)[0].lower().replace("_", "-")
@@ -179,7 +179,7 @@ def _dependencies() -> Iterator[metadata.Distribution]:
                 distribution = metadata.distribution(name)
             except metadata.PackageNotFoundError:  # only needed on another platform or Python version
                 continue
-            waiting.append(name)
+            pending.append(name)
             yield distribution
 
 
@@ -189,10 +189,10 @@ def _files_of(distribution: metadata.Distribution) -> Iterator[tuple[Path, PureP
             yield Path(str(file.locate())), _PACKAGES / file
 
 
-def _below(folder: Path) -> Iterator[Path]:
-    for where, directories, files in os.walk(folder):
+def _walk(folder: Path) -> Iterator[Path]:
+    for parent, directories, files in os.walk(folder):
         directories[:] = sorted(name for name in directories if name not in _UNUSED and "config-" not in name)
-        yield from (Path(where, name) for name in sorted(files) if not name.startswith("_tkinter"))
+        yield from (Path(parent, name) for name in sorted(files) if not name.startswith("_tkinter"))
 
 
 def _module(source: Path, target: PurePosixPath, compiled: Compiled) -> Iterator[tuple[PurePosixPath, bytes]]:

@@ -55,9 +55,9 @@ def wait_nodes_ready(cluster: Cluster, began: float) -> float:
     while True:
         nodes = observe.objects(cluster, "nodes")
         waiting = [node["metadata"]["name"] for node in nodes if not observe.is_true(node, "Ready")]
-        passed_s = time.monotonic() - began
+        elapsed_s = time.monotonic() - began
         if not waiting:
-            return passed_s
-        if passed_s > _READY_TIMEOUT_S:
-            raise CannotStartError(f"not Ready after {passed_s:.0f} s: {', '.join(waiting)}")
+            return elapsed_s
+        if elapsed_s > _READY_TIMEOUT_S:
+            raise CannotStartError(f"not Ready after {elapsed_s:.0f} s: {', '.join(waiting)}")
         time.sleep(0.2)

@@ -35,22 +35,22 @@ TAINTED_S = 5.0
 _POD = "newcomer"
 
 
-def scale_down(cluster: Cluster, chance: Random, say: Say) -> None:
+def scale_down(cluster: Cluster, rng: Random, say: Say) -> None:
     """Taints, drains and deletes all nodes but one, as the cluster autoscaler would."""
     _wait_settled(cluster, say)
-    stays, *going = chance.sample(cluster.nodes, len(cluster.nodes))
-    names = [node.name for node in going]
-    say(f"taint and drain all nodes but {stays.name}")
+    survivor, *victims = rng.sample(cluster.nodes, len(cluster.nodes))
+    names = [node.name for node in victims]
+    say(f"taint and drain all nodes but {survivor.name}")
     kubectl(cluster, "taint", "node", *names, "ToBeDeletedByClusterAutoscaler=1:NoSchedule")
     time.sleep(TAINTED_S)
     # Check before the drain, which also cordons the nodes and would mask the effect of the taint.
-    if (electors := electors_of(stays)) != {stays.name}:
+    if (electors := electors_of(survivor)) != {survivor.name}:
         raise FaultError(f"{TAINTED_S:.0f} s after the taint, the electors are {', '.join(sorted(electors))}")
     kubectl(cluster, "drain", *names, "--ignore-daemonsets", f"--timeout={PATIENCE_S:.0f}s")
-    _replace(cluster, going, say)
+    _replace(cluster, victims, say)
 
 
-def vanish(cluster: Cluster, chance: Random, say: Say) -> None:
+def vanish(cluster: Cluster, rng: Random, say: Say) -> None:
     """
     Powers off all nodes but one without warning, as happens to spot instances.
 
@@ -58,11 +58,13 @@ def vanish(cluster: Cluster, chance: Random, say: Say) -> None:
     """
     _wait_settled(cluster, say)
     controllers = objects(cluster, "pods", "--selector=app.kubernetes.io/name=weaveipam-controller")
-    busy = {pod["spec"].get("nodeName") for pod in controllers}
-    order = sorted(chance.sample(cluster.nodes, len(cluster.nodes)), key=lambda node: node.name in busy)
-    stays, *going = order
-    say(f"{stays.name} stays, and has {'a' if stays.name in busy else 'no'} controller")
-    _replace(cluster, going, say)
+    controller_nodes = {pod["spec"].get("nodeName") for pod in controllers}
+    order = sorted(
+        rng.sample(cluster.nodes, len(cluster.nodes)), key=lambda node: node.name in controller_nodes
+    )
+    survivor, *victims = order
+    say(f"{survivor.name} stays, and has {'a' if survivor.name in controller_nodes else 'no'} controller")
+    _replace(cluster, victims, say)
 
 
 LOSSES: Mapping[str, Callable[[Cluster, Random, Say], None]] = {"scale-down": scale_down, "vanish": vanish}
@@ -77,16 +79,16 @@ def _wait_settled(cluster: Cluster, say: Say) -> None:
     until("the controller knows all nodes", lambda: are_bound(cluster), say)
 
 
-def _replace(cluster: Cluster, going: Sequence[Node], say: Say) -> None:
+def _replace(cluster: Cluster, victims: Sequence[Node], say: Say) -> None:
     """Deletes nodes and adds as many with new names. The first new node must run a pod within `JOIN_S`."""
-    names = [node.name for node in going]
+    names = [node.name for node in victims]
     say(f"power {', '.join(names)} off for good, and delete their Nodes")
-    for node in going:
+    for node in victims:
         node.halt()
     began = time.monotonic()
     kubectl(cluster, "delete", "node", *names)
     new = cluster.add()
-    for node in going:
+    for node in victims:
         shutil.rmtree(node.directory)
     wait_ready(cluster, new, say)
     workload.apply(cluster, [workload.idle_pod(_POD, new.name)])
@@ -95,7 +97,7 @@ def _replace(cluster: Cluster, going: Sequence[Node], say: Say) -> None:
         raise FaultError(f"{new.name} ran its first pod {took_s:.0f} s after the loss of the nodes")
     say(f"that is {took_s:.1f} s after the loss of the nodes")
     kubectl(cluster, "delete", "pod", _POD)
-    for node in [cluster.add() for _ in going[1:]]:
+    for node in [cluster.add() for _ in victims[1:]]:
         wait_ready(cluster, node, say)
     until("the pods of the lost nodes are gone", lambda: all(p.node not in names for p in pods(cluster)), say)
     _wait_settled(cluster, say)

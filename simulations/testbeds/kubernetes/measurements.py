@@ -56,21 +56,27 @@ def measure(cluster: Cluster, plan: Plan, say: Say) -> list[Measure]:
         CannotStartError: the cluster did not start, or pods were not ready in time.
     """
     cluster.start(plan.nodes, say, plan.images, with_image=True, variant=Variant(plan.proxy_mode))
-    found: list[Measure] = []
-    for part in (partial(_ready, plan), _idle, _reached, _lost, _many):
-        measures = part(cluster, say)
-        found += measures
-        for number in measures:
-            say(number.line())
-    return found
+    results: list[Measure] = []
+    for step in (
+        partial(_measure_install, plan),
+        _measure_idle,
+        _measure_reachability,
+        _measure_packet_loss,
+        _measure_pod_startup,
+    ):
+        measures = step(cluster, say)
+        results += measures
+        for measurement in measures:
+            say(measurement.line())
+    return results
 
 
-def _ready(plan: Plan, cluster: Cluster, _say: Say) -> list[Measure]:
-    passed_s = install.install(cluster, plan.manifests)
-    return [Measure("from apply to every node Ready", passed_s, 20, "s")]
+def _measure_install(plan: Plan, cluster: Cluster, _say: Say) -> list[Measure]:
+    elapsed_s = install.install(cluster, plan.manifests)
+    return [Measure("from apply to every node Ready", elapsed_s, 20, "s")]
 
 
-def _idle(cluster: Cluster, say: Say) -> list[Measure]:
+def _measure_idle(cluster: Cluster, say: Say) -> list[Measure]:
     """Measures the highest memory and CPU usage among the idle daemons."""
     say(f"look at idle daemons for {_IDLE_S:.0f} s")
     pids = [pid for node in cluster.nodes for pid in faults.container_processes(cluster, node, "weaveipam")]
@@ -85,7 +91,7 @@ def _idle(cluster: Cluster, say: Say) -> list[Measure]:
     ]
 
 
-def _reached(cluster: Cluster, say: Say) -> list[Measure]:
+def _measure_reachability(cluster: Cluster, say: Say) -> list[Measure]:
     """Measures the longest delay from two pods becoming Ready until they can reach each other."""
     say("start pods, and send packets between them as soon as they are Ready")
     count = 4 * len(cluster.nodes)
@@ -98,8 +104,8 @@ def _reached(cluster: Cluster, say: Say) -> list[Measure]:
     def reach(pod: Pod, others: Collection[str]) -> float:
         began = time.monotonic()
         namespace = observe.network_namespace(nodes[pod.node], pod)
-        silent = probes.unreachable(namespace, others, _REACH_TIMEOUT_S)
-        return _READY_TIMEOUT_S if silent else time.monotonic() - began
+        unreachable = probes.unreachable(namespace, others, _REACH_TIMEOUT_S)
+        return _READY_TIMEOUT_S if unreachable else time.monotonic() - began
 
     with ThreadPoolExecutor(max_workers=16) as pool:
         while len(known) < count:
@@ -107,11 +113,11 @@ def _reached(cluster: Cluster, say: Say) -> list[Measure]:
             new = [pod for address, pod in fresh.items() if address not in known]
             known |= fresh
             waits += pool.map(reach, new, [known.keys() - {pod.address} for pod in new])
-            _demand_time(deadline)
+            _check_deadline(deadline)
     return [Measure("from two pods Ready until they reach each other", max(waits), 1, "s")]
 
 
-def _lost(cluster: Cluster, say: Say) -> list[Measure]:
+def _measure_packet_loss(cluster: Cluster, say: Say) -> list[Measure]:
     """Counts the pings lost between two nodes while weaveipam's containers are killed on both."""
     found = []
     for containers in (("weaveipam",), ("routes",), ("weaveipam", "routes")):
@@ -134,12 +140,12 @@ def _lost(cluster: Cluster, say: Say) -> list[Measure]:
     return found
 
 
-def _many(cluster: Cluster, say: Say) -> list[Measure]:
+def _measure_pod_startup(cluster: Cluster, say: Say) -> list[Measure]:
     """Compares how long many pods take to become Ready with weaveipam and with the `reference` network."""
     times: dict[bool, list[float]] = {True: [], False: []}
-    for ours in (True, False, False, True):
+    for uses_weaveipam in (True, False, False, True):
         _remove_pods(cluster)
-        if ours:
+        if uses_weaveipam:
             reference.remove(cluster)
         else:
             reference.install(cluster)
@@ -147,11 +153,11 @@ def _many(cluster: Cluster, say: Say) -> list[Measure]:
         workload.start(cluster, PODS_COUNT)
         deadline = began + _READY_TIMEOUT_S
         while sum(pod.is_ready for pod in observe.pods(cluster)) < PODS_COUNT:
-            _demand_time(deadline)
+            _check_deadline(deadline)
             time.sleep(0.5)
-        times[ours].append(time.monotonic() - began)
-        name = "weaveipam" if ours else "bridge and host-local"
-        say(f"{PODS_COUNT} pods were Ready after {times[ours][-1]:.1f} s with {name}")
+        times[uses_weaveipam].append(time.monotonic() - began)
+        name = "weaveipam" if uses_weaveipam else "bridge and host-local"
+        say(f"{PODS_COUNT} pods were Ready after {times[uses_weaveipam][-1]:.1f} s with {name}")
     name = f"{PODS_COUNT} pods Ready; the bar is bridge and host-local"
     return [Measure(name, mean(times[True]), mean(times[False]), "s")]
 
@@ -160,10 +166,10 @@ def _remove_pods(cluster: Cluster) -> None:
     workload.start(cluster, 0)
     deadline = time.monotonic() + _READY_TIMEOUT_S
     while observe.pods(cluster):
-        _demand_time(deadline)
+        _check_deadline(deadline)
         time.sleep(0.5)
 
 
-def _demand_time(deadline: float) -> None:
+def _check_deadline(deadline: float) -> None:
     if time.monotonic() > deadline:
         raise CannotStartError(f"pods were not as expected after {_READY_TIMEOUT_S:.0f} s")

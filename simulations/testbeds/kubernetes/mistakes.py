@@ -23,49 +23,49 @@ This is longer than Kubernetes would take to mark the node NotReady after 5 minu
 evict its pods.
 """
 
-_OURS = "--namespace=kube-system"
+_NAMESPACE_OPTION = "--namespace=kube-system"
 _DAEMONS, _CONTROLLER = "daemonset/weaveipam", "weaveipam-controller"
 
 
-def wrong_image(cluster: Cluster, _chance: Random, say: Say) -> None:
+def wrong_image(cluster: Cluster, _rng: Random, say: Say) -> None:
     """Rolls out a nonexistent image. The rollout stalls at the first node, which must stay Ready."""
     with undisturbed(cluster, say):
         say("update the DaemonSet to an image that does not exist")
-        kubectl(cluster, "set", "image", _OURS, _DAEMONS, "*=weaveipam:no-such-tag")
-        node, *_ = until("a node has no daemon", lambda: _without_daemon(cluster), say)
+        kubectl(cluster, "set", "image", _NAMESPACE_OPTION, _DAEMONS, "*=weaveipam:no-such-tag")
+        node, *_ = until("a node has no daemon", lambda: _nodes_without_daemon(cluster), say)
         for minute in range(1, NO_DAEMON_MINUTES + 1):
             _stay_ready(cluster, 60)
-            if node.name not in {each.name for each in _without_daemon(cluster)}:
+            if node.name not in {each.name for each in _nodes_without_daemon(cluster)}:
                 raise FaultError(f"{node.name} has a daemon again, so this run shows nothing")
             say(f"{node.name} is Ready without a daemon: {minute} of {NO_DAEMON_MINUTES} minutes")
-        kubectl(cluster, "rollout", "undo", _OURS, _DAEMONS)
-        until("every node has a daemon", lambda: not _without_daemon(cluster), say)
+        kubectl(cluster, "rollout", "undo", _NAMESPACE_OPTION, _DAEMONS)
+        until("every node has a daemon", lambda: not _nodes_without_daemon(cluster), say)
 
 
-def no_leases(cluster: Cluster, _chance: Random, say: Say) -> None:
+def no_leases(cluster: Cluster, _rng: Random, say: Say) -> None:
     """Starts the controllers without their Lease, as Argo CD would, and later prunes the Lease again."""
     deployment, selector = f"deployment/{_CONTROLLER}", f"--selector=app.kubernetes.io/name={_CONTROLLER}"
     (before,) = objects(cluster, "deployments", selector)
     with undisturbed(cluster, say):
-        kubectl(cluster, "scale", _OURS, deployment, "--replicas=0")
+        kubectl(cluster, "scale", _NAMESPACE_OPTION, deployment, "--replicas=0")
         until("no controller runs", lambda: not objects(cluster, "pods", selector), say)
         say("delete the Lease, and start the controllers")
-        kubectl(cluster, "delete", _OURS, f"lease/{_CONTROLLER}", "--ignore-not-found")
-        kubectl(cluster, "scale", _OURS, deployment, f"--replicas={before['spec']['replicas']}")
+        kubectl(cluster, "delete", _NAMESPACE_OPTION, f"lease/{_CONTROLLER}", "--ignore-not-found")
+        kubectl(cluster, "scale", _NAMESPACE_OPTION, deployment, f"--replicas={before['spec']['replicas']}")
         apply_pool(cluster, "gitops", ["10.201.0.0/24"], say)
         say("delete the Lease while a controller leads")
-        kubectl(cluster, "delete", _OURS, f"lease/{_CONTROLLER}")
+        kubectl(cluster, "delete", _NAMESPACE_OPTION, f"lease/{_CONTROLLER}")
         until("a controller leads again", lambda: _has_leader(cluster), say)
         apply_pool(cluster, "gitops", ["10.201.0.0/24", "10.201.1.0/24"], say)
         delete_pool(cluster, "gitops", cluster.nodes[0], say)
 
 
-def second_network(cluster: Cluster, chance: Random, say: Say) -> None:
+def second_network(cluster: Cluster, rng: Random, say: Say) -> None:
     """Adds a pool for the node network without `manual`. Ordinary pods must not get addresses from it."""
     with undisturbed(cluster, say):
         apply_pool(cluster, "lan", [NODES_RANGE], say, manual=False)
         for node in cluster.nodes:
-            address = _new_pod(cluster, node, f"ordinary-{chance.getrandbits(32)}", say)
+            address = _new_pod(cluster, node, f"ordinary-{rng.getrandbits(32)}", say)
             if ip_address(address) in ip_network(NODES_RANGE):
                 raise FaultError(f"an ordinary pod on {node.name} has {address}, of the second network")
         delete_pool(cluster, "lan", cluster.nodes[0], say)
@@ -81,14 +81,14 @@ The faults by their `--faults` names. Each raises `FaultError`, or `OSError` if 
 """
 
 
-def _without_daemon(cluster: Cluster) -> list[Node]:
-    silent = []
+def _nodes_without_daemon(cluster: Cluster) -> list[Node]:
+    nodes = []
     for node in cluster.nodes:
         try:
             ask(node, "/v1/status")
         except OSError:
-            silent.append(node)
-    return silent
+            nodes.append(node)
+    return nodes
 
 
 def _has_leader(cluster: Cluster) -> bool:

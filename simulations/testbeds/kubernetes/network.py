@@ -27,7 +27,7 @@ from simulations.testbeds.kubernetes.programs import program
 NAMESPACES = Path("/run/netns")
 
 SWITCH = "br0"
-_OTHER_SWITCH = "br1"
+_PARTITION_SWITCH = "br1"
 """The bridge to which nodes are moved during a network partition. It does not reach the control plane."""
 
 UPLINK = "eth0"
@@ -53,25 +53,25 @@ class Network:
     def build(self) -> None:
         """Creates the control plane's namespace, with a switch for the nodes."""
         _ip([f"netns add {self._control}"])
-        self._at_switch(
+        self._ip_at_switch(
             "link set lo up",
             f"link add {SWITCH} type bridge",
-            f"link add {_OTHER_SWITCH} type bridge",
+            f"link add {_PARTITION_SWITCH} type bridge",
             f"addr add {CONTROL_ADDRESS}/24 dev {SWITCH}",
             f"link set {SWITCH} up",
-            f"link set {_OTHER_SWITCH} up",
+            f"link set {_PARTITION_SWITCH} up",
             # Reject packets to outside addresses, so that senders fail immediately instead of timing out.
             "route add unreachable default",
         )
         if self._layout.variant.is_dual_stack:
-            self._at_switch(f"addr add {CONTROL_ADDRESS_6}/64 dev {SWITCH} nodad")
+            self._ip_at_switch(f"addr add {CONTROL_ADDRESS_6}/64 dev {SWITCH} nodad")
         in_network(self.control, lambda: Path("/proc/sys/net/ipv4/ip_forward").write_text("1"))
 
     def add_node(self, number: int) -> None:
         """Creates a node's namespace, and connects it to the switch."""
         name = self.node(number).name
         _ip([f"netns add {name}"])
-        self._at_switch(
+        self._ip_at_switch(
             f"link add {_port(number)} type veth peer name {UPLINK} netns {name}",
             f"link set {_port(number)} master {SWITCH} up",
         )
@@ -91,29 +91,29 @@ class Network:
     def remove_node(self, number: int) -> None:
         """Removes a node's namespace with its routes and firewall rules. Safe to call more than once."""
         if self.node(number).exists():
-            self._at_switch(f"link del {_port(number)}")  # deleting the namespace would do this too late
+            self._ip_at_switch(f"link del {_port(number)}")  # deleting the namespace would do this too late
             _ip([f"netns del {self.node(number).name}"])
 
     def route(self, network: str, number: int) -> None:
         """Adds a route from the control plane to a CIDR through the given node."""
-        self._at_switch(f"route replace {network} via {node_address(number)}")
+        self._ip_at_switch(f"route replace {network} via {node_address(number)}")
 
     def cut(self, numbers: Iterable[int]) -> None:
         """Partitions the given nodes from the control plane and the other nodes, but not from each other."""
-        self._at_switch(*(f"link set {_port(number)} master {_OTHER_SWITCH}" for number in numbers))
+        self._ip_at_switch(*(f"link set {_port(number)} master {_PARTITION_SWITCH}" for number in numbers))
 
     def heal(self, numbers: Iterable[int]) -> None:
         """Reconnects the given nodes to the rest of the cluster."""
-        self._at_switch(*(f"link set {_port(number)} master {SWITCH}" for number in numbers))
+        self._ip_at_switch(*(f"link set {_port(number)} master {SWITCH}" for number in numbers))
 
     def remove(self) -> None:
         """Removes all of the cluster's namespaces. Safe to call more than once."""
-        own = [path.name for path in NAMESPACES.glob(f"{self._control}-node-*")]
+        names = [path.name for path in NAMESPACES.glob(f"{self._control}-node-*")]
         if self.control.exists():
-            own.append(self.control.name)
-        _ip([f"netns del {name}" for name in own])
+            names.append(self.control.name)
+        _ip([f"netns del {name}" for name in names])
 
-    def _at_switch(self, *lines: str) -> None:
+    def _ip_at_switch(self, *lines: str) -> None:
         _ip(lines, self._control)
 
 
@@ -124,10 +124,10 @@ def _port(number: int) -> str:
 def _ip(lines: Sequence[str], namespace: str | None = None) -> None:
     """Runs several `ip` commands in one batch, optionally inside a namespace."""
     if lines:
-        where = [] if namespace is None else ["-netns", namespace]
+        options = [] if namespace is None else ["-netns", namespace]
         text = "\n".join(lines) + "\n"
-        done = subprocess.run(
-            [program("ip"), *where, "-batch", "-"], check=False, input=text, capture_output=True, text=True
+        result = subprocess.run(
+            [program("ip"), *options, "-batch", "-"], check=False, input=text, capture_output=True, text=True
         )
-        if done.returncode != 0:
-            raise OSError(f"ip: {done.stderr.strip()}")
+        if result.returncode != 0:
+            raise OSError(f"ip: {result.stderr.strip()}")

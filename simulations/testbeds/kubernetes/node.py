@@ -85,8 +85,8 @@ class Node:
         path = f"PATH={self._programs}{os.pathsep}{os.environ.get('PATH', os.defpath)}"
         config = f"--config={self.directory / nodefiles.CONTAINERD}"
         self._launch(CONTAINERD, program("env"), path, CONTAINERD, config)
-        ask = [str(self._programs / "ctr"), "version"]
-        self._wait(lambda: self.run(ask).returncode == 0, "containerd.log")
+        probe = [str(self._programs / "ctr"), "version"]
+        self._wait(lambda: self.run(probe).returncode == 0, "containerd.log")
 
     def stop_containerd(self) -> None:
         """Stops containerd gracefully, so that its files are in a consistent state."""
@@ -106,7 +106,7 @@ class Node:
         user = self.name
         if not self._layout.kubeconfig(user).exists():
             Authority(self._layout).admit(user, f"/O=system:nodes/CN=system:node:{user}")
-        second = f",{node_address_6(self.number)}" if self._layout.variant.is_dual_stack else ""
+        ipv6_suffix = f",{node_address_6(self.number)}" if self._layout.variant.is_dual_stack else ""
         self._launch(
             KUBELET,
             str(self._programs / KUBELET),
@@ -114,7 +114,7 @@ class Node:
             f"--kubeconfig={self._layout.kubeconfig(user)}",
             "--container-runtime-endpoint=unix:///run/containerd/containerd.sock",
             f"--hostname-override={self.name}",
-            f"--node-ip={self.address}{second}",
+            f"--node-ip={self.address}{ipv6_suffix}",
             "--v=2",
         )
 
@@ -166,11 +166,11 @@ class Node:
         """
         with archive.open("rb") as stream:
             command = [str(self._programs / "ctr"), "--namespace=k8s.io", "images", "import", "-"]
-            done = self._within(
+            result = self._within(
                 lambda: subprocess.run(command, check=False, stdin=stream, capture_output=True, text=True)
             )
-        if done.returncode != 0:
-            raise CannotStartError(f"{self.name} cannot load {archive}: {done.stderr.strip()}")
+        if result.returncode != 0:
+            raise CannotStartError(f"{self.name} cannot load {archive}: {result.stderr.strip()}")
 
     def _within(
         self, job: Callable[[], subprocess.CompletedProcess[str]]
@@ -187,9 +187,9 @@ class Node:
         log = self.logs / f"{name}.log"
         self._records.add(name, in_node(init, lambda: spawn([*command], log)))
 
-    def _wait(self, holds: Callable[[], bool], log: str) -> None:
+    def _wait(self, condition: Callable[[], bool], log: str) -> None:
         deadline = time.monotonic() + _BOOT_TIMEOUT_S
-        while not holds():
+        while not condition():
             if not self.is_up or time.monotonic() > deadline:
                 text = (self.logs / log).read_text(errors="replace")
                 raise CannotStartError(

@@ -22,7 +22,7 @@ CLONE_NEWUTS = 0x04000000
 CLONE_NEWPID = 0x20000000
 CLONE_NEWNET = 0x40000000
 
-_EVERYTHING = CLONE_NEWNS | CLONE_NEWUTS | CLONE_NEWPID | CLONE_NEWNET
+_NODE_NAMESPACES = CLONE_NEWNS | CLONE_NEWUTS | CLONE_NEWPID | CLONE_NEWNET
 _SYS_PIDFD_OPEN = 434
 
 
@@ -55,21 +55,21 @@ def in_node(pid: int, job: Callable[[], T]) -> T:
         descriptor = open_process(pid)
         try:
             unshare(CLONE_FS)  # so that only this thread's root directory changes
-            _call("setns", descriptor, _EVERYTHING)
+            _call("setns", descriptor, _NODE_NAMESPACES)
         finally:
             os.close(descriptor)
 
-    return _on_a_thread(enter, job)
+    return _run_in_thread(enter, job)
 
 
-def in_network(path: Path, job: Callable[[], T], more: int = 0) -> T:
+def in_network(path: Path, job: Callable[[], T], extra_flags: int = 0) -> T:
     """
     Calls `job` in a network namespace, and returns its result.
 
     Args:
         path: The path of the namespace, such as a file created by `ip netns add`.
         job: The function to call. Any processes that it starts stay in the namespace.
-        more: `CLONE_*` flags for additional namespaces to create for the job.
+        extra_flags: `CLONE_*` flags for additional namespaces to create for the job.
 
     Raises:
         OSError: the namespace does not exist, or cannot be entered. The job was not run.
@@ -81,16 +81,16 @@ def in_network(path: Path, job: Callable[[], T], more: int = 0) -> T:
             _call("setns", descriptor, CLONE_NEWNET)
         finally:
             os.close(descriptor)
-        if more:
-            unshare(more)
+        if extra_flags:
+            unshare(extra_flags)
 
-    return _on_a_thread(enter, job)
+    return _run_in_thread(enter, job)
 
 
-def _on_a_thread(enter: Callable[[], None], job: Callable[[], T]) -> T:
-    with ThreadPoolExecutor(max_workers=1) as lane:
-        lane.submit(enter).result()
-        return lane.submit(job).result()
+def _run_in_thread(enter: Callable[[], None], job: Callable[[], T]) -> T:
+    with ThreadPoolExecutor(max_workers=1) as executor:
+        executor.submit(enter).result()
+        return executor.submit(job).result()
 
 
 def _call(function: str, *arguments: int) -> int:

@@ -43,100 +43,104 @@ _POOL = "outage"
 _RANGES = ("10.200.0.0/24", "10.200.1.0/24")
 
 
-def change_pools(cluster: Cluster, chance: Random, say: Say) -> None:
+def change_pools(cluster: Cluster, rng: Random, say: Say) -> None:
     """Creates and widens a pool while a node is down. The node must learn of the pool when it returns."""
-    away, other = chance.sample(cluster.nodes, 2)
-    with _off(cluster, away, say):
+    down, other = rng.sample(cluster.nodes, 2)
+    with _powered_off(cluster, down, say):
         began = time.monotonic()
         ask(other, "/v1/pools?wait=10", "POST", {"name": _POOL, "ranges": _RANGES[:1], "manual": True})
         say(f"a pool is created in {time.monotonic() - began:.1f} s")
         until("the pool has its object", lambda: pool_object(cluster, _POOL), say)
         apply_pool(cluster, _POOL, _RANGES, say)
-    until(f"{away.name} knows the wider pool", lambda: _RANGES[1] in str(ask(away, "/v1/pools")), say)
-    delete_pool(cluster, _POOL, away, say)
+    until(f"{down.name} knows the wider pool", lambda: _RANGES[1] in str(ask(down, "/v1/pools")), say)
+    delete_pool(cluster, _POOL, down, say)
 
 
-def replace_electors(cluster: Cluster, chance: Random, say: Say) -> None:
+def replace_electors(cluster: Cluster, rng: Random, say: Say) -> None:
     """
     Checks that an elector that is down gets replaced, so that the cluster can lose a second one.
 
     The second elector is then deleted, and a new node in its place must become Ready.
     """
     electors = electors_of(cluster.nodes[0])
-    away, deleted = chance.sample([node for node in cluster.nodes if node.name in electors], 2)
-    with _spare_node(cluster, say) as spare, _off(cluster, away, say):
-        until(f"{away.name} is no elector", lambda: away.name not in electors_of(spare), say)
+    down, deleted = rng.sample([node for node in cluster.nodes if node.name in electors], 2)
+    with _spare_node(cluster, say) as spare, _powered_off(cluster, down, say):
+        until(f"{down.name} is no elector", lambda: down.name not in electors_of(spare), say)
         _delete(cluster, deleted, say)
         cluster.replace(deleted)
         wait_ready(cluster, deleted, say)
 
 
-def delete_another(cluster: Cluster, chance: Random, say: Say) -> None:
+def delete_another(cluster: Cluster, rng: Random, say: Say) -> None:
     """
     Drains and deletes a second node while one is down.
 
     The drained node must first transfer its free addresses, and its pending removal must not block other
     decisions.
     """
-    away, deleted = chance.sample(cluster.nodes, 2)
-    with _spare_node(cluster, say) as spare, _off(cluster, away, say):
-        until(f"{away.name} is no elector", lambda: away.name not in electors_of(spare), say)
+    down, deleted = rng.sample(cluster.nodes, 2)
+    with _spare_node(cluster, say) as spare, _powered_off(cluster, down, say):
+        until(f"{down.name} is no elector", lambda: down.name not in electors_of(spare), say)
         _drain(cluster, deleted, say)
         _delete(cluster, deleted, say)
         until("the removal has begun", lambda: ask(spare, "/v1/decisions")["fenced"], say)
-        until("an event says what it waits for", lambda: _is_told(cluster, "RemovalWaits", away.name), say)
+        until(
+            "an event says what it waits for",
+            lambda: _event_advises_taint(cluster, "RemovalWaits", down.name),
+            say,
+        )
         apply_pool(cluster, _POOL, _RANGES, say)
         cluster.replace(deleted)
         wait_ready(cluster, deleted, say)
-    other = next(node for node in cluster.nodes if node.name != away.name)
+    other = next(node for node in cluster.nodes if node.name != down.name)
     until("the removal is complete", lambda: not ask(other, "/v1/decisions")["fenced"], say)
     delete_pool(cluster, _POOL, other, say)
 
 
-def new_names(cluster: Cluster, chance: Random, say: Say) -> None:
+def new_names(cluster: Cluster, rng: Random, say: Say) -> None:
     """Requests new cluster-wide keys and a sticky pod while the owner of most unused names is down."""
-    first, keys = chance.choice(cluster.nodes), [f"outage-{chance.getrandbits(32)}" for _ in range(NAMES + 1)]
+    first, keys = rng.choice(cluster.nodes), [f"outage-{rng.getrandbits(32)}" for _ in range(NAMES + 1)]
     ask(first, "/v1/allocations", "POST", {"key": keys[0], "cluster_key": True})
     ask(first, f"/v1/allocations/{keys[0]}", "DELETE")
     sizes = _owned(first, family=6)
-    away = max(cluster.nodes, key=lambda node: sizes[node.name])
-    other = chance.choice([node for node in cluster.nodes if node.name != away.name])
-    with _off(cluster, away, say):
+    down = max(cluster.nodes, key=lambda node: sizes[node.name])
+    other = rng.choice([node for node in cluster.nodes if node.name != down.name])
+    with _powered_off(cluster, down, say):
         for key in keys[1:]:
             ask(other, "/v1/allocations?wait=10", "POST", {"key": key, "cluster_key": True})
             ask(other, f"/v1/allocations/{key}", "DELETE")
         say(f"{NAMES} new cluster-wide keys are served")
-        with _sticky_pod(cluster, chance) as start:
+        with _sticky_pod(cluster, rng) as start:
             start(other, say)
 
 
-def move_sticky_pod(cluster: Cluster, chance: Random, say: Say) -> None:
+def move_sticky_pod(cluster: Cluster, rng: Random, say: Say) -> None:
     """Checks that a sticky pod keeps its address on another node after its first node has been removed."""
-    away, other = chance.sample(cluster.nodes, 2)
-    with _sticky_pod(cluster, chance) as start:
-        before = start(away, say)
-        with _off(cluster, away, say):
-            kubectl(cluster, "taint", "node", away.name, f"{OUT_OF_SERVICE}=nodeshutdown:NoExecute")
-            until(f"{away.name} is removed", lambda: not _owned(other)[away.name], say)
+    down, other = rng.sample(cluster.nodes, 2)
+    with _sticky_pod(cluster, rng) as start:
+        before = start(down, say)
+        with _powered_off(cluster, down, say):
+            kubectl(cluster, "taint", "node", down.name, f"{OUT_OF_SERVICE}=nodeshutdown:NoExecute")
+            until(f"{down.name} is removed", lambda: not _owned(other)[down.name], say)
             after = start(other, say)
-            kubectl(cluster, "taint", "node", away.name, f"{OUT_OF_SERVICE}-")
+            kubectl(cluster, "taint", "node", down.name, f"{OUT_OF_SERVICE}-")
         # The restarted node still has the allocation on disk, until its kubelet notices that the pod is gone.
-        until(f"{away.name} has released {before}", lambda: before not in allocated(away), say)
+        until(f"{down.name} has released {before}", lambda: before not in allocated(down), say)
     if before != after:
-        raise FaultError(f"the sticky pod had {before} on {away.name}, and has {after} on {other.name}")
+        raise FaultError(f"the sticky pod had {before} on {down.name}, and has {after} on {other.name}")
 
 
-def empty_disk(cluster: Cluster, chance: Random, say: Say) -> None:
+def empty_disk(cluster: Cluster, rng: Random, say: Say) -> None:
     """Restarts a node with an empty disk but the same Node object. Its old identity must get removed."""
-    node, other = chance.sample(cluster.nodes, 2)
-    earlier = ask(node, "/v1/status")["incarnation"]
-    until("the controller knows the node", lambda: earlier in bindings_of(cluster), say)
+    node, other = rng.sample(cluster.nodes, 2)
+    old_incarnation = ask(node, "/v1/status")["incarnation"]
+    until("the controller knows the node", lambda: old_incarnation in bindings_of(cluster), say)
     say(f"start {node.name} again with an empty disk, and keep its Node")
     node.halt()
     cluster.replace(node)
 
     def is_removed() -> bool:
-        return all(run["owner_incarnation"] != earlier for run in ask(other, "/v1/ring"))
+        return all(run["owner_incarnation"] != old_incarnation for run in ask(other, "/v1/ring"))
 
     until(f"the earlier identity of {node.name} is removed", is_removed, say)
 
@@ -155,7 +159,7 @@ The faults by their `--faults` names. Each raises `FaultError`, or `OSError` if 
 
 
 @contextmanager
-def _off(cluster: Cluster, node: Node, say: Say) -> Iterator[None]:
+def _powered_off(cluster: Cluster, node: Node, say: Say) -> Iterator[None]:
     """Powers a node off inside a `with` block. After a failure it stays off, to allow debugging."""
     until("the controller knows all nodes", lambda: are_bound(cluster), say)
     say(f"power {node.name} off, and keep its Node")
@@ -180,9 +184,9 @@ def _spare_node(cluster: Cluster, say: Say) -> Iterator[Node]:
 
 
 @contextmanager
-def _sticky_pod(cluster: Cluster, chance: Random) -> Iterator[Callable[[Node, Say], str]]:
+def _sticky_pod(cluster: Cluster, rng: Random) -> Iterator[Callable[[Node, Say], str]]:
     """Yields a function that moves a sticky pod to a given node, and returns the pod's address."""
-    name = f"sticky-{chance.getrandbits(32)}"
+    name = f"sticky-{rng.getrandbits(32)}"
 
     def delete() -> None:
         kubectl(cluster, "delete", "pod", name, "--ignore-not-found", "--force")
@@ -200,10 +204,10 @@ def _drain(cluster: Cluster, node: Node, say: Say) -> None:
     """Drains a node, and waits until it has transferred all of its free addresses."""
     kubectl(cluster, "drain", node.name, "--ignore-daemonsets", f"--timeout={PATIENCE_S:.0f}s")
 
-    def has_none_to_spare() -> bool:
+    def has_no_free_addresses() -> bool:
         return all(pool["owned"] == pool["used"] for pool in ask(node, "/v1/pools"))
 
-    until(f"{node.name} is drained, and has given its free addresses away", has_none_to_spare, say)
+    until(f"{node.name} is drained, and has given its free addresses away", has_no_free_addresses, say)
 
 
 def _delete(cluster: Cluster, node: Node, say: Say) -> None:
@@ -220,7 +224,7 @@ def _owned(node: Node, family: int = 4) -> Counter[str]:
     return sizes
 
 
-def _is_told(cluster: Cluster, reason: str, name: str) -> bool:
+def _event_advises_taint(cluster: Cluster, reason: str, name: str) -> bool:
     """Returns whether an event with the given reason advises tainting a node as out of service."""
     events: list[dict[str, Any]] = objects(cluster, "events", f"--field-selector=reason={reason}")
     return any(f"kubectl taint node {name} {OUT_OF_SERVICE}" in event["message"] for event in events)

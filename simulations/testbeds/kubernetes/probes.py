@@ -32,7 +32,7 @@ def unreachable(namespace: Path, targets: Collection[str], timeout_s: float) -> 
 
     Each address is pinged every 0.2 s until it replies or the timeout expires.
     """
-    return in_network(namespace, lambda: _ask(set(targets), timeout_s))
+    return in_network(namespace, lambda: _ping_all(set(targets), timeout_s))
 
 
 def fetch(namespace: Path, address: str, port: int, timeout_s: float) -> str | None:
@@ -58,10 +58,10 @@ def count_lost(namespace: Path, target: str, stop: Event, interval_s: float = 0.
 
     Outstanding replies are awaited for one second after the last ping.
     """
-    return in_network(namespace, lambda: _count(target, stop, interval_s))
+    return in_network(namespace, lambda: _count_pings(target, stop, interval_s))
 
 
-def _ask(waiting: set[str], timeout_s: float) -> dict[str, str]:
+def _ping_all(waiting: set[str], timeout_s: float) -> dict[str, str]:
     reasons = dict.fromkeys(waiting, f"no answer within {timeout_s:g} s")
     deadline = time.monotonic() + timeout_s
     with socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP) as raw:
@@ -78,8 +78,8 @@ def _ask(waiting: set[str], timeout_s: float) -> dict[str, str]:
     return {target: reasons[target] for target in sorted(waiting)}
 
 
-def _count(target: str, stop: Event, interval_s: float) -> tuple[int, int]:
-    answered: set[int] = set()
+def _count_pings(target: str, stop: Event, interval_s: float) -> tuple[int, int]:
+    replied: set[int] = set()
     sent = 0
     with socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP) as raw:
         while not stop.is_set():
@@ -87,16 +87,16 @@ def _count(target: str, stop: Event, interval_s: float) -> tuple[int, int]:
             due = time.monotonic() + interval_s
             with suppress(OSError):  # a ping that cannot be sent counts as lost
                 raw.sendto(_request(sent & 0xFFFF), (target, 0))
-            answered.update(number for sender, number in _replies(raw, due) if sender == target)
+            replied.update(number for sender, number in _replies(raw, due) if sender == target)
             time.sleep(max(0.0, due - time.monotonic()))
-        answered.update(number for sender, number in _replies(raw, time.monotonic() + 1) if sender == target)
-    return sent, sent - len(answered)
+        replied.update(number for sender, number in _replies(raw, time.monotonic() + 1) if sender == target)
+    return sent, sent - len(replied)
 
 
-def _replies(raw: socket.socket, until: float, enough: int | None = None) -> Iterator[tuple[str, int]]:
+def _replies(raw: socket.socket, deadline: float, enough: int | None = None) -> Iterator[tuple[str, int]]:
     """Yields each reply's sender and sequence number, until the deadline or until `enough` have arrived."""
     count = 0
-    while (left_s := until - time.monotonic()) > 0 and count != enough:
+    while (left_s := deadline - time.monotonic()) > 0 and count != enough:
         if not select.select([raw], [], [], left_s)[0]:
             return
         packet, (sender, _) = raw.recvfrom(_BYTES_MAX)

@@ -38,12 +38,12 @@ class Plan:
 
 def draw(plan: Plan) -> list[str]:
     """Returns the run's faults in order. Every fault that has enough nodes occurs before any is repeated."""
-    chance = Random(f"{plan.seed} order")
-    drawn: list[str] = []
+    rng = Random(f"{plan.seed} order")
+    order: list[str] = []
     kinds = sorted(name for name in plan.faults if plan.nodes >= NODES_MIN or name not in OUTAGES)
-    while kinds and len(drawn) < plan.count:
-        drawn += chance.sample(kinds, len(kinds))
-    return drawn[: plan.count]
+    while kinds and len(order) < plan.count:
+        order += rng.sample(kinds, len(kinds))
+    return order[: plan.count]
 
 
 def play(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> list[str]:
@@ -59,32 +59,34 @@ def play(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> list[str]:
         CannotStartError: the cluster did not start, or rejected the manifests.
     """
     cluster.start(plan.nodes, say, plan.images, with_image=True, variant=Variant(plan.proxy_mode))
-    passed_s = install.install(cluster, plan.manifests)
-    say(f"every node is Ready, {passed_s:.1f} s after `kubectl apply`")
+    elapsed_s = install.install(cluster, plan.manifests)
+    say(f"every node is Ready, {elapsed_s:.1f} s after `kubectl apply`")
     with silent_outages.watching(cluster) as unreported:
-        wrong = _run_faults(cluster, plan, say)
-    return wrong + _judge("during the run", sorted(unreported))
+        problems = _run_faults(cluster, plan, say)
+    return problems + _label_problems("during the run", sorted(unreported))
 
 
 def _run_faults(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> list[str]:
-    chance = Random(plan.seed)
+    rng = Random(plan.seed)
     pods_count = PODS_A_NODE * plan.nodes
     workload.start(cluster, pods_count)
-    wrong = _judge("after the start", checks.wait_well(cluster, pods_count))
+    problems = _label_problems("after the start", checks.wait_well(cluster, pods_count))
     for name in draw(plan):
-        if wrong:
-            return wrong
+        if problems:
+            return problems
         say(f"all is well: {pods_count} pods reach each other and their Service")
         try:
-            FAULTS[name](cluster, chance, say)
+            FAULTS[name](cluster, rng, say)
         except (FaultError, OSError) as error:
-            return _judge(f"during the fault {name}", [str(error)])
-        _replace_pods(cluster, chance)
-        wrong = _judge(f"after the fault {name}", checks.wait_well(cluster, pods_count))
-    if not wrong:
+            return _label_problems(f"during the fault {name}", [str(error)])
+        _replace_pods(cluster, rng)
+        problems = _label_problems(f"after the fault {name}", checks.wait_well(cluster, pods_count))
+    if not problems:
         say("all is well; looking for addresses that nobody can use")
-        wrong = _judge("at the end", checks.wait_nothing_lost(cluster) or checks.wait_quiet(cluster))
-    return wrong
+        problems = _label_problems(
+            "at the end", checks.wait_nothing_lost(cluster) or checks.wait_quiet(cluster)
+        )
+    return problems
 
 
 def keep_logs(cluster: Cluster, directory: Path) -> None:
@@ -101,18 +103,18 @@ def keep_logs(cluster: Cluster, directory: Path) -> None:
         (directory / name).write_text(response.stdout + response.stderr)
 
 
-def _replace_pods(cluster: Cluster, chance: Random) -> None:
+def _replace_pods(cluster: Cluster, rng: Random) -> None:
     """Deletes a third of the workload's pods, so that their replacements need new allocations."""
     names = cluster.control.kubectl(["get", "pods", f"--selector=app={workload.NAME}", "--output=name"])
     pods = sorted(names.stdout.split())
     if pods:
-        chosen = chance.sample(pods, len(pods) // 3)
+        chosen = rng.sample(pods, len(pods) // 3)
         cluster.control.kubectl(["delete", "--wait=false", *chosen])
 
 
-def _judge(when: str, sentences: Sequence[str]) -> list[str]:
+def _label_problems(when: str, messages: Sequence[str]) -> list[str]:
     """Prefixes each message with the phase of the run, and truncates the list to `_SHOWN_MAX` messages."""
-    shown = [f"{when}: {sentence}" for sentence in sentences[:_SHOWN_MAX]]
-    if len(sentences) > _SHOWN_MAX:
-        shown.append(f"{when}: and {len(sentences) - _SHOWN_MAX} more")
+    shown = [f"{when}: {message}" for message in messages[:_SHOWN_MAX]]
+    if len(messages) > _SHOWN_MAX:
+        shown.append(f"{when}: and {len(messages) - _SHOWN_MAX} more")
     return shown

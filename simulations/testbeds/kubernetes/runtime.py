@@ -56,9 +56,9 @@ def install(directory: Path) -> None:
         plugins = root / PLUGINS.relative_to("/")
         for path in (*programs, plugins / "loopback"):
             # Test each binary first, because it may need a newer C library than this machine has.
-            done = subprocess.run([path, "-v"], check=False, capture_output=True, text=True)
-            if done.returncode != 0:
-                raise OSError(f"{path.name} does not run on this machine: {done.stderr.strip()}")
+            result = subprocess.run([path, "-v"], check=False, capture_output=True, text=True)
+            if result.returncode != 0:
+                raise OSError(f"{path.name} does not run on this machine: {result.stderr.strip()}")
         shutil.copytree(plugins, directory / PLUGINS_IN_ASSETS, dirs_exist_ok=True)
         for path in programs:
             shutil.copy(path, directory)

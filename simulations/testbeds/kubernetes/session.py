@@ -26,26 +26,26 @@ def carry_out(plan: Plan, *, measuring: bool, keep: bool) -> int:
         keep: Whether to leave the cluster running if a check fails.
     """
     cluster = Cluster(f"run-{os.getpid()}")
-    wrong: list[str] = []
+    problems: list[str] = []
     try:
         if measuring:
-            found = measure(cluster, plan, progress())
-            print("\n".join(number.line() for number in found))
-            return EXIT_HELD if all(number.holds for number in found) else EXIT_VIOLATED
-        wrong = play(cluster, plan, progress())
+            results = measure(cluster, plan, progress())
+            print("\n".join(measurement.line() for measurement in results))
+            return EXIT_HELD if all(measurement.holds for measurement in results) else EXIT_VIOLATED
+        problems = play(cluster, plan, progress())
     except CannotStartError as error:
-        wrong = [str(error)]
+        problems = [str(error)]
     except KeyboardInterrupt:
         print("interrupted", file=sys.stderr)
         return EXIT_INTERRUPTED
     finally:
-        wrong += _clear_up(cluster, keep=keep) if wrong else []
-        if cluster.exists and not (wrong and keep):
+        problems += _preserve_failure(cluster, keep=keep) if problems else []
+        if cluster.exists and not (problems and keep):
             cluster.stop()
-    if not wrong:
+    if not problems:
         print(f"held: seed {plan.seed}, {plan.nodes} nodes, {plan.count} faults")
         return EXIT_HELD
-    print("\n".join([f"FAILED: seed {plan.seed}, {plan.nodes} nodes", *wrong]))
+    print("\n".join([f"FAILED: seed {plan.seed}, {plan.nodes} nodes", *problems]))
     return EXIT_VIOLATED
 
 
@@ -55,14 +55,14 @@ def progress() -> Callable[[str], None]:
     return lambda text: print(f"{time.monotonic() - began:5.1f} s  {text}", file=sys.stderr, flush=True)
 
 
-def _clear_up(cluster: Cluster, *, keep: bool) -> list[str]:
+def _preserve_failure(cluster: Cluster, *, keep: bool) -> list[str]:
     """Saves a failed run's logs, detaches the cluster if `keep`, and returns messages that say so."""
     if not cluster.exists:
         return []
     logs = Path(tempfile.mkdtemp(prefix="weaveipam-kubernetes-")) / "logs"
     keep_logs(cluster, logs)
-    sentences = [f"The logs are in {logs}."]
+    messages = [f"The logs are in {logs}."]
     if keep:
         cluster.detach()
-        sentences.append(f"The cluster stays until `kubernetes down --name {cluster.layout.name}`.")
-    return sentences
+        messages.append(f"The cluster stays until `kubernetes down --name {cluster.layout.name}`.")
+    return messages

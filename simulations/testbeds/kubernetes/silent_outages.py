@@ -84,10 +84,13 @@ def problems(cluster: Cluster) -> list[str]:
         socket = node.directory / "disk" / observe.DAEMON_SOCKET
         command = [*WEAVEIPAM, "--socket", str(socket), "check", "--all", "-o", "json"]
         with suppress(subprocess.TimeoutExpired):
-            done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=_CHECK_S)
-            if done.returncode in {0, _EXIT_PROBLEMS}:
-                return [f"check reports {it['kind']}: {it['detail']}" for it in json.loads(done.stdout)]
-            why = done.stderr.strip()
+            result = subprocess.run(command, check=False, capture_output=True, text=True, timeout=_CHECK_S)
+            if result.returncode in {0, _EXIT_PROBLEMS}:
+                return [
+                    f"check reports {finding['kind']}: {finding['detail']}"
+                    for finding in json.loads(result.stdout)
+                ]
+            why = result.stderr.strip()
     raise OSError(f"`check --all` fails: {why}")
 
 
@@ -96,12 +99,12 @@ def _unserved(cluster: Cluster) -> list[str]:
     running = {node.name for node in tuple(cluster.nodes) if node.is_up}
     clients = []
     for item in observe.objects(cluster, "pods,services", "--request-timeout=5s"):
-        about, spec, status = item["metadata"], item["spec"], item["status"]
+        metadata, spec, status = item["metadata"], item["spec"], item["status"]
         if item["kind"] == "Service":
             is_waiting = spec["type"] == "LoadBalancer" and not status["loadBalancer"].get("ingress")
         else:
             is_starting = status["phase"] == "Pending" and spec.get("nodeName") in running
             is_waiting = is_starting and not spec.get("hostNetwork") and not status.get("podIP")
-        if is_waiting and "deletionTimestamp" not in about:
-            clients.append(f"{item['kind']} {about['namespace']}/{about['name']}")
+        if is_waiting and "deletionTimestamp" not in metadata:
+            clients.append(f"{item['kind']} {metadata['namespace']}/{metadata['name']}")
     return clients

@@ -62,7 +62,7 @@ def apply_pool(cluster: Cluster, name: str, ranges: Sequence[str], say: Say, *, 
     pool = {"apiVersion": "weaveipam.io/v1", "kind": "WeavePool", "metadata": {"name": name}}
     workload.apply(cluster, [{**pool, "spec": {"ranges": ranges, "manual": manual}}])
 
-    def is_in_force() -> bool:
+    def is_applied() -> bool:
         found = pool_object(cluster, name)
         ready = (found.get("status") or {}).get("conditions") or [{}]
         return (ready[0].get("reason"), ready[0].get("observedGeneration")) == (
@@ -70,7 +70,7 @@ def apply_pool(cluster: Cluster, name: str, ranges: Sequence[str], say: Say, *, 
             found["metadata"]["generation"],
         )
 
-    until(f"the WeavePool {name} with {', '.join(ranges)} is in force", is_in_force, say)
+    until(f"the WeavePool {name} with {', '.join(ranges)} is in force", is_applied, say)
 
 
 def delete_pool(cluster: Cluster, name: str, node: Node, say: Say) -> None:

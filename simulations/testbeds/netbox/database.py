@@ -17,7 +17,7 @@ VRFS = "ipam/vrfs"
 TENANTS = "tenancy/tenants"
 TAGS = "extras/tags"
 DESCRIPTION_CHARACTERS = 200
-_BEGIN = datetime(2026, 1, 1, tzinfo=UTC)
+_EPOCH = datetime(2026, 1, 1, tzinfo=UTC)
 _DEFAULTS = {"vrf": None, "tenant": None, "status": "active", "description": "", "comments": ""}
 
 
@@ -30,7 +30,7 @@ class RefusalError(Exception):
         self.body = {"detail": body} if isinstance(body, str) else body
 
 
-def _place(record: Record) -> str:
+def _address_text(record: Record) -> str:
     """Returns a record's address or prefix, or the first address of a range."""
     return str(record.get("address") or record.get("prefix") or record["start_address"])
 
@@ -47,7 +47,7 @@ def _is_child(inner: str, outer: str) -> bool:
     return _is_inside(inner, outer) and ip_network(inner).prefixlen > ip_network(outer).prefixlen
 
 
-def _ends(record: Record) -> list[tuple[int, int]]:
+def _bounds(record: Record) -> list[tuple[int, int]]:
     """Returns the first and last address of an IP address or range record, as (IP version, integer) pairs."""
     texts = (record.get("address") or record[field] for field in ("start_address", "end_address"))
     return [(host.version, int(host)) for host in map(ip_interface, texts)]
@@ -61,11 +61,11 @@ _FILTERS: Mapping[str, Callable[[Record, str], bool]] = {
     "last_updated": lambda record, value: record["last_updated"] == value,
     "description__isw": lambda record, value: record["description"].lower().startswith(value.lower()),
     "description__nisw": lambda record, value: not record["description"].lower().startswith(value.lower()),
-    "family": lambda record, value: ip_interface(_place(record)).version == int(value),
-    "address": lambda record, value: _place(record).partition("/")[0] == value,
-    "prefix": lambda record, value: _place(record) == value,
-    "parent": lambda record, value: _is_inside(_place(record), value),
-    "within": lambda record, value: _is_child(_place(record), value),
+    "family": lambda record, value: ip_interface(_address_text(record)).version == int(value),
+    "address": lambda record, value: _address_text(record).partition("/")[0] == value,
+    "prefix": lambda record, value: _address_text(record) == value,
+    "parent": lambda record, value: _is_inside(_address_text(record), value),
+    "within": lambda record, value: _is_child(_address_text(record), value),
 }
 
 
@@ -97,7 +97,7 @@ class Database:
     def store(self, table: str, record: Record) -> Record:
         """Stores a validated record with a new `last_updated` time, and returns it."""
         tick = next(self._ticks)
-        time = f"{_BEGIN + timedelta(microseconds=tick):%Y-%m-%dT%H:%M:%S.%fZ}"
+        time = f"{_EPOCH + timedelta(microseconds=tick):%Y-%m-%dT%H:%M:%S.%fZ}"
         stored = {"id": tick, **record, "last_updated": time}
         self.tables[table][stored["id"]] = stored
         return stored
@@ -136,11 +136,11 @@ class Database:
         NetBox checks an address when it is created with POST. A script or a later edit can still put an
         address in any range.
         """
-        first, last = _ends(record)
+        first, last = _bounds(record)
         if last[1] - first[1] + 1 >= 2**31:
             raise RefusalError(500, "The size of the range does not fit into its column.")
         for other in self.all(RANGES):
-            start, end = _ends(other)
+            start, end = _bounds(other)
             if (
                 other["vrf"] != record.get("vrf")
                 or other["id"] == record.get("id")
@@ -149,9 +149,13 @@ class Database:
             ):
                 continue
             if table == RANGES:
-                raise RefusalError(400, {"__all__": [f"The range overlaps the one at {_place(other)}."]})
+                raise RefusalError(
+                    400, {"__all__": [f"The range overlaps the one at {_address_text(other)}."]}
+                )
             if other["mark_populated"]:
-                raise RefusalError(400, {"address": [f"{_place(record)} is inside range {_place(other)}."]})
+                raise RefusalError(
+                    400, {"address": [f"{_address_text(record)} is inside range {_address_text(other)}."]}
+                )
 
     def changed(self, table: str, number: int, fields: Record) -> Record:
         """Returns an unvalidated copy of a record with updated fields. Custom fields are merged."""
@@ -207,13 +211,13 @@ class Database:
             if record["vrf"] == prefix["vrf"] and record.get("mark_populated")
         ]
         taken += ((int(first), int(last)) for first, last in ends if first in network and last in network)
-        at, stop = int(network[0]), int(network[-1]) + 1
+        start, stop = int(network[0]), int(network[-1]) + 1
         if not prefix.get("is_pool") and network.prefixlen < network.max_prefixlen - 1:
-            at, stop = at + 1, stop - isinstance(network, IPv4Network)
+            start, stop = start + 1, stop - isinstance(network, IPv4Network)
         for first, last in (*sorted(taken), (stop, stop)):
-            for number in range(at, min(first, stop)):
+            for number in range(start, min(first, stop)):
                 yield f"{network[number - int(network[0])]}/{network.prefixlen}"
-            at = max(at, last + 1)
+            start = max(start, last + 1)
 
     def free_prefix(self, parent: Record, length: int) -> str:
         """Returns a prefix's first block that overlaps no child prefix, ignoring addresses and ranges."""

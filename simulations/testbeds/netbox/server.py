@@ -75,7 +75,7 @@ class NetBoxServer:
         self.address_lock = asyncio.Lock()
         """The lock under which NetBox creates addresses. Hold it to imitate another uncommitted client."""
         self._tls = tls
-        application = web.Application(middlewares=[self._guard])
+        application = web.Application(middlewares=[self._intercept])
         application.add_routes(
             [
                 web.get(_TABLE, self._list),
@@ -85,7 +85,7 @@ class NetBoxServer:
                 web.get(_TABLE + "{id:[0-9]+}/", self._get),
                 web.patch(_TABLE + "{id:[0-9]+}/", self._change),
                 web.get(_TABLE + "{id:[0-9]+}/available-ips/", self._available),
-                web.post(_TABLE + "{id:[0-9]+}/available-prefixes/", self._carve),
+                web.post(_TABLE + "{id:[0-9]+}/available-prefixes/", self._create_child_prefix),
             ]
         )
         # NetBox runs behind Gunicorn, which rejects request lines longer than 4094 bytes.
@@ -115,7 +115,7 @@ class NetBoxServer:
             loop.close()
 
     @web.middleware
-    async def _guard(self, request: web.Request, handler: Any) -> web.StreamResponse:
+    async def _intercept(self, request: web.Request, handler: Any) -> web.StreamResponse:
         """Logs and authenticates each request, and applies the injected delay and faults."""
         self.requests.append((request.method, request.path))
         await request.read()  # so that handlers are atomic, apart from waiting for `address_lock`
@@ -151,13 +151,13 @@ class NetBoxServer:
         query = {name: request.query.getall(name) for name in request.query}
         return filter(self.constraint, self.database.matching(request.match_info["table"], query))
 
-    def _one(self, request: web.Request) -> Record:
+    def _find_record(self, request: web.Request) -> Record:
         for record in self._matching(request):
             if record["id"] == int(request.match_info["id"]):
                 return record
         raise RefusalError(404, "No record matches the given query.")
 
-    def _answer(self, record: Record, status: int = 200) -> web.Response:
+    def _respond(self, record: Record, status: int = 200) -> web.Response:
         headers = {"ETag": _etag(record)} if self.has_etags else {}
         return web.json_response(self.database.shown(record), status=status, headers=headers)
 
@@ -165,9 +165,9 @@ class NetBoxServer:
         records = list(self._matching(request))
         offset = int(request.query.get("offset", 0))
         stop = offset + self._limit(request)
-        following = f"{self.public_url or self.url}{request.rel_url.update_query(offset=stop)}"
+        next_url = f"{self.public_url or self.url}{request.rel_url.update_query(offset=stop)}"
         results = [self.database.shown(record) for record in records[offset:stop]]
-        page = {"count": len(records), "next": following if stop < len(records) else None, "results": results}
+        page = {"count": len(records), "next": next_url if stop < len(records) else None, "results": results}
         return web.json_response(page)
 
     def _limit(self, request: web.Request) -> int:
@@ -175,23 +175,23 @@ class NetBoxServer:
 
     async def _available(self, request: web.Request) -> web.Response:
         """Lists a visible prefix's free addresses. Addresses hidden from the token still count as used."""
-        free = islice(self.database.free_addresses(self._one(request)), self._limit(request))
+        free = islice(self.database.free_addresses(self._find_record(request)), self._limit(request))
         return web.json_response([{"address": address} for address in free])
 
     async def _get(self, request: web.Request) -> web.Response:
-        return self._answer(self._one(request))
+        return self._respond(self._find_record(request))
 
     async def _change(self, request: web.Request) -> web.Response:
-        table, record = request.match_info["table"], self._one(request)
+        table, record = request.match_info["table"], self._find_record(request)
         if self.has_etags and request.headers.get("If-Match", "*") not in {"*", _etag(record)}:
             raise RefusalError(412, "Precondition failed.")
         changed = self.database.changed(table, record["id"], await request.json())
-        return self._answer(self.database.store(table, self.database.checked(table, changed)))
+        return self._respond(self.database.store(table, self.database.checked(table, changed)))
 
-    async def _carve(self, request: web.Request) -> web.Response:
-        parent, fields = self._one(request), await request.json()
+    async def _create_child_prefix(self, request: web.Request) -> web.Response:
+        parent, fields = self._find_record(request), await request.json()
         prefix = self.database.free_prefix(parent, fields.pop("prefix_length"))
-        return self._answer(self.database.add(PREFIXES, **fields, prefix=prefix, vrf=parent["vrf"]), 201)
+        return self._respond(self.database.add(PREFIXES, **fields, prefix=prefix, vrf=parent["vrf"]), 201)
 
     async def _create(self, request: web.Request) -> web.Response:
         table, body = request.match_info["table"], await request.json()
@@ -200,7 +200,7 @@ class NetBoxServer:
             for fields in bodies if table == ADDRESSES else ():
                 self.database.check_ranges(table, fields)
             if isinstance(body, dict):
-                return self._answer(self.database.add(table, **body), 201)
+                return self._respond(self.database.add(table, **body), 201)
             return self._store_all(table, body, 201)
 
     async def _change_many(self, request: web.Request) -> web.Response:

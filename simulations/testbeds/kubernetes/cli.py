@@ -68,8 +68,10 @@ def proxy_mode_option(function: F) -> F:
 def _fault_names(
     _context: click.Context, _option: click.Parameter, text: str | None
 ) -> tuple[str, ...] | None:
-    if text is None or text == NO_FAULTS:
-        return None if text is None else ()
+    if text is None:
+        return None
+    if text == NO_FAULTS:
+        return ()
     from simulations.testbeds.kubernetes.faults import FAULTS  # noqa: PLC0415 - keeps --help fast
 
     names = tuple(sorted({name.strip() for name in text.split(",")}))

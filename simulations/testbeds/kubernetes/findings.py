@@ -107,17 +107,20 @@ def without_pod(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[str]
 def wrong_routes(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[str]:
     """Reports the nodes that route a pod's packets neither to its node nor to the owner of its address."""
     node_addresses = {view.node: view.address for view in nodes.values()}
-    return [
-        f"{view.node} sends packets for {pod.name} ({pod.address}) to {hop}, not to {wanted}"
-        for pod in pods
-        for view in nodes.values()
-        if (hop := view.next_hops.get(pod.address, "nowhere"))
-        != (
-            wanted := SELF
-            if pod.node == view.node
-            else node_addresses.get(node := _expected_next_node(pod, view, nodes), node)
-        )
-    ]
+    problems = []
+    for pod in pods:
+        for view in nodes.values():
+            hop = view.next_hops.get(pod.address, "nowhere")
+            if pod.node == view.node:
+                wanted = SELF
+            else:
+                next_node = _expected_next_node(pod, view, nodes)
+                wanted = node_addresses.get(next_node, next_node)
+            if hop != wanted:
+                problems.append(
+                    f"{view.node} sends packets for {pod.name} ({pod.address}) to {hop}, not to {wanted}"
+                )
+    return problems
 
 
 def _expected_next_node(pod: Pod, view: NodeView, nodes: Mapping[str, NodeView]) -> str:

@@ -74,7 +74,11 @@ def program(name: str) -> str:
 def node_plugins() -> Path:
     """Returns the directory with the standard CNI plugins that are copied to each node."""
     assets = os.environ.get(ASSETS)
-    return own if assets and (own := Path(assets, PLUGINS_IN_ASSETS)).is_dir() else PLUGINS
+    if assets:
+        downloaded = Path(assets, PLUGINS_IN_ASSETS)
+        if downloaded.is_dir():
+            return downloaded
+    return PLUGINS
 
 
 def images_directory(named: Path | None = None) -> Path:

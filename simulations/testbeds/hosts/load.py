@@ -39,7 +39,9 @@ PLUGGED_MAX = 6
 
 DELETIONS_MAX = 3
 """
-The maximum number of attempts per DEL. The plugin succeeds even without a daemon, so it only fails if killed.
+The maximum number of attempts to delete a pod.
+
+A DEL succeeds even without a daemon, so it only fails if the plugin itself is killed.
 """
 
 _REASONS = {
@@ -173,13 +175,13 @@ class Clients:
             ]
 
     def stop(self) -> None:
-        """Stops starting new calls."""
+        """Prevents any further calls from starting."""
         with self._changed:
             self._closing = True
             self._changed.notify()
 
     def close(self) -> None:
-        """Stops starting new calls, and waits for those in progress."""
+        """Prevents any further calls from starting, and waits for those in progress."""
         self.stop()
         self._thread.join()
         self._workers.shutdown(cancel_futures=True)
@@ -236,7 +238,11 @@ class Clients:
     # CNI calls
 
     def _add(self, host: Host, hold_s: float | None) -> bool:
-        """Adds a pod and returns whether it got an address. It is deleted after `hold_s`, unless None."""
+        """
+        Adds a pod, and returns whether it got an address.
+
+        The pod is deleted after `hold_s` seconds. If `hold_s` is None, it stays until `release`.
+        """
         pod, power_failures = self._make_pod(may_plug=hold_s is not None), host.powers_count
         if not self._run_add(host, pod, power_failures):
             return False

@@ -62,8 +62,7 @@ def remove(group: str) -> None:
     If they were left behind, the next kubelet that uses this cgroup would spend a minute cleaning them up.
     """
     deadline = time.monotonic() + _REMOVAL_S
-    # In hybrid mode, a v2 hierarchy without controllers exists beside v1, and runc creates the group there
-    # too.
+    # In hybrid mode, runc also creates the group in a v2 hierarchy that has no controllers.
     for hierarchy in (*hierarchies(), _UNIFIED / "unified"):
         while not _try_remove(hierarchy / group) and time.monotonic() < deadline:
             time.sleep(0.05)  # the kernel briefly counts processes that have just exited

@@ -59,7 +59,7 @@ _UNCHECKED_HASH = 1
 
 
 def machine_key() -> str:
-    """Returns a cache key that changes whenever the results of `machine_files` and `links` change."""
+    """Returns a cache key for `machine_files` and `links`, based on the installed software."""
     parts = [Path(__file__).read_text(), sys.version]
     parts += [
         f"{dependency.name} {dependency.version} {dependency.locate_file('')}"

@@ -1,8 +1,9 @@
 """
-The addresses of one node: answers clients, and exchanges addresses with other members.
+Manages the addresses of one node: serves clients, and transfers addresses to and from other members.
 
-`AddressManager` passes each request and message to the part that handles it. The parts only change the state,
-and note that in `LocalState.changes`. Then `settle` draws all consequences.
+`AddressManager` dispatches each request and message to the component that handles it. The components only
+change the state, and record what they changed in `LocalState.changes`. `settle` then reacts to those changes
+in one place, for example by retrying the requests that were waiting for addresses.
 """
 
 from __future__ import annotations
@@ -78,7 +79,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClient
 
 
 class AddressManager:
-    """The entry point for all requests and messages about the addresses of one node."""
+    """The entry point for all requests and messages that concern the addresses of one node."""
 
     def __init__(
         self,
@@ -126,13 +127,13 @@ class AddressManager:
 
     @property
     def serving(self) -> bool:
-        """Whether requests are answered. Until then, they wait."""
+        """Whether this daemon serves allocation requests. Until it does, they wait."""
         return self.readiness.serving
 
     def restore(
         self, genesis: ClusterGenesis, pools: Iterable[Pool], records: Sequence[Record], now: float
     ) -> list[Step]:
-        """Load the state from the records of the store. Unacknowledged grants are sent again."""
+        """Loads the state from stored records, and schedules the retransmission of unacknowledged grants."""
         few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
         self.donor.grants.restore((record for record in few if isinstance(record, PendingGrant)), now)
         self.leaver.restore(few, now)
@@ -141,14 +142,15 @@ class AddressManager:
         return [*self.local.restore(genesis, pools, records, now), *end_stale_waits(self.local, now)]
 
     def serve(self, now: float) -> list[Step]:
-        """Begin to answer requests, the waiting ones first."""
+        """Starts serving requests, beginning with those that are already waiting."""
         self.readiness.serving = self.local.changes.conditions = True
-        if self.local.allocations:  # the last process may have stopped before it counted the last one
+        # The previous process may have stopped before it raised the rollback mark for its last allocation.
+        if self.local.allocations:
             self.rollback.raise_soon(now)
         return self._report_if_ready()
 
     def admit(self, now: float) -> list[Step]:
-        """Note that this daemon is admitted, and begin to ask members for addresses."""
+        """Records that this daemon has been admitted, so that it may request addresses from other members."""
         self.readiness.admitted = self.local.changes.conditions = True
         self.reclaimer.ask_soon(now)
         return self._report_if_ready()
@@ -157,30 +159,34 @@ class AddressManager:
         return [Report.info("ready"), Notify(Ready())] if self.serving and self.readiness.admitted else []
 
     def follow_name_owners(self) -> None:
-        """After a decision, search again for the names that clients wait for: owners may have changed."""
+        """Restarts the searches for names that clients wait for, as a decision may change their owners."""
         for client in self.waiting:
             self.local.changes.conditions |= name_place(client.request) is not None
             if client.query is not None and is_name_address(client.query.within):
                 self._searches.cancel(client.query)
 
     def renew_tokens(self, now: float) -> None:
-        """After a decision that marks a member as absent, renew this daemon's tokens when it is its turn."""
+        """
+        Schedules the renewal of this daemon's tokens after a decision has marked a member as absent.
+
+        The delay is random and grows with the cluster, so that the members do not all renew at the same time.
+        """
         turns_s = self.local.settings.turns_s(1 + len(self._membership.alive()))
         self.local.renew_tokens(now + turns_s * self._rng.random())
 
     def follow_lateness(self, round_trip_s: float) -> None:
-        """Wait this many seconds longer for answers of donors. Only with 0 does this daemon defragment."""
+        """Sets the extra seconds to wait for a donor's reply. Any value above 0 pauses defragmentation."""
         self._peer_requests.round_trip_s = round_trip_s
 
     def identity_records(self) -> tuple[RecordKey, ...]:
-        """The keys of the records to delete when this daemon takes a new identity."""
+        """Returns the keys of the records to delete when this daemon takes a new identity."""
         ours = (*self.local.identity_keys(), *self.donor.grants.keys(), *self.rollback.identity_keys())
         return (*ours, *self.leaver.identity_keys())
 
-    # Consequences
+    # Reacting to changes
 
     def settle(self, now: float) -> list[Step]:
-        """Retry requests, begin refills and set timers for all that has changed, until nothing follows."""
+        """Retries requests, starts refills and sets timers for all recorded changes, until none is left."""
         steps = self.name_releases.take_stored()
         while (
             (ended := self._searches.take_queries_to_retry())
@@ -192,11 +198,11 @@ class AddressManager:
         return [*steps, *self._allocation_manager.save_marks()]
 
     def _has_other_blocks(self) -> bool:
-        """Whether requests wait, and this node has got or lost a block since they were tried."""
+        """Returns whether requests are waiting, and this node has gained or lost a `per_node` block."""
         return bool(self.waiting) and self._claims.state != self._known_blocks
 
     def _apply_changes(self, changes: Changes, ended: frozenset[SpaceQuery], now: float) -> list[Step]:
-        """The direct consequences of some changes, and of the end of some searches."""
+        """Reacts to one batch of changes. `ended` contains the queries whose search for a donor has ended."""
         affects_all = changes.pools or changes.conditions
         if changes.pools:
             self._searches.follow_pools()
@@ -220,7 +226,7 @@ class AddressManager:
         return [*steps, *self._searches.refill_all(now)] if affects_all else steps
 
     def _clients_to_retry(self, changes: Changes, ended: frozenset[SpaceQuery]) -> Iterable[WaitingClient]:
-        """The waiting requests that may have another result now."""
+        """Returns the waiting requests whose outcome may have changed."""
         known, self._known_blocks = self._known_blocks, self._claims.state
         if changes.pools or changes.conditions or changes.freed or known != self._known_blocks:
             return self.waiting
@@ -234,10 +240,10 @@ class AddressManager:
             client for client in self.waiting if client.query in helped or (confirms and client.unconfirmed)
         ]
 
-    # The clients' side
+    # Requests from clients
 
     def allocate(self, request_id: int, request: Allocate, now: float) -> list[Step]:
-        """Answer at once, or let the request wait for addresses."""
+        """Responds to an allocation request immediately, or queues it until addresses are available."""
         if request.at:
             self.local.clock_offset_s = request.at - now
         steps = self.leaver.client_asked()
@@ -251,7 +257,11 @@ class AddressManager:
         return steps
 
     def release(self, request_id: int, request: Release, now: float) -> list[Step]:
-        """Release the addresses of a key, or one address. For a sticky name, the answer comes later."""
+        """
+        Releases the allocation of a key or of an address.
+
+        If the release ends a sticky name, the response is delayed until a quorum has stored the tombstone.
+        """
         steps: list[Step] = []
         for step in self.release_here(request_id, request, now):
             if isinstance(step, Reply) and isinstance(step.response, Released):
@@ -263,7 +273,11 @@ class AddressManager:
         return steps
 
     def release_here(self, request_id: int, request: Release, now: float) -> list[Step]:
-        """As `release`, but the answer comes at once. Pass it through `name_releases`."""
+        """
+        Performs a release like `release`, but always returns the response immediately.
+
+        The caller must pass a successful response through `name_releases` before it sends it.
+        """
         handed = None if request.key is None else self.leaver.transferred(request.network, request.key)
         if handed is not None:
             return [Reply(request_id, handed)]
@@ -275,7 +289,7 @@ class AddressManager:
         return self.releases.release(request_id, request, now)
 
     def leave(self, request_id: int, request: Leave | Stay, now: float) -> list[Step]:
-        """Handle `Leave`, which also refuses all waiting requests, or `Stay`, which cancels a leave."""
+        """Handles `Leave`, which also rejects all waiting requests, or `Stay`, which cancels a leave."""
         if isinstance(request, Stay):
             return self.leaver.stay(request_id)
         steps = self.leaver.leave(request_id, now)
@@ -283,10 +297,10 @@ class AddressManager:
             return [*steps, *self.allocator.replies.refuse_all(WHY_LEAVING)]
         return steps
 
-    # The peers' side
+    # Messages from peers
 
     def learn(self, ownership: Ownership, now: float) -> list[Step]:
-        """Merge a member's statements about owners, and publish those that were new here."""
+        """Merges a member's ownership statements into the ring, and publishes those that were new."""
         if self.local.rings.knows(ownership):
             return []
         trusted = self.local.trusted(ownership)
@@ -312,7 +326,7 @@ class AddressManager:
         return [*change.writes, *self.local.announce(change, now)]
 
     def receive(self, header: Header, message: TransferMessage, now: float) -> list[Step]:
-        """Handle a message of another member about its addresses or those of this node."""
+        """Handles another member's message about transferring addresses, leaving or cordoning."""
         match message:
             case SpaceRequest():
                 return self._receive_request(header, message, now)
@@ -335,7 +349,7 @@ class AddressManager:
                 return self.cordon.hear(header, message, now)
 
     def _receive_request(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
-        """Grant addresses to a member that asks, or refuse."""
+        """Grants addresses to the member that requests them, or rejects its request."""
         if request.key:
             steps = self.reclaimer.answer(header, request, now)
         elif is_name_address(request.within):
@@ -348,20 +362,21 @@ class AddressManager:
 
     def _receive_grant(self, header: Header, grant: Grant, now: float) -> list[Step]:
         """
-        Store the addresses of a grant, and acknowledge it.
+        Persists the addresses of a grant, and acknowledges it.
 
-        A repeated grant is only acknowledged again. A node that is leaving transfers the addresses further,
-        and one that has left does not answer.
+        A retransmitted grant is only acknowledged again. A node that is leaving passes the addresses on to
+        other members, and a node that has already left does not reply.
         """
         parts = parts_of(grant)
         if self.leaver.left or not all(part.runs for part in parts):  # no member sends an empty grant
             return []
         trusted = [self.local.trusted(part) for part in parts]
         if None in trusted or any(run.owner != self.local.me for part in parts for run in part.runs):
-            # Invalid, or sent to an earlier identity: learn what is valid, but do not acknowledge it.
+            # The grant is invalid, or meant for an earlier identity. Merge its valid statements, but do not
+            # acknowledge it.
             return [step for part in parts for step in self.learn(part, now)]
         if not is_accepted_whole(parts, trusted) or is_withheld(self.local, grant):
-            return []  # not trusted, or too early: its sender repeats it
+            return []  # untrusted or too early, and the donor will retransmit it
         changes = [
             self.local.merge(part.ring, ring) for part, ring in zip(parts, trusted, strict=True) if ring
         ]
@@ -374,23 +389,27 @@ class AddressManager:
         return [*steps, *self._peer_requests.receive(header.sender, grant, now), *self.leaver.advance(now)]
 
     def _receive_refusal(self, header: Header, refusal: SpaceRefusal, now: float) -> list[Step]:
-        """Handle an owner's refusal, and ask the next one."""
+        """Handles an owner's rejection of a request for addresses, so that the next owner can be asked."""
         reclaimed = self.reclaimer.refused(header, refusal, now)
         if reclaimed is not None:
             return reclaimed
-        # The owner of a name keeps it while it is in use, and tells its allocation instead.
+        # The owner of a name does not transfer it while it is in use, and reports its allocation instead.
         held = refusal.held
         steps = [] if held is None else self._cluster_keys.hear_holder(header.sender, refusal.request, held)
         return [*steps, *self._peer_requests.receive(header.sender, refusal, now)]
 
     def hints(self) -> tuple[FreeHint, ...]:
-        """The rough number of free addresses by pool, for gossip. Empty while this node can give none."""
+        """
+        Returns the approximate number of free addresses in each pool, to be spread by gossip.
+
+        The result is empty while this node cannot donate, because it is not serving yet or is leaving.
+        """
         return self.local.pools.hints() if self.serving and not self.leaver.leaving else ()
 
-    # Time
+    # Timers
 
     def _list_timed(self) -> tuple[tuple[Timed, ...], tuple[Timed, ...]]:
-        """The parts to wake, in order: before this daemon serves, and afterwards."""
+        """Returns the components to wake, in order: one list for before this daemon serves, one for after."""
         local, donor = self.local, self.donor
         first = (
             self._peer_requests,
@@ -418,11 +437,11 @@ class AddressManager:
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         return min([part.wake_at for part in (self._timed if self.serving else self._timed_before_serving)])
 
     def wake(self, now: float) -> list[Step]:
-        """Do what is due: repeat requests and grants, end cooldowns and leases, refill, defragment."""
+        """Runs the timers that are due, such as those for retransmissions, cooldowns, TTLs and refills."""
         parts = self._timed if self.serving else self._timed_before_serving
         return [step for part in parts for step in part.wake(now)]
 
@@ -432,7 +451,7 @@ class AddressManager:
         return self.leaver.leaving or not all(map(self._awaits_absent_member, queries))
 
     def _awaits_absent_member(self, query: SpaceQuery | None) -> bool:
-        """Whether a query is for the name of a member that is away. Pods can wait for that for days."""
+        """Returns whether a query is for a name at an unreachable member, which can block a pod for days."""
         if query is None:
             return False
         holder = self.allocator.shortage.holder_of_name(query.pool_slice.ring, query.within)

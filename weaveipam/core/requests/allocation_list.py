@@ -1,4 +1,4 @@
-"""Lists the allocations of this daemon, in pages."""
+"""Lists this daemon's allocations, for paginated listings and for history queries."""
 
 from __future__ import annotations
 
@@ -22,23 +22,24 @@ from weaveipam.core.state.allocation_table import AllocationTable
 from weaveipam.core.state.local_state import LocalState
 
 PAGE_BYTES = 1 << 20
-"""A page ends after this many bytes of text, even if it has fewer allocations than its limit."""
+"""The total length of keys and labels after which a page ends, even if it has not reached its limit."""
 
 
 class AllocationLister:
-    """Answers `GetAllocations`."""
+    """The handler for `GetAllocations` requests."""
 
     def __init__(self, local: LocalState) -> None:
         self._local = local
         self._order: dict[str, list[str]] = {}
         """
-        All keys by network, sorted at the first page. So the cost of a page depends only on its length.
+        The sorted keys of each network, as of the first page of a listing.
 
-        Allocations that were made since then may be missing in its later pages.
+        With this snapshot, the cost of a page depends only on its length. In return, later pages may omit
+        allocations that were made after the first page.
         """
 
     def answer(self, query: GetAllocations, now: float) -> Allocations | Refusal:
-        """One page, or everything if the request has no limit."""
+        """Returns one page of matching allocations, or all of them if the query has no limit."""
         if query.pool is not None and query.pool not in self._local.pools:
             meant = did_you_mean(
                 query.pool, (pool.name for pool in self._local.pools if not is_for_names(pool))
@@ -51,7 +52,7 @@ class AllocationLister:
         return Allocations(page, left_s, more, self._elsewhere(query))
 
     def _candidates(self, query: GetAllocations) -> Iterable[Allocation]:
-        """The allocations that may match, sorted by network and key."""
+        """Returns the allocations that may match a query, sorted by network and key."""
         allocations = self._local.allocations
         if query.place is not None:
             found = allocations.within(*query.place)
@@ -66,14 +67,14 @@ class AllocationLister:
         return sorted((held for held in found if _place(held) > (query.after or ("", ""))), key=_place)
 
     def _of_pod(self, name: str, network: str | None) -> list[Allocation]:
-        """The allocations of the pod that a key names as `NAMESPACE/POD`."""
+        """Returns the allocations of a pod, if `name` has the form `NAMESPACE/POD`."""
         namespace, slash, pod = name.partition("/")
         if not slash or "/" in pod:
             return []
         return self._local.allocations.with_labels((("pod", pod), ("namespace", namespace)), network)
 
     def _after(self, query: GetAllocations) -> Iterator[Allocation]:
-        """All allocations after the last one of the previous page."""
+        """Yields all allocations that follow the last allocation of the previous page."""
         allocations = self._local.allocations
         if query.after is None or not self._order:
             self._order = allocations.keys()
@@ -86,10 +87,10 @@ class AllocationLister:
                 allocation = allocations.get(network, keys[index])
                 if allocation is not None:
                     yield allocation
-        self._order = {}  # the list has ended
+        self._order = {}  # the listing is complete, so free the snapshot
 
     def _elsewhere(self, query: GetAllocations) -> tuple[Peer, ...]:
-        """The owners of an address or a range, and the members where it is in use, without this one."""
+        """Returns the other members that own or use the addresses in a query."""
         if query.place is None:
             return ()
         ring, addresses = query.place
@@ -99,7 +100,7 @@ class AllocationLister:
 
 
 def present_entries(allocations: AllocationTable, query: GetHistory) -> tuple[HistoryEntry, ...]:
-    """The allocations for the answer that have not ended."""
+    """Returns history entries for the current allocations that match a history query."""
     if query.address is not None:
         family, address = query.address
         found = [allocations.at(RingId(network, family), address) for network in allocations.networks()]
@@ -112,17 +113,17 @@ def present_entries(allocations: AllocationTable, query: GetHistory) -> tuple[Hi
 
 
 def _named(allocations: AllocationTable, name: str) -> list[Allocation]:
-    """The allocations of a pod, Service or container, possibly repeated. Takes n steps."""
+    """Returns the allocations of a pod, Service or container, possibly with duplicates. Scans all of them."""
     candidates = allocations.with_labels((), None)
     if name != DOCKER_DYNAMIC:
         values = {name, name.partition("/")[2]}
-        # This test is much quicker than `search_terms`.
+        # Filter by label values first, because that is much faster than `search_terms`.
         candidates = [held for held in candidates for _, text in held.labels if text in values]
     return [held for held in candidates if name in search_terms(held)]
 
 
 def _cut(found: Iterable[Allocation], limit: int) -> tuple[tuple[Allocation, ...], bool]:
-    """The allocations of one page, and whether there are more."""
+    """Returns the allocations that fit on one page, and whether more follow."""
     page: list[Allocation] = []
     size = 0
     for allocation in found:

@@ -1,9 +1,10 @@
 """
-Handles allocation requests. `Allocator._attempt` is the whole path of an ordinary allocation.
+Handles allocation requests. `Allocator._attempt` contains the whole path of an ordinary allocation.
 
 A request is atomic: it gets all of its addresses, or none. If this node has no matching address, the request
-waits while `Shortage` searches at other members. It is retried after every change that may help, and rejected
-at its deadline, or as soon as no member has a matching address.
+waits while `Shortage` searches for a donor among the other members. The request is retried after every change
+that may help. It is rejected at its deadline, or as soon as it is clear that no member has a matching
+address.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClient
 
 
 class Allocator:
-    """Allocates for the clients of one node."""
+    """The component that allocates addresses to the clients of one node."""
 
     def __init__(
         self,
@@ -55,14 +56,14 @@ class Allocator:
         self._repeats = Repeats(local, self.replies, confirmation, names, self._new_names, self._attempt)
 
     def allocate(self, request_id: int, request: Allocate, now: float) -> list[Step]:
-        """Respond to a request immediately, or queue it until addresses are available."""
+        """Responds to a request immediately, or queues it until addresses are available."""
         waiting = WaitingClient(request_id, request, now + max(0.0, request.wait_s))
         if not self._local.readiness.serving:
             return self.replies.wait(waiting)
         return self._attempt(waiting, now)
 
     def _attempt(self, waiting: WaitingClient, now: float) -> list[Step]:
-        """Answer a request, refuse it, or let it wait."""
+        """Tries a request once, and either responds with an allocation, rejects it, or leaves it waiting."""
         request = waiting.request
         existing = (
             None if request.dry_run else shared_allocations.existing_for(self._local.allocations, request)
@@ -85,7 +86,7 @@ class Allocator:
             return self.replies.refuse(waiting, allowed)
         taken, steps = self.supply.take_all(allowed, waiting, now)
         if taken is None:
-            return steps  # the request waits for another member, or is refused
+            return steps  # the request is waiting for a donor, or has been rejected
         allocation = allocation_for(request, self.supply.assigned(taken))
         if request.dry_run:
             self.supply.put_back(taken)
@@ -97,17 +98,17 @@ class Allocator:
     # Waiting requests
 
     def retry(self, chosen: Iterable[WaitingClient], now: float) -> list[Step]:
-        """Try some of the waiting requests again."""
+        """Tries the given waiting requests again."""
         if not self._local.readiness.serving:
             return []  # all waiting requests are retried when the daemon starts to serve
         steps: list[Step] = []
         unserved: dict[Allocate, SpaceQuery | None] = {}
         for waiting in chosen:
             if waiting not in self._waiting:
-                continue  # an earlier attempt of this loop has ended it
+                continue  # an earlier attempt in this loop has already completed it
             wanted = _without_identity(waiting.request)
             if wanted in unserved and not waiting.failed and not waiting.unconfirmed:
-                waiting.query = unserved[wanted]  # the same request got nothing a moment ago
+                waiting.query = unserved[wanted]  # an equivalent request has just found no address
                 continue
             steps += self._attempt(waiting, now)
             if waiting in self._waiting and not waiting.unconfirmed:
@@ -116,11 +117,11 @@ class Allocator:
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: the first deadline."""
+        """The earliest deadline of a waiting request, in seconds on the monotonic clock."""
         return self._waiting.wake_at
 
     def wake(self, now: float) -> list[Step]:
-        """Refuse the requests whose deadline has passed."""
+        """Completes the requests whose deadline has passed."""
         return [
             step
             for waiting in self._waiting
@@ -129,7 +130,7 @@ class Allocator:
         ]
 
     def _end_wait(self, waiting: WaitingClient, now: float) -> list[Step]:
-        """At its deadline, try a request a last time with the addresses here, and otherwise refuse it."""
+        """Tries an expired request one last time with local addresses, and rejects it if that fails."""
         waiting.late, search = True, self.shortage.search_for(waiting)
         steps = self.retry([waiting], now)
         if waiting not in self._waiting:
@@ -143,7 +144,7 @@ class Allocator:
 
 
 def _without_identity(request: Allocate) -> Allocate:
-    """The request without its key, labels and times, so that requests for the same addresses are equal."""
+    """Strips the key, labels and times from a request, so that requests for the same addresses are equal."""
     name = sticky_name_of(request)
     return replace(
         request,

@@ -1,9 +1,10 @@
 """
-Cluster-wide keys, for which every daemon answers with the same allocation.
+Serves cluster-wide keys, for which every daemon returns the same allocation.
 
-Such a key is also a name (`state.sticky_names`), so one daemon at a time has it: the one that owns the
-address of the name. While this owner cannot be reached, requests for the key are refused, as it may be in use
-there. Other keys mean something at one daemon only, and never wait for others.
+A cluster-wide key is implemented as a name (see `state.sticky_names`). Each name hashes to a hidden *name
+address*, and only the daemon that owns this address holds the key's allocation. While that owner is
+unreachable, requests for the key are rejected, because the key may be in use there. Ordinary keys are local
+to one daemon, so looking them up never involves another daemon.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClients
 
 
 class ClusterKeys:
-    """Answers members that ask for a name, and passes their answers on to the clients here."""
+    """The handler for other members' requests for a name, and for their replies to this daemon's requests."""
 
     def __init__(
         self,
@@ -48,10 +49,11 @@ class ClusterKeys:
 
     def answer(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
         """
-        Answer a member that asks for the address of a name.
+        Replies to a member that requests a name address.
 
-        The member learns the allocation of a key only if a client here would get it too. If another key has
-        one of its addresses by now, the allocation ends, and the member makes a new one.
+        The member is told the allocation of a cluster-wide key only if a local client would get it too. If
+        another key has meanwhile been assigned one of its addresses, the allocation is released, and the
+        member creates a new one.
         """
         allocation = requested_allocation(self._local, request)
         not_ready = refuse(header, request, RefusalReason.NOT_READY)
@@ -72,9 +74,10 @@ class ClusterKeys:
 
     def _is_allocating(self, request: SpaceRequest) -> bool:
         """
-        Whether a client here has got the name, and waits for its other addresses or for the electors.
+        Returns whether a local client has obtained the name, and still waits for addresses or the electors.
 
-        The name stays here meanwhile. Otherwise two daemons could take it from each other for ever.
+        The name is not transferred in the meantime, because two daemons could otherwise take it from each
+        other indefinitely.
         """
         (address,) = request.within
         names = (
@@ -86,6 +89,7 @@ class ClusterKeys:
         return wanted and self._local.has_received(request.ring, address)
 
     def _tell(self, header: Header, request: SpaceRequest, allocation: Allocation, now: float) -> list[Step]:
+        """Replies with the allocation of a cluster-wide key, first making it durable if requested."""
         steps: list[Step] = []
         if request.durable:
             if not self._names.may_make_durable(allocation, now):
@@ -95,7 +99,11 @@ class ClusterKeys:
         return [*steps, *refuse(header, request, RefusalReason.TAKEN, allocation)]
 
     def hear_holder(self, holder: Peer, number: int, allocation: Allocation) -> list[Step]:
-        """Give the allocation of a name at another member to the clients that waited for request `number`."""
+        """
+        Passes an allocation that `holder` has reported to the clients that were waiting for its reply.
+
+        `number` identifies the request that this daemon sent to `holder`.
+        """
         asking = self._waiting.of_answer(holder, number)
         replies = join(self._local, self._waiting, asking, allocation)
         for client in asking:
@@ -109,6 +117,7 @@ class ClusterKeys:
 
 
 def _answer(request: Allocate, allocation: Allocation, holder: Peer, pools: Pools) -> Allocated | Refusal:
+    """Returns the response for a cluster-wide key whose allocation is at the member `holder`."""
     if request.durable and not allocation.durable:
         detail = (
             f"key {allocation.key} is at {holder.name}, which did not make it durable. "

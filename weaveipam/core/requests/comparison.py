@@ -1,11 +1,16 @@
 """
-Brings the disk of a new identity up to date with the records that a quorum of the electors has (`recall`).
+Brings the disk of a new identity up to date with the records that `recall` has fetched from a quorum.
 
-- An allocation that was replicated, and has no record any more, was released. It is deleted here.
-- A record of this node that is missing here becomes a foreign allocation, so that its key keeps its
-  addresses. If another member has inherited it, `transfer.reclaim` gets it back.
-- A cluster-wide key is not adopted: it is requested at the owner of its name.
-- If a record and an allocation have the same key or address, the newer one wins (`state.newest_record`).
+The electors store a *record* of each durable allocation, and the owner *marks* the allocation on its disk
+once that record is replicated. An allocation is *doubted* while its mark stems from an earlier identity,
+because it may have been released since. The disk and the records are reconciled as follows:
+
+- A marked allocation that no longer has a record was released, so it is deleted.
+- A record that belongs to this node but is missing from the disk is adopted as a foreign allocation (whose
+  addresses another identity owns), so that its key keeps its addresses. If another member has inherited it,
+  `transfer.reclaim` gets it back.
+- A cluster-wide key is not adopted, because it is requested at the owner of its name.
+- If a record and an allocation have the same key or address, the newer one wins (see `state.newest_record`).
 """
 
 from __future__ import annotations
@@ -30,7 +35,7 @@ from weaveipam.core.state.replicas import (
 
 
 class Comparison:
-    """One comparison, with the configuration under which the electors have answered."""
+    """One comparison of the disk with the records, under the configuration in which they were fetched."""
 
     def __init__(
         self, local: LocalState, membership: MembershipView, config: ClusterConfig, now: float
@@ -41,9 +46,14 @@ class Comparison:
         self._former = config.former_peers
         self._now = now
         self._unproven = ReplicaMark(local.me.incarnation)
+        """A mark that makes no claim that a quorum has stored the record."""
 
     def apply(self, records: Sequence[NameRecord] | None) -> list[Step]:
-        """End all doubts, and adopt what is missing. `records` is None if the electors cannot list them."""
+        """
+        Keeps or deletes each doubted allocation, and adopts the records that the disk lacks.
+
+        `records` is None if the electors cannot list their records. All allocations are then kept.
+        """
         by_place = {record.place: record for record in records or ()}
         outdated = [
             allocation
@@ -61,7 +71,14 @@ class Comparison:
         return steps
 
     def _survives(self, allocation: Allocation, record: NameRecord | None, *, is_known: bool) -> bool:
-        """Whether a doubted allocation stays. If so, it is no longer doubted."""
+        """
+        Returns whether a doubted allocation is kept. If so, updates its mark so that it is no longer doubted.
+
+        Args:
+            allocation: The doubted allocation.
+            record: The electors' record under the allocation's address, or None if they have none.
+            is_known: Whether the electors have listed their records.
+        """
         allocations, me = self._local.allocations, self._local.me
         mark = allocations.marks.of(allocation)
         assert mark is not None, "only a mark makes an allocation doubted"
@@ -78,18 +95,19 @@ class Comparison:
         return True
 
     def _would_have_record(self, mark: ReplicaMark) -> bool:
-        """Whether every quorum has the record of a marked allocation, unless it was released."""
+        """Returns whether every quorum must have a marked allocation's record, unless it was released."""
         config = self._config
         if not 0 < mark.number <= config.number:
             return False
+        # A removal with `--survivors` can lose records. Each one skips `SURVIVORS_SKIP` decision numbers.
         skips = (config.number - mark.number) // SURVIVORS_SKIP
         if skips != 1 or mark.partner is None or len(config.electors) > PAIR:
             return skips == 0
-        # In a cluster of two, the other member has survived and passed the record on.
+        # In a cluster of two, the record is safe if the other member has survived and passed it on.
         return is_present(mark.partner, self._membership) and mark.partner not in self._former
 
     def _compare(self, record: NameRecord, kept: Allocation) -> list[Step]:
-        """Apply one record, if it is of this node."""
+        """Reconciles the disk with a record and its allocation, `kept`, if they belong to this node."""
         local, me = self._local, self._local.me
         holder = local.holder_at(record.ring, record.address.start)
         is_earlier = local.is_earlier(holder)
@@ -121,7 +139,12 @@ class Comparison:
         return [*steps, Persist((Leased(adopted),), (), Durability.HOST)]
 
     def _key_for(self, kept: Allocation, origin: str, *, is_earlier: bool) -> str:
-        """The key of a record here. Equal keys of different nodes, or of unknown ones, are unrelated."""
+        """
+        Returns the key under which to adopt a record from the node `origin`.
+
+        Equal keys are unrelated if they come from different or unknown nodes, so the key is renamed until it
+        collides with no such allocation.
+        """
         name = self._local.me.name
         key = kept.key if is_earlier else kept.key.removesuffix(renamed_key("", name))
         while (allocation := self._local.allocations.get(kept.network, key)) is not None:
@@ -131,6 +154,6 @@ class Comparison:
         return key
 
     def _end(self, record: NameRecord) -> list[Step]:
-        """End a record that an earlier identity has failed to end."""
+        """Stores and queues the tombstone that an earlier identity failed to send for a record."""
         self._local.allocations.mark_changed(record.place)
         return [*self._local.names.end([NameRecord(record.ring, record.address, record.token)])]

@@ -1,13 +1,13 @@
 """
-Decides whether a key that repeats its request may go on using its addresses.
+Decides whether a key that repeats its request may keep its addresses.
 
-A daemon that was removed and comes back still has its allocations, but others own the addresses, and may have
-given them to other keys. The daemon repeats an allocation only if it owns the addresses, or their owner
-confirms them.
+A daemon that returns after it was removed still has its allocations, but other members now own the addresses
+and may have allocated them to other keys. The daemon therefore returns an existing allocation only if it owns
+the addresses, or if their owner confirms them.
 
-After a disk went back in time, the owner is an earlier identity of this daemon, and never answers. It cannot
-give the addresses to other keys either, and this daemon reclaims them when it is removed. So they are
-confirmed.
+After a disk rollback, the owner is an earlier identity of this daemon, which will never reply. That identity
+cannot allocate the addresses to other keys either, and this daemon reclaims them when the identity is
+removed. Such addresses therefore count as confirmed.
 """
 
 from __future__ import annotations
@@ -26,20 +26,20 @@ from weaveipam.core.transfer.reclaim import Reclaimer
 
 
 class OwnerResponse(IntEnum):
-    """The owners' verdict on the addresses of an allocation. Of several, the highest value counts."""
+    """The owners' verdict on the addresses of an allocation. If verdicts differ, the highest value wins."""
 
     CONFIRMED = auto()
-    """The key may go on using them."""
+    """The key may keep its addresses."""
     AWAITED = auto()
-    """An owner was asked and has not answered yet."""
+    """The verdict is still open, usually because an owner has not replied yet."""
     UNREACHABLE = auto()
     """An owner is unreachable."""
     LOST = auto()
-    """An address was given to another key, or is in no pool any more."""
+    """An address has been allocated to another key, or no longer belongs to any pool."""
 
 
 class Confirmation:
-    """Decides whether a key may go on using addresses that another daemon owns."""
+    """The check whether a key may keep addresses that another daemon owns."""
 
     def __init__(self, local: LocalState, reclaimer: Reclaimer, membership: MembershipView) -> None:
         self._local = local
@@ -47,24 +47,26 @@ class Confirmation:
         self._membership = membership
 
     def of(self, allocation: Allocation) -> OwnerResponse:
-        """The owners' verdict on an allocation. Takes constant time if this daemon owns its addresses."""
+        """Returns the owners' verdict on an allocation, in constant time if this daemon is the owner."""
         if self._local.allocations.marks.is_doubted(allocation):
             return OwnerResponse.AWAITED  # the electors may know of its release
         if not self._local.foreign.includes(allocation):
             return OwnerResponse.CONFIRMED
         if allocation.waits:
-            return OwnerResponse.LOST  # its name may have others by now, or the same ones elsewhere
+            # The allocation is only kept for a sticky name. By now the name may have other addresses, or have
+            # the same addresses at another daemon.
+            return OwnerResponse.LOST
         loans = self._local.foreign.loans_of(allocation, self._local.rings)
         responses = {self._of_owner(loan, owner) for loan, owner in loans}
         responses |= {self._of_remainder(allocation, address, loans) for address in allocation.addresses}
         return max(responses)
 
     def ask(self, now: float) -> None:
-        """Ask the owners at once: a client waits for their answer."""
+        """Queries the owners immediately, because a client is waiting for their verdict."""
         self._reclaimer.ask_soon(now)
 
     def why_not(self, allocation: Allocation) -> Refusal:
-        """The refusal for a key whose addresses must not change and are not confirmed."""
+        """Returns the `Refusal` for a key whose addresses are unconfirmed and must not be replaced."""
         owners = self._local.foreign.loans_of(allocation, self._local.rings)
         unconfirmed = [(loan, owner) for loan, owner in owners if not self._reclaimer.may_use(loan, owner)]
         if not unconfirmed:
@@ -79,7 +81,7 @@ class Confirmation:
         return Refusal(Reason.NOT_READY, detail)
 
     def _of_owner(self, loan: Loan, owner: Peer) -> OwnerResponse:
-        """The verdict on a foreign address: its owner's answer, or else whether the owner is reachable."""
+        """Returns the verdict on a foreign range, based on its owner's reply or else its reachability."""
         if self._reclaimer.conflicting_key(loan, owner):
             return OwnerResponse.LOST
         if self._reclaimer.may_use(loan, owner):
@@ -87,7 +89,8 @@ class Confirmation:
         state = self._membership.state_of(owner)
         gone = state is not None and state > MemberState.SUSPECT
         if gone and owner.name == self._local.me.name:
-            # Admission brings all decisions. Before, the addresses may have another owner already.
+            # The owner is another identity of this daemon. Admission delivers all past decisions, and until
+            # then one of them may already have assigned the addresses to another member.
             known = self._local.readiness.admitted and not self._local.trust.is_excluded(owner)
             return OwnerResponse.CONFIRMED if known else OwnerResponse.AWAITED
         return OwnerResponse.UNREACHABLE if gone else OwnerResponse.AWAITED
@@ -95,12 +98,12 @@ class Confirmation:
     def _of_remainder(
         self, allocation: Allocation, assigned: Assigned, loans: Sequence[tuple[Loan, Peer]]
     ) -> OwnerResponse:
-        """The verdict on the other addresses of a block: those whose owner is this daemon, or not known."""
+        """Returns the verdict on the part of an address or block that no other member is known to own."""
         ring = RingId(allocation.network, assigned.family)
         rest = subtract([assigned.range], [loan.range for loan, _ in loans if loan.ring == ring])
         if all(self._local.has_received(ring, addresses) for addresses in rest):
             return OwnerResponse.CONFIRMED
-        # If a pool has the address, a grant may be on its way, or news of the owner.
+        # If the address is still in a pool, a grant or a statement about its owner may be in transit.
         return (
             OwnerResponse.AWAITED
             if self._local.pools.range_at(ring, assigned.range.start)

@@ -1,7 +1,8 @@
 """
-Refusals of allocations in words: the nearest cause with its value, and what to do.
+Builds the error messages for rejected allocation requests.
 
-Users see these sentences in the events of their pods.
+Each message states the immediate cause, the value involved, and a remedy. Users see these messages in the
+events of their pods.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClient
 def why_none(
     local: LocalState, query: AddressQuery, waiting: WaitingClient, reachable: Collection[Peer]
 ) -> Refusal:
-    """Why no reachable member has what a request asks for, once every search for it has failed."""
+    """Returns the `Refusal` for a query that no reachable member can satisfy, after all searches failed."""
     if query.exact and not query.ranged:
         why = _why_not_exact(local, query, waiting, reachable)
         if why is not None:
@@ -43,7 +44,11 @@ def why_none(
 def _why_not_exact(
     local: LocalState, query: AddressQuery, waiting: WaitingClient, reachable: Collection[Peer]
 ) -> Refusal | None:
-    """Why a particular address, block or name cannot be allocated. None: it may just not be free."""
+    """
+    Explains why a specific address, block or name cannot be allocated.
+
+    Returns None if it is not known to be in use and has no unreachable owner, so it may simply not be free.
+    """
     addresses, shown = query.within[0], _shown(query, waiting)
     lent = next(iter(local.loans.meeting(query.ring, addresses)), None)
     if lent is not None:
@@ -65,7 +70,7 @@ def _in_use(shown: str, where: str) -> Refusal:
 
 
 def _absent(owner: Peer, reachable: Collection[Peer]) -> str:
-    """An owner that does not answer. Its daemon may run with another identity."""
+    """Describes an unreachable owner, which may be an earlier identity of a daemon that is running."""
     if any(peer.name == owner.name for peer in reachable):
         return f"{owner}, an earlier identity of {owner.name}"
     return f"{owner.name}, which is unreachable"
@@ -109,7 +114,7 @@ def _why_full(local: LocalState, query: AddressQuery) -> str:
 
 
 def _covered_pools(local: LocalState, query: AddressQuery) -> list[str]:
-    """The pools whose allocatable addresses are all inside the ranges that a query specifies."""
+    """Returns the pools whose allocatable addresses are all inside the ranges that a query specifies."""
     if not query.within:
         return []
     spaces = ((it.pool, local.pools.spaces[it].assignable) for it in query.slices if not it.reserved)
@@ -117,17 +122,17 @@ def _covered_pools(local: LocalState, query: AddressQuery) -> list[str]:
 
 
 def _size(local: LocalState, query: AddressQuery) -> int:
-    """The number of addresses that match a query, free or not."""
+    """Returns the number of addresses that match a query, whether or not they are free."""
     return sum(addresses.size for addresses in query.matching(local.pools))
 
 
 def _verb(query: AddressQuery, singular: str, plural: str) -> str:
-    """The singular or the plural of a verb whose subject is `_places`."""
+    """Returns the form of a verb that agrees with the subject from `_places`."""
     return plural if len(query.within or query.slices) > 1 else singular
 
 
 def _places(query: AddressQuery) -> str:
-    """The ranges that a query names, or else its pools, as the subject of a sentence."""
+    """Describes the ranges that a query specifies, or else its pools, as the subject of a sentence."""
     texts = [range_in_words(query.ring.family, addresses) for addresses in query.within] or [
         pool_slice.pool for pool_slice in query.slices
     ]
@@ -136,9 +141,15 @@ def _places(query: AddressQuery) -> str:
 
 
 def why_closed(local: LocalState, query: AddressQuery, key: str) -> Refusal | None:
-    """The refusal if a query's address is held, or all its pools are disabled or at their `node_limit`."""
+    """
+    Returns a `Refusal` if a query may not be served even from free addresses, and otherwise None.
+
+    That is the case if the requested address is held for a restore, or if each of the query's pools is
+    disabled or has reached its `node_limit`.
+    """
     pools = local.pools
-    # A user may request a held address, like any reserved one. Controllers choose addresses on their own.
+    # A user may request a held address, like any reserved address. The hold only stops weaveipam's own keys,
+    # because controllers choose their addresses automatically.
     is_guarded = query.exact and key.startswith(OWN_PREFIXES)
     found = pools.range_at(query.ring, query.within[0].start) if is_guarded else None
     if found is not None and held_in(found[1], query.within[0]):
@@ -158,7 +169,7 @@ def why_closed(local: LocalState, query: AddressQuery, key: str) -> Refusal | No
 
 
 def why_unshared(local: LocalState, query: AddressQuery, request: Allocate) -> Refusal | None:
-    """The refusal if a query includes a pool for Services that its client may not use yet; otherwise None."""
+    """Returns a `Refusal` if a query includes a Service pool that its client may not use yet, or None."""
     if request.shared_pools is None or request.dry_run or OF_SERVICES in request.labels:
         return None
     for name in (pool_slice.pool for pool_slice in query.slices):
@@ -171,7 +182,7 @@ def why_unshared(local: LocalState, query: AddressQuery, request: Allocate) -> R
 
 
 def why_unused(local: LocalState, kept: Allocation) -> Refusal | None:
-    """The refusal if the kept addresses of a name would exceed a `node_limit`; otherwise None."""
+    """Returns a `Refusal` if using the addresses kept for a name would exceed a `node_limit`, or None."""
     sizes: Counter[str] = Counter()
     for assigned in kept.given:
         sizes[assigned.pool] += assigned.range.size
@@ -189,31 +200,35 @@ def _why_limited(local: LocalState, pools: Sequence[str]) -> Refusal:
 
 
 def text_of(allocation: Allocation) -> str:
-    """The addresses that a client has, as text."""
+    """Formats the addresses of an allocation, without the hidden name address."""
     return ", ".join(format_range(assigned.family, assigned.range) for assigned in allocation.given)
 
 
 def _shown(query: AddressQuery, waiting: WaitingClient) -> str:
-    """The address or block that a request asks for, or the name whose addresses it asks for."""
+    """Describes the address, block or name that a query asks for."""
     if is_name_address(query.within):
         return _keeping(waiting.request)
     return format_range(query.ring.family, query.within[0])
 
 
 def _keeping(request: Allocate) -> str:
-    """The name or key whose addresses a request asks for."""
+    """Describes the sticky name or cluster-wide key of a request."""
     return f"key {request.key}" if request.cluster_wide else f"name {sticky_name_of(request)}"
 
 
 def why_unstored(waiting: WaitingClient, electors: str) -> str:
-    """The sentence for a name that the electors did not store in time. `electors` is its end."""
+    """Explains that the electors did not store a name in time. `electors` is the rest of the sentence."""
     return f"{_keeping(waiting.request)} {electors}."
 
 
 def why_away(
     local: LocalState, waiting: WaitingClient, keeper: Peer, reachable: Iterable[Peer], *, is_certain: bool
 ) -> str:
-    """The sentence for a name whose addresses are at `keeper`, which did not answer in time."""
+    """
+    Explains that a name is at the member `keeper`, which did not respond in time.
+
+    `is_certain` is true if the electors have confirmed that the name is in use.
+    """
     has = "has its addresses" if is_certain else "may be in use"
     where = f"{keeper.name}, which did not respond within {waiting.request.wait_s:g} s"
     if any(peer.name == keeper.name and peer > keeper for peer in reachable):
@@ -223,7 +238,7 @@ def why_away(
 
 
 def why_no_names(request: Allocate) -> str:
-    """The sentence for the first name of a network, if its pool for names was not decided in time."""
+    """Explains that a network's first name timed out waiting for the decision to create its name pool."""
     return (
         f"{_keeping(request)} is the first of its kind in network {request.network}, which needs a decision. "
         f"The members did not make it within {request.wait_s:g} s. Try again, or see which of them are down: "
@@ -233,12 +248,12 @@ def why_no_names(request: Allocate) -> str:
 
 def why_late(waiting: WaitingClient, search: Search | None, why_not_ready: str) -> str:
     """
-    Why a request got no address before its deadline.
+    Explains why a request got no address before its deadline.
 
     Args:
         waiting: The request.
-        search: The search that it waits for, if there is one.
-        why_not_ready: Why this daemon may not ask others for addresses yet. Empty: it may.
+        search: The search that the request was waiting for, if any.
+        why_not_ready: Why this daemon may not request addresses from other members yet, or empty if it may.
     """
     if why_not_ready:
         return f"the daemon is not ready: {why_not_ready}"
@@ -252,12 +267,12 @@ def why_late(waiting: WaitingClient, search: Search | None, why_not_ready: str) 
 
 
 def _in_one_block(ranges: Iterable[Range]) -> int:
-    """The size of the largest aligned block in some ranges. 0 if there are no ranges."""
+    """Returns the size of the largest aligned block in the ranges, or 0 if there are no ranges."""
     return max((largest_block(addresses).size for addresses in ranges), default=0)
 
 
 def _why_not_whole(query: AddressQuery, waiting: WaitingClient) -> str:
-    """Why no block could be collected from several owners, with the one that came nearest."""
+    """Explains why no block could be assembled from several owners, and mentions the best candidate."""
     near = [search.near for search in waiting.failed.values() if search.near is not None]
     if not near:
         return "others have none either. Release addresses, or request a smaller block."
@@ -272,7 +287,7 @@ def _why_not_whole(query: AddressQuery, waiting: WaitingClient) -> str:
 
 
 def _why_withheld(local: LocalState, query: AddressQuery) -> str:
-    """A sentence about free addresses that a pool is about to lose. Empty: there are none."""
+    """Explains that matching addresses are being removed from their pool. Returns "" if none are."""
     withheld = local.cooldowns.withheld(query.ring)
     count = sum(both.size for wanted in query.matching(local.pools) for both in meeting(withheld, wanted))
     if not count:
@@ -281,7 +296,7 @@ def _why_withheld(local: LocalState, query: AddressQuery) -> str:
 
 
 def _why_unreachable(local: LocalState, query: AddressQuery, reachable: Collection[Peer]) -> str:
-    """A sentence about the addresses of unreachable daemons, with advice. Empty: they own none."""
+    """Explains that unreachable daemons own matching addresses, with advice. Returns "" if they own none."""
     away: Counter[Peer] = Counter()
     for addresses in query.matching(local.pools):
         for run in local.rings[query.ring].within(addresses):

@@ -1,19 +1,27 @@
 """
-Replicates this daemon's names and durable allocations to the electors, and looks up names of absent members.
+Replicates this daemon's names and durable allocations to the electors, and looks up unreachable names.
 
-- A new name gets addresses when a majority of the electors has stored it. Its client gets the answer when a
-  majority has stored these too, unless it is a cluster-wide key that is not durable.
-- Durable allocations without a name are replicated in the background (`nameless_records`).
-- When a name ends, the electors store that. The daemon first raises the token of the name's address, so that
-  a late end cannot hit the next use.
-- An elector that was away gets all names of this daemon again, as it may be the only one to survive.
-- The owner can crash before it has sent an end, so it asks for its records (`stale_records`). Electors also
-  show their records to the owners, slowly: an address may have moved since its release.
-- A new identity compares its disk with the records of the earlier ones (`recall`).
-- If the owner of a requested name does not answer and the electors have no record of the name, the daemon
+A *name* is a sticky name or a cluster-wide key. It hashes to a hidden *name address*, and only the owner of
+that address may use the name. The electors store a *record* for each name and durable allocation, and an
+*end* (tombstone) once it is released. A record is filed under a *place*, which is a ring and a single
+address.
+
+- A new name gets addresses only after a quorum has stored its record. The client gets its response once a
+  quorum has stored the addresses too, unless the name is a cluster-wide key that is not durable.
+- Durable allocations without a name are replicated in the background (see `nameless_records`).
+- When a name is released, the electors store a tombstone. The daemon first raises the token of the name
+  address, so that a delayed tombstone cannot affect the next use of the name.
+- An elector that was unreachable is sent all of this daemon's names again, because it may turn out to be the
+  only survivor.
+- An owner can crash before it has sent a tombstone, so it fetches its records to find the stale ones (see
+  `stale_records`). Electors also present their records to the owners at a low rate, because an address may
+  have moved to another owner since its release.
+- A new identity compares its disk with the records of its earlier identities (see `recall`).
+- If the owner of a requested name does not respond and the electors have no record of the name, the daemon
   asks for a decision that takes all unused name addresses from that owner.
 
-Nothing of this happens while decisions need all members. `docs/design/safety.md` explains why it is safe.
+None of this happens while decisions must be unanimous (`by_majority` is not set). `docs/design/safety.md`
+explains why the protocol is safe.
 """
 
 from __future__ import annotations
@@ -49,46 +57,54 @@ from weaveipam.core.transfer.waiting_clients import WaitingClients
 
 UNDER_WAY_MAX = 128
 """
-Records that are sent at a time without a waiting client. After a start, all records are sent again.
+The most records in flight at a time, unless clients are waiting for them.
 
-Names and allocations without a name each have this many, so that a large import delays no name.
+The limit matters because a daemon resends all its records after it starts. It applies separately to names and
+to allocations without a name, so that a large import does not delay any name.
 """
 STANDBY_PATIENCE = 4
-"""Times `donor_timeout_s`: how long a record is repeated for a silent standby. Clients wait only once."""
+"""
+How long a record is retransmitted to an unresponsive standby, in multiples of `donor_timeout_s`.
+
+Clients wait for the standby for only one such timeout.
+"""
 PAUSE_MAX = 16
-"""Times `repeat_s`: the longest pause before records are sent again, while no client waits."""
+"""The longest pause between retransmissions while no client waits, in multiples of `repeat_s`."""
 CHECKS_MAX = 16
-"""Records that an elector shows to their owners at a time."""
+"""The number of records that an elector presents to their owners in one check."""
 ROUND_MAX = 1024
-"""Records that it chooses for that at a time."""
+"""The most records that an elector samples for one round of checks."""
 CHECK_PAUSE = 6
-"""Times `member_check_s`: the pause between two such checks."""
+"""The pause between two checks of an elector's records, in multiples of `member_check_s`."""
 
 
 @dataclass(slots=True)
 class _UnderWay:
+    """An entry that is being sent to the electors, and the replies received so far."""
+
     entry: NameEntry
     answered: set[Peer] = field(default_factory=set)
     in_use: set[Peer] = field(default_factory=set)
-    """For `LOOK`: those that have a record."""
+    """For `LOOK`, the electors that have a record of the name."""
     has_room: bool = False
-    """Whether one of them has no more records than a cluster may have names."""
+    """Whether at least one member that replied is within the cluster's limit on names."""
     sent_at: float = math.inf
     is_concluded: bool = False
+    """Whether the result has been acted on. The entry may still be retransmitted to the remaining members."""
 
 
 def _is_replica(entry: NameEntry) -> bool:
-    """Whether an entry stores an allocation that must survive this daemon."""
+    """Returns whether an entry stores an allocation that must survive the loss of this daemon."""
     return entry.action is NameAction.STORE and entry.record.kept is not None
 
 
 def _needs_second_disk(entry: NameEntry) -> bool:
-    """Whether an entry matters after the loss of this daemon, so that a standby gets it too."""
+    """Returns whether an entry matters after the loss of this daemon, so that a standby must get it too."""
     return _is_replica(entry) or entry.action is NameAction.END
 
 
 class NameClaims:
-    """This daemon's side of the records of names: as their owner, and as an elector."""
+    """This daemon's part in the replication of records, both as their owner and as an elector."""
 
     def __init__(
         self,
@@ -105,23 +121,27 @@ class NameClaims:
         self._state = AcceptorState.new(local.me, ClusterGenesis(b"", (), ()))
         self._under_way: dict[Place, _UnderWay] = {}
         self._places: dict[int, Place] = {}
-        """The keys of `_under_way`, by the request numbers of their entries."""
+        """The place of each entry in `_under_way`, by the entry's request number."""
         self._stored: dict[Place, tuple[NameRecord, int]] = {}
-        """The records that a majority has stored for this daemon, each with the number of decisions then."""
+        """
+        The name records that a quorum has stored for this daemon, each with the decision number at the time.
+        """
         self._wanted: dict[Place, float] = {}
-        """The names for which clients wait, each with the time of its next check."""
+        """The names that clients are waiting for, each with the time of its next check."""
         self._sought: dict[Place, float] = {}
-        """The wanted names that clients only look up, each with the time until which they wait."""
+        """The wanted names that clients only look up, each with the time at which the lookup expires."""
         self._in_use: set[Place] = set()
         """The wanted names that the electors know to be in use."""
         self._beyond_limit: set[Place] = set()
-        """The wanted names with which the electors have too many records."""
+        """The wanted names that would exceed the cluster's limit on names."""
         self._not_owned: dict[Place, None] = {}
-        """Allocations here whose `record_place` another member owns. They are stored when it arrives."""
+        """The places of local allocations that this daemon does not own yet. They are stored once it does."""
         self._ending: dict[Place, NameRecord] = {}
-        """The names that clients have released, until a majority has stored the end."""
+        """The tombstones of names that clients have released, until a quorum has stored them."""
         self._released: list[Place] = []
-        """Those of them that are not sent yet. They pass all other changes, because clients wait."""
+        """
+        The places in `_ending` that have not been sent yet. They skip the queue, because clients are waiting.
+        """
         self._nameless: set[Place] = set()
         """The keys of `_under_way` that belong to allocations without a name."""
         self.replication = Replication(local, membership)
@@ -131,7 +151,7 @@ class NameClaims:
             local, membership, rng, self.replication, self._ask, self._check, is_disk_current
         )
         self._unchecked: list[Place] = []
-        """The records of this elector that it has not shown to their owners in this round."""
+        """The records that this elector has yet to present to their owners in the current round."""
         self._check_at = math.inf
         self._send_at = math.inf
         self._repeat = Retry(local.settings.repeat_s, PAUSE_MAX * local.settings.repeat_s)
@@ -140,14 +160,24 @@ class NameClaims:
     # Clients
 
     def may_use(self, place: Place, now: float) -> bool:
-        """Whether a name whose address this daemon owns may get addresses. If not, it is being stored."""
+        """
+        Returns whether a name whose address this daemon owns may be assigned addresses.
+
+        If it may not yet, this starts the replication of its record, and the client must wait.
+        """
         config, record = self._state.config, name_record(self._local, place)
         is_stored = not config.by_majority or self._stored.get(place) == (record, config.number)
         return self._may_change(record, now, is_stored=is_stored)
 
     def _may_change(self, record: NameRecord, now: float, *, is_stored: bool) -> bool:
-        """Whether a name may become what its record says. If not, a client waits until that is stored."""
-        # A promise lists the name as it is now, and that list can replace the record at the electors.
+        """
+        Returns whether a name may be changed as `record` describes.
+
+        If not, marks the name as wanted, and starts storing the record unless it is stored already or the
+        name's tombstone is still pending.
+        """
+        # While names are frozen, this member's promise lists the name in its current state, and that list can
+        # replace the record at the electors.
         if is_stored and not self._state.freezes_names:
             return True
         self._wanted.setdefault(record.place, now + 2 * self._local.settings.donor_timeout_s)
@@ -156,7 +186,11 @@ class NameClaims:
         return False
 
     def refusal(self, place: Place, name: str) -> Refusal | None:
-        """The refusal of a new name, if the electors have said that there are too many. Its record ends."""
+        """
+        Returns a `Refusal` if the electors have reported that a new name exceeds the limit, or None.
+
+        The record of a rejected name is queued for deletion.
+        """
         if place not in self._beyond_limit:
             return None
         self._stored.pop(place, None)
@@ -172,10 +206,11 @@ class NameClaims:
         del self._wanted[place]
         self._in_use.discard(place)
         self._beyond_limit.discard(place)
-        self._local.allocations.mark_changed(place)  # it may be stored, and have got no addresses
+        # The name's record may have been stored although the name never got addresses.
+        self._local.allocations.mark_changed(place)
 
     def may_answer(self, place: Place, now: float) -> bool:
-        """Whether a client may learn the addresses of a name here. If not, they are being stored."""
+        """Returns whether a client may be told the addresses of a local name. If not, starts storing them."""
         record, (stored, _) = name_record(self._local, place), self._stored.get(place, (None, 0))
         if not self._state.config.by_majority or (stored is not None and stored.kept == record.kept):
             return True
@@ -184,7 +219,7 @@ class NameClaims:
         return False
 
     def may_make_durable(self, allocation: Allocation, now: float) -> bool:
-        """Whether a cluster-wide key here may be reported as durable. If not, it is being replicated."""
+        """Returns whether a local cluster-wide key may be reported as durable. If not, replicates it."""
         config, place = self._state.config, allocation.name_place
         if allocation.durable or not config.by_majority or not self._local.has_received(*place):
             return True
@@ -195,11 +230,12 @@ class NameClaims:
 
     def release(self, place: Place, *, was_here: bool) -> None:
         """
-        Tell the electors that a client has released a name.
+        Queues the tombstone for a name that a client has released.
 
         Args:
-            place: The address of the name.
-            was_here: Whether it had addresses here. If not, a crash may have interrupted their release.
+            place: The name address.
+            was_here: Whether the name had addresses at this daemon. If not, a crash may have interrupted an
+                earlier release, so the tombstone is sent anyway.
         """
         self._local.lost_names.forget(place)
         is_unused = self._local.has_received(*place) and not self._is_used(place)
@@ -210,20 +246,25 @@ class NameClaims:
             self._released.append(place)
 
     def is_ending(self, place: Place) -> bool:
-        """Whether too few electors have stored the release of a name."""
+        """Returns whether a name has been released, but no quorum has stored its tombstone yet."""
         return place in self._ending
 
     def want(self, place: Place, now: float) -> None:
-        """Note that a client waits for a name whose address is at another member."""
+        """
+        Records that a client is waiting for a name address, and schedules a lookup at the electors.
+
+        A reachable owner first gets `donor_timeout_s` to respond. Otherwise the lookup is due immediately.
+        """
         holder = self._holder(place)
         is_present = holder is not None and self._is_present(holder)
         self._wanted.setdefault(place, now + is_present * self._local.settings.donor_timeout_s)
 
     def seek(self, place: Place, now: float) -> bool:
         """
-        As `want`, for a client that only looks a name up. Call it again while the client waits.
+        Works like `want`, for a client that only looks a name up. Call it repeatedly while the client waits.
 
-        Returns whether a decision may still take the name from its owner.
+        Returns:
+            Whether a decision may still take the name from its owner.
         """
         electors = self._state.electors
         has_majority = RULES.is_majority(electors, [peer for peer in electors if self._is_present(peer)])
@@ -234,11 +275,11 @@ class NameClaims:
         return True
 
     def is_in_use(self, place: Place) -> bool:
-        """Whether the electors have said that a name for which a client waits is in use."""
+        """Returns whether the electors have reported that a name that a client waits for is in use."""
         return place in self._in_use
 
     def why_waiting(self, place: Place) -> str:
-        """The end of a sentence that names the electors for which a name waits; empty if there are none."""
+        """Returns the end of a sentence that lists the electors that a name waits for, or "" if none."""
         under_way = self._under_way.get(place)
         if under_way is None or under_way.is_concluded or place in self._in_use:
             return ""
@@ -249,7 +290,7 @@ class NameClaims:
     # Decisions
 
     def follow(self, state: AcceptorState) -> None:
-        """Take the acceptor's new state. After a decision, send all open entries to its electors again."""
+        """Tracks the acceptor's state. After a decision, resends all pending entries to the electors."""
         before, self._state = self._state, state
         self.recall.follow(state)
         if before.config.number == state.config.number:
@@ -262,19 +303,20 @@ class NameClaims:
         has_skipped = state.config.number - before.config.number >= SURVIVORS_SKIP
         is_small = min(len(before.electors), len(state.electors)) <= PAIR
         if not before.config.by_majority:
-            self._store_all()  # no promise lists a name that has moved between two promises
+            self._store_all()  # a name that moved between two promises is listed in neither
         elif has_skipped or (is_small and before.electors != state.electors):
-            self._store_all()  # the marks are outdated
+            self._store_all()  # the replica marks are outdated
         elif before.electors != state.electors:
             self._local.allocations.mark_durable()  # no promise lists them, and 0.3.0 does not pass them on
             for place in self.replication.pending:
                 self._stored.pop(place, None)
                 self._local.allocations.mark_changed(place)
         records = [(sent.entry.action, sent.entry.record) for sent in self._under_way.values()]
-        self._under_way, self._places = {}, {}  # only the answers of one set of electors count together
+        self._under_way, self._places = {}, {}  # replies from different sets of electors must not be combined
         self._nameless.clear()
         for action, record in records:
-            # The new owner may have ended a record that has moved, and a list may have replaced that end.
+            # Do not store a record whose address has moved. Its new owner may have sent a tombstone, and a
+            # complete list of names may have replaced that tombstone since.
             if action is not NameAction.STORE or self._local.has_received(*record.place):
                 self._begin(action, record)
 
@@ -284,7 +326,7 @@ class NameClaims:
         self._local.allocations.mark_durable()
 
     def follow_gains(self, gained: Collection[Place]) -> None:
-        """Call it when addresses have arrived: allocations here may have waited for them."""
+        """Queues the records of local allocations that were waiting for the newly gained addresses."""
         are_places = all(addresses.size == 1 for _, addresses in gained)
         for place in gained if are_places else self._not_owned:
             if place in self._not_owned and self._local.has_received(*place):
@@ -292,14 +334,15 @@ class NameClaims:
 
     @property
     def wanted(self) -> tuple[Place, ...]:
-        """The addresses of the names for which clients wait."""
+        """The name addresses that clients are waiting for."""
         return tuple(self._wanted)
 
     def take_absent_owners(self) -> frozenset[Peer] | None:
         """
-        The members whose unused name addresses a decision should take; None if clients need no decision.
+        Returns and clears the members whose unused name addresses a decision should take.
 
-        An empty result asks for any decision: clients wait for one that another member has begun.
+        None means that no decision is needed. An empty set asks for any decision, for example because clients
+        are blocked by a ballot that another member has started.
         """
         owners, self._absent_owners = self._absent_owners, None
         return owners
@@ -307,7 +350,7 @@ class NameClaims:
     # Messages
 
     def receive(self, header: Header, message: NameMessage, now: float) -> list[Step]:
-        """Answer the owner of some names as an elector, or count the answer of an elector."""
+        """Handles a request to store, end, look up or check records, or counts an elector's reply."""
         if isinstance(message, NameReply):
             return self._count(header.sender, message, now)
         if message.number != self._state.config.number:
@@ -321,12 +364,13 @@ class NameClaims:
         return [*writes, *(() if reply is None else (SendMessage(header.endpoint, reply),))]
 
     def _check(self, records: Iterable[NameRecord]) -> None:
-        """Mark an elector's records for `_reconcile`, which ends those of this daemon's unused names."""
+        """Queues an elector's records for reconciliation, which ends those that are no longer in use."""
         for record in records:
             if not self._nameless_records.is_sent(record.place) and self._local.rings.owns(*record.place):
                 self._local.allocations.mark_changed(record.place)
 
     def _answer(self, request: NameRequest) -> tuple[list[Step], NameReply | None]:
+        """Applies a request as an elector or standby. The reply is None if it may not store records now."""
         if not self._local.readiness.voting or not self._state.stores_names():
             return [], None
         writes, reply = self._local.names.answer(request.entries, request.number + 1)
@@ -336,6 +380,7 @@ class NameClaims:
         return [*writes], replace(reply, is_full=is_full, keeps_durable=True, page=page)
 
     def _count(self, elector: Peer, reply: NameReply, now: float) -> list[Step]:
+        """Counts a reply towards the entries that it acknowledges, and passes it on to the record fetches."""
         losses = self._local.lost_names
         new = (had for had in reply.lost if had.name and had.name_place in self._wanted)
         reports: list[Step] = [
@@ -363,7 +408,7 @@ class NameClaims:
         ]
 
     def _follow_answers(self, under_way: _UnderWay, now: float) -> None:
-        """Act on an entry once a majority has answered, and repeat it until all that run have stored it."""
+        """Acts on an entry once a quorum has replied, and retires it once all reachable receivers have."""
         electors, entry = self._state.electors, under_way.entry
         if not RULES.is_name_stored(electors, under_way.answered):
             return
@@ -374,9 +419,11 @@ class NameClaims:
         is_awaited = any(map(self._is_present, silent))
         is_only_here = under_way.answered == {self._local.me}
         if is_only_here and is_awaited and waited < 1 and _needs_second_disk(entry):
-            return  # the only elector, or the first of two, is a quorum on its own
+            # This daemon is a quorum on its own, as the only elector or the first of two. Wait briefly for
+            # the copy on a second disk.
+            return
         if self.replication.standby in silent and waited >= STANDBY_PATIENCE:
-            is_awaited = False  # a daemon of 0.3.0 never responds as a standby
+            is_awaited = False  # a 0.3.0 daemon never responds as a standby
         if not under_way.is_concluded:
             under_way.is_concluded = True
             self._conclude(under_way)
@@ -394,6 +441,7 @@ class NameClaims:
         return self.replication.holders if _is_replica(entry) else self._state.electors
 
     def _conclude(self, under_way: _UnderWay) -> None:
+        """Applies the result of an entry that a quorum has replied to."""
         record, action = under_way.entry.record, under_way.entry.action
         if not is_name_place(record.place):
             return
@@ -411,27 +459,29 @@ class NameClaims:
         elif under_way.in_use == under_way.answered:
             self._in_use.add(record.place)
         else:
-            # If only some have a record, it may be outdated. The ballot finds that out, and tells all.
+            # If only some electors have a record, it may be outdated. The ballot determines that, and informs
+            # all electors.
             self._in_use.discard(record.place)
-            # If the author is not the owner, its grant has not arrived, and it may be the absent one.
+            # If the author is not the owner, its grant may not have arrived, so the author may be the
+            # unreachable member.
             run = self._local.rings[record.ring].at(record.address.start)
             self._ask_for_decision(() if run is None else {run.owner, run.author} - {self._local.me})
 
     def _ask_for_decision(self, owners: Iterable[Peer]) -> None:
         self._absent_owners = frozenset((*(self._absent_owners or ()), *owners))
 
-    # Time
+    # Timers
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         if self._released or any(changed and room > 0 for changed, room in self._queues()):
             return -math.inf
         timers = self._send_at, self._repeat.at, self._check_at, self.replication.wake_at
         return min(*timers, *self._wanted.values())
 
     def _queues(self) -> tuple[tuple[dict[Place, None], int], ...]:
-        """The changed names and the changed allocations without a name, each with how many may be sent."""
+        """Returns the queues of changed names and changed nameless allocations, each with its free slots."""
         allocations, nameless = self._local.allocations, len(self._nameless)
         return (
             (allocations.changed_names, UNDER_WAY_MAX - len(self._under_way) + nameless),
@@ -439,7 +489,7 @@ class NameClaims:
         )
 
     def wake(self, now: float) -> list[Step]:
-        """Tell the electors what has changed, repeat what they have not answered, and look up names."""
+        """Sends changes to the electors, retransmits unacknowledged entries, and looks up wanted names."""
         if any(at <= now for at in self._wanted.values()):
             self._check_wanted(now)
         if self.replication.needs_resync(now):
@@ -461,20 +511,20 @@ class NameClaims:
         return [*steps, *self._send(now)] if min(self._send_at, self._repeat.at) <= now else steps
 
     def _follow_change(self, place: Place, now: float) -> list[Step]:
-        """Begin to tell the electors what is under an address now."""
+        """Starts replicating the current state of a place that has changed."""
         local, allocation = self._local, self._local.allocations.at(place[0], place[1].start)
         self._not_owned.pop(place, None)
         if allocation is not None and not local.has_received(*place):
             self._not_owned[place] = None
         if allocation is not None and local.allocations.marks.is_doubted(allocation):
-            return []  # its record would hide a release
+            return []  # storing its record could mask a release by an earlier identity
         if (end := local.names.end_of(place)) is not None and local.is_earlier(self._holder(place)):
             self._begin(NameAction.END, end)
         reconcile = self._reconcile if is_name_place(place) else self._nameless_records.reconcile
         return reconcile(place, now)
 
     def _show_records(self, now: float) -> list[Step]:
-        """As an elector, send some records to their owners if it is time. They end the outdated ones."""
+        """As an elector, periodically sends some records to their owners, which end the outdated ones."""
         names, is_due = self._local.names, self._check_at <= now
         if is_due or self._check_at == math.inf:
             self._check_at = now + CHECK_PAUSE * self._local.settings.member_check_s if names else math.inf
@@ -486,7 +536,7 @@ class NameClaims:
             records = names.snapshot().names
             some = records if len(records) <= ROUND_MAX else self._rng.sample(records, ROUND_MAX)
             self._unchecked = sorted(record.place for record in some)
-            self._rng.shuffle(self._unchecked)  # so the electors share the work, also across restarts
+            self._rng.shuffle(self._unchecked)  # spreads the work across electors and restarts
         by_owner: dict[Peer | None, list[NameEntry]] = {}
         for record in filter(None, map(names.get, self._unchecked[-CHECKS_MAX:])):
             entry = NameEntry(0, NameAction.CHECK, replace(record, kept=None, number=0))
@@ -500,6 +550,7 @@ class NameClaims:
         ]
 
     def _check_wanted(self, now: float) -> None:
+        """Drops the wanted names that no client waits for, and looks up those that other members hold."""
         self._sought = {place: until for place, until in self._sought.items() if now < until}
         wanted = {*self._sought, *(name_place(client.request) for client in self._waiting)}
         for place in [place for place, at in self._wanted.items() if at <= now]:
@@ -514,7 +565,7 @@ class NameClaims:
                 self._begin(NameAction.LOOK, name_record(self._local, place))
 
     def _reconcile(self, place: Place, now: float) -> list[Step]:
-        """Store or end the record of a name whose allocation has changed."""
+        """Stores or ends the record of a name whose allocation has changed."""
         under_way = self._under_way.get(place)
         action = None if under_way is None else under_way.entry.action
         is_used = self._is_used(place)
@@ -541,6 +592,7 @@ class NameClaims:
         return self._local.restate(*place, now)
 
     def _begin(self, action: NameAction, record: NameRecord) -> None:
+        """Queues an entry for sending, replacing any different entry for the same place."""
         before = self._under_way.get(record.place)
         if before is not None and (before.entry.action, before.entry.record) == (action, record):
             if before.is_concluded:
@@ -554,16 +606,17 @@ class NameClaims:
         self._send_at = -math.inf
 
     def _end(self, place: Place) -> None:
+        """Stops sending the entry for a place, if there is one. This does not send a tombstone."""
         if (under_way := self._under_way.pop(place, None)) is not None:
             del self._places[under_way.entry.request]
             self._nameless.discard(place)
 
     def _send(self, now: float) -> list[Step]:
-        """Send the new entries, and if it is time also those that lack answers."""
+        """Sends the new entries, and also the unacknowledged ones if a retransmission is due."""
         repeats = self._repeat.at <= now
         if repeats:
             for under_way in list(self._under_way.values()):
-                self._follow_answers(under_way, now)  # an elector may have gone
+                self._follow_answers(under_way, now)  # an elector may have become unreachable
         due = [under_way for under_way in self._under_way.values() if repeats or now < under_way.sent_at]
         for under_way in due:
             under_way.sent_at = min(under_way.sent_at, now)
@@ -588,6 +641,7 @@ class NameClaims:
         return steps
 
     def _ask(self, elector: Peer, request: NameRequest, now: float) -> list[Step]:
+        """Sends a request to a member, or handles it synchronously if that member is this daemon."""
         if elector != self._local.me:
             member = as_identity(elector, self._membership)
             return [] if member is None else [SendMessage(member.endpoint, request)]

@@ -1,4 +1,9 @@
-"""Creates the automatic pool for names of a network, while the first requests for names wait."""
+"""
+Creates a network's name pool automatically when the first request for a name arrives.
+
+Each sticky name or cluster-wide key maps to a hidden name address, which comes from this pool. Creating the
+pool takes a decision, and the requests wait for it.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +18,11 @@ from weaveipam.core.state.sticky_names import lacks_name_pool
 from weaveipam.core.transfer.waiting_clients import WaitingClients
 
 AGAIN_S = 1.0
-"""Seconds until the daemon looks again whether clients still wait for a pool."""
+"""Seconds between checks whether clients are still waiting for a name pool."""
 
 
 class NamePools:
-    """Proposes these pools until they exist, or no client waits for them."""
+    """The component that proposes missing name pools until they exist, or until no client waits for them."""
 
     def __init__(self, local: LocalState, waiting: WaitingClients, proposer: Proposer) -> None:
         self._local = local
@@ -27,11 +32,11 @@ class NamePools:
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         return -math.inf if self._waiting.needs_name_pool else self._again_at
 
     def wake(self, now: float) -> list[Step]:
-        """Ask for the pools that clients wait for."""
+        """Proposes the name pools that clients are waiting for."""
         if now < self.wake_at:
             return []
         self._waiting.needs_name_pool = False

@@ -1,7 +1,8 @@
 """
-Delays the answer to the release of a sticky name until a majority of the electors has stored its end.
+Delays the response to the release of a sticky name until a quorum has stored the name's tombstone.
 
-Otherwise the name would have its addresses again if this daemon were lost and removed.
+Without the tombstone, the electors' record would give the name its addresses back if this daemon were lost
+and removed.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.sticky_names import name_address
 
 PATIENCE = 8
-"""Times `donor_timeout_s`: how long an answer waits for the electors."""
+"""How long a response waits for the electors, in multiples of `donor_timeout_s`."""
 
 
 class _Delayed(NamedTuple):
@@ -34,7 +35,7 @@ class _Delayed(NamedTuple):
 
 
 class NameReleases:
-    """The answers that wait for the electors."""
+    """The queue of release responses that are waiting for the electors."""
 
     def __init__(self, local: LocalState, claims: NameClaims) -> None:
         self._local = local
@@ -50,14 +51,14 @@ class NameReleases:
         now: float,
     ) -> list[Step]:
         """
-        The step that answers a release; nothing if it has to wait for the electors.
+        Returns the response to a release, or queues it and returns nothing if it must wait for the electors.
 
         Args:
-            request: The release.
-            released: Its result at this daemon.
+            request: The release request.
+            released: The result of the release at this daemon.
             response: The step that reports this result.
-            refuse: Makes the step that replaces it, if the electors do not answer in time.
-            now: Seconds on the monotonic clock.
+            refuse: Builds the step to use instead if the electors do not reply in time.
+            now: The current time, in seconds on the monotonic clock.
         """
         place = released_place(request, released.allocations)
         if place is None or not self._claims.is_ending(place):
@@ -68,7 +69,7 @@ class NameReleases:
         return []
 
     def cancel(self, request_id: int) -> None:
-        """Drop the answer to a client that has gone."""
+        """Drops the queued response for a client that has disconnected."""
         self._delayed = [
             delayed
             for delayed in self._delayed
@@ -77,11 +78,11 @@ class NameReleases:
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: the first deadline."""
+        """The earliest deadline of a queued response, in seconds on the monotonic clock."""
         return self._delayed[0].deadline if self._delayed else math.inf
 
     def wake(self, now: float) -> list[Step]:
-        """The answers of `take_stored`, and refusals for the names whose time is over."""
+        """Returns the responses that are ready, and rejections for those that have passed their deadline."""
         steps = self.take_stored()
         while self._delayed and self._delayed[0].deadline <= now:
             delayed = self._delayed.pop(0)
@@ -89,7 +90,7 @@ class NameReleases:
         return steps
 
     def take_stored(self) -> list[Step]:
-        """The answers for the names whose end the electors have stored."""
+        """Removes and returns the responses for the names whose tombstone a quorum has stored."""
         if not self._delayed:
             return []
         steps = [delayed.response for delayed in self._delayed if not self._claims.is_ending(delayed.place)]
@@ -106,7 +107,11 @@ class NameReleases:
 
 
 def released_place(request: Release, released: Sequence[Allocation]) -> Place | None:
-    """The address of the sticky name that a release ends, also if it has found nothing; otherwise None."""
+    """
+    Returns the name address of the sticky name that a release ends, or None if it ends no name.
+
+    A release of the key that keeps a name's addresses counts even if it found no allocation.
+    """
     name = _released_name(request, released)
     return (RingId(request.network, Family.V6), name_address(name)) if name else None
 

@@ -1,8 +1,9 @@
 """
-Decides what the electors must store for this daemon's durable allocations without a name.
+Decides what the electors must store for this daemon's durable allocations that have no name.
 
-These allocations are replicated in the background, so no client waits for them. `NameClaims` sends the
-records together with those of names.
+An allocation is *nameless* if it has neither a sticky name nor a cluster-wide key. Its record is filed under
+one of its own addresses, called its *place*. These allocations are replicated in the background, so no client
+waits for them. `NameClaims` sends their records together with the records of names.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from weaveipam.core.state.sticky_names import name_record
 
 
 class NamelessRecords:
-    """The records of one daemon's durable allocations without a name. `send` passes one to the electors."""
+    """The records of one daemon's nameless durable allocations. `send` queues a record for the electors."""
 
     def __init__(
         self, local: LocalState, replication: Replication, send: Callable[[NameAction, NameRecord], None]
@@ -31,23 +32,24 @@ class NamelessRecords:
         self._replication = replication
         self._send = send
         self._sent: dict[Place, Token] = {}
-        """The token of each record that was sent. Their number is limited, like that of names."""
+        """The token of each record that was sent, by place. It holds at most `names_max` entries."""
         self._beyond_limit: dict[Place, None] = {}
-        """The allocations that wait for room in `_sent`, oldest first."""
+        """The places of the allocations that are waiting for room in `_sent`, oldest first."""
 
     def is_sent(self, place: Place) -> bool:
-        """Whether an allocation is in use here, and its record was sent since the start."""
+        """Returns whether a place has a current allocation whose record this process has sent."""
         return place in self._sent
 
     def reconcile(self, place: Place, now: float) -> list[Step]:
-        """Store or end the record of an allocation that has changed."""
+        """Sends the record for a place whose allocation has changed, or a tombstone if it was released."""
         local = self._local
         allocation = local.allocations.at(place[0], place[1].start)
         is_used = (
             allocation is not None and is_durable_record(allocation) and record_place(allocation) == place
         )
         is_owned = local.has_received(*place)
-        # Without a second disk there is nothing to do, unless a record is left from a larger cluster.
+        # Without a second disk there is nothing to replicate, unless a record remains from when the cluster
+        # was larger.
         is_needed = self._replication.holders != {local.me} or local.names.get(place) is not None
         if is_used and is_owned:
             self._replication.note_sent(place, now)
@@ -58,7 +60,7 @@ class NamelessRecords:
         if not is_owned or (sent is None and not is_needed):
             return []
         record = replace(name_record(local, place), kept=None)
-        if sent is not None and sent < record.token:  # the release has raised the token already
+        if sent is not None and sent < record.token:  # the release has already raised the token
             self._send(NameAction.END, replace(record, token=sent))
             return []
         self._send(NameAction.END, record)
@@ -76,11 +78,17 @@ class NamelessRecords:
         self._send(NameAction.STORE, record)
 
     def _forget(self, place: Place) -> Token | None:
-        """Give the room of an allocation to the next one. Returns the token of its record, if it was sent."""
+        """
+        Stops tracking a place, and passes its slot to the next allocation that is waiting for one.
+
+        Returns:
+            The token of the place's record, or None if no record was sent.
+        """
         self._replication.note_done(place)
         self._beyond_limit.pop(place, None)
         sent = self._sent.pop(place, None)
-        # The chosen allocation can end before its turn. Then it passes the room on here.
+        # The allocation that was offered a slot can be released before its record is sent. It then passes the
+        # slot on here, although it was never in `_sent`.
         if self._beyond_limit and len(self._sent) < self._local.settings.names_max:
             waiting = next(iter(self._beyond_limit))
             del self._beyond_limit[waiting]

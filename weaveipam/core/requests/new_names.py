@@ -1,9 +1,11 @@
 """
-Allocates for a sticky name or cluster-wide key that has no fitting addresses at this node.
+Allocates addresses for a sticky name or cluster-wide key that has no suitable addresses on this node.
 
-The request first needs the name's own address. If another member owns it, the grant brings the name's other
-addresses too. New addresses of a sticky name are only reserved for it, until the electors have stored them.
-A cluster-wide key becomes durable only then.
+The request first needs the *name address*, a hidden address whose owner alone may use the name. If another
+member owns it, that member's grant also brings the name's other addresses.
+
+New addresses for a sticky name are only reserved at first, and the client gets them once a quorum has stored
+them. Likewise, a cluster-wide key becomes durable only once a quorum has stored it.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClient
 
 
 class NewNames:
-    """Gives names their addresses. `attempt` tries a request again from the beginning."""
+    """The allocation path for names that need new addresses. `attempt` restarts a request from the top."""
 
     def __init__(
         self,
@@ -54,13 +56,14 @@ class NewNames:
         kept: Allocation | None = None,
     ) -> list[Step]:
         """
-        Answer with new addresses, or let the request wait.
+        Responds to a request with new addresses, rejects it, or leaves it waiting.
 
         Args:
             waiting: The request.
-            queries: What it asks for.
-            now: Seconds on the monotonic clock.
-            kept: The addresses that are kept for the request's name. Those that fit a query are used again.
+            queries: One query for each requested address.
+            now: The current time, in seconds on the monotonic clock.
+            kept: The allocation that is kept for the request's name, if any. Its addresses are reused where
+                they match a query.
         """
         request, name = waiting.request, sticky_name_of(waiting.request)
         if lacks_name_pool(request, self._local.pools):
@@ -87,11 +90,13 @@ class NewNames:
     def _allowed(
         self, request: Allocate, queries: Sequence[AddressQuery], own: AddressQuery | Refusal | None
     ) -> tuple[AddressQuery, ...] | Refusal | None:
-        """As `Supply.allowed`. `own`, the query for the address of the name, comes first."""
+        """Restricts the queries like `Supply.allowed`, and prepends `own`, the query for the name address."""
         if isinstance(own, Refusal):
             return own
         if own is not None and self._shortage.is_elsewhere(own):
-            return (own,)  # the grant brings all addresses of the name, also of pools that do not serve
+            # Request only the name address. Its grant brings all addresses of the name, even those from pools
+            # that do not serve this node.
+            return (own,)
         served = self._supply.allowed(queries, request, sticky=True)
         return (own, *served) if own is not None and isinstance(served, tuple) else served
 
@@ -103,16 +108,17 @@ class NewNames:
         now: float,
         replaced: Allocation | None,
     ) -> list[Step]:
-        """Store an allocation, which may replace the kept one of its name, and go on with its request."""
+        """Persists a name's new allocation in place of `replaced`, if any, and continues the request."""
         steps: list[Step] = []
         boot, is_sticky = waiting.request.boot, not allocation.cluster_wide
         must_replicate = is_sticky or allocation.durable
         if not is_sticky:
-            allocation = allocation._replace(durable=False)  # until the electors have stored it
+            allocation = allocation._replace(durable=False)  # until a quorum has stored it
         else:
             boot, allocation = "", as_reserved(allocation, is_new=replaced is None)
             if self._local.has_received(*allocation.name_place):
-                steps += self._local.restate(*allocation.name_place, now)  # the name's new record must win
+                # Raise the token, so that the name's new record supersedes earlier ones.
+                steps += self._local.restate(*allocation.name_place, now)
         steps.append(
             self._allocation_manager.add(allocation, boot)
             if replaced is None

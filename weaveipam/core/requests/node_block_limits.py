@@ -1,4 +1,9 @@
-"""Limits requests to this node's blocks, in pools that are divided among nodes."""
+"""
+Restricts requests to this node's own block in pools with `per_node`.
+
+Such a pool is *divided*: each node claims one aligned block per family, and uses it as the subnet of its
+pods. This module also explains why a request cannot be served from the block.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +23,7 @@ from weaveipam.core.transfer.node_block_claims import NodeBlockClaims
 
 
 class NodeBlockLimits:
-    """Limits the queries of clients to the blocks of this node."""
+    """The filter that restricts clients' queries to this node's blocks."""
 
     def __init__(self, local: LocalState, claims: NodeBlockClaims) -> None:
         self._local = local
@@ -32,15 +37,18 @@ class NodeBlockLimits:
         self, queries: Sequence[AddressQuery], *, sticky: bool, restoring: bool = False
     ) -> tuple[AddressQuery, ...] | Refusal | None:
         """
-        The queries, limited to the blocks of this node.
+        Restricts the queries of a request to this node's blocks.
 
         Args:
-            queries: All queries of a request.
-            sticky: Whether the request has a sticky name, with which it may move to another node.
-            restoring: Whether it may have addresses that this node owns outside its block, as an heir does.
+            queries: All queries of the request.
+            sticky: Whether the request has a sticky name. Such a name can move to another node, so it cannot
+                use a divided pool.
+            restoring: Whether the request may have specific addresses that this node owns outside its block,
+                as an heir does.
 
         Returns:
-            A refusal if nothing is left of a query. None while this node is taking a block.
+            The restricted queries, a `Refusal` if nothing remains of a query, or None while this node is
+            still claiming a block.
         """
         if not self._divided:
             return tuple(queries)
@@ -61,14 +69,15 @@ class NodeBlockLimits:
         return tuple(limited)
 
     def _limit(self, query: AddressQuery) -> AddressQuery | Refusal | None:
-        """As `limit`, for one query."""
+        """Restricts a single query, with the same results as `limit`."""
         divided = [pool_slice for pool_slice in query.slices if pool_slice.pool in self._divided]
         if not divided:
             return query
         subnets = {
             pool_slice: subnet for pool_slice in divided if (subnet := self._subnet(pool_slice)) is not None
         }
-        # A request for a particular address may get the gateway's, as the gateway itself asks so.
+        # A request for a specific address may get the gateway address, because that is how the gateway itself
+        # is allocated.
         usable = [
             self._claims.blocks[_open_slice(pool_slice)] if query.exact else subnet.usable
             for pool_slice, subnet in subnets.items()
@@ -86,7 +95,7 @@ class NodeBlockLimits:
         return self._why_none(query, divided[0])
 
     def why_waiting(self) -> str:
-        """Why this node cannot choose its block yet: its `podCIDR` is not known. Otherwise empty."""
+        """Explains that this node cannot claim its block until it knows its `podCIDR`, or returns ""."""
         if self._local.pod_cidrs or not any(self._local.pools[name].pod_cidr for name in self._divided):
             return ""
         return (
@@ -95,7 +104,7 @@ class NodeBlockLimits:
         )
 
     def why_full(self, query: AddressQuery) -> Refusal | None:
-        """The refusal for a query that found this node's block full. None: it is not limited to a block."""
+        """Returns the `Refusal` for a query that found this node's block full, or None if it uses none."""
         if len(query.slices) != 1 or (block := self._claims.blocks.get(query.slices[0])) is None:
             return None
         (pool_slice,) = query.slices
@@ -109,7 +118,7 @@ class NodeBlockLimits:
         return Refusal(Reason.EXHAUSTED, detail)
 
     def assigned(self, ring: RingId, addresses: Range) -> Assigned:
-        """As `Pools.assigned`. An address of a block has the block as its subnet, and its gateway."""
+        """Works like `Pools.assigned`, but uses the block's prefix and gateway in a divided pool."""
         assigned = self._local.pools.assigned(ring, addresses)
         for node_block in self._local.pools[assigned.pool].per_node:
             if node_block.family is ring.family:
@@ -120,7 +129,7 @@ class NodeBlockLimits:
         return assigned
 
     def _subnet(self, pool_slice: PoolSlice) -> PodSubnet | None:
-        """The subnet of the pods of this node in a pool, if the pool is divided and this node has a block."""
+        """Returns this node's pod subnet in a pool, or None if the node has no block in that pool."""
         block = self._claims.blocks.get(_open_slice(pool_slice))
         for node_block in self._local.pools[pool_slice.pool].per_node:
             if block is not None and node_block.family is pool_slice.ring.family:
@@ -153,7 +162,7 @@ class NodeBlockLimits:
         return Refusal(Reason.EXHAUSTED, detail)
 
     def _why_not_assigned(self, pool: Pool, ring: RingId) -> Refusal:
-        """Why this node does not have its podCIDR as its block."""
+        """Explains why this node's `podCIDR` has not become its block."""
         family, block = ring.family, self._local.pod_cidrs.get(ring.family)
         if block is None:
             detail = (
@@ -185,5 +194,5 @@ class NodeBlockLimits:
 
 
 def _open_slice(pool_slice: PoolSlice) -> PoolSlice:
-    """The slice of the same pool that is not reserved. Nodes have blocks of it."""
+    """Returns the unreserved slice of the same pool and ring, from which nodes claim their blocks."""
     return pool_slice._replace(reserved=False)

@@ -1,9 +1,10 @@
 """
 Chooses the pools that may serve a request, and the order in which they are tried.
 
-A request can name pools. Otherwise the selectors of the pools decide, by the labels of the node, the
-namespace and the pod. A label that the request does not contain is unknown, not absent: a pool that selects
-by it does not serve the request.
+A request consists of *wants*, one for each address or block. A want can specify its pools. Otherwise the
+pools' selectors decide, based on the labels of the node, the namespace and the pod. If a request does not
+include the labels of its pod or namespace, they are unknown rather than absent, and a pool that selects by an
+unknown label does not serve the request.
 """
 
 from __future__ import annotations
@@ -23,14 +24,15 @@ from weaveipam.core.state.home_ranges import selects_node
 from weaveipam.core.state.pools import Pools
 
 NAMESPACE_LABEL = "kubernetes.io/metadata.name"
-"""Kubernetes gives every namespace this label, with its name."""
+"""The label that Kubernetes sets on every namespace, with the namespace's name as its value."""
 POD_NAMESPACE_LABEL = "io.kubernetes.pod.namespace"
+"""The label by which Cilium's pools select a pod's namespace. weaveipam implies it for every pod."""
 POD_NAME_LABEL = "io.kubernetes.pod.name"
-"""Selectors of Cilium's pools use these labels. Here every pod has them."""
+"""The label by which Cilium's pools select a pod's name. weaveipam implies it for every pod."""
 
 TO_LIST = "To list the pools: weaveipam pools"
 WHYS_SHOWN = 3
-"""Pools whose selectors a refusal explains. The others are counted."""
+"""The most pools whose mismatch an error message explains. The remaining pools are only counted."""
 _UNKNOWN = "the request does not contain its label"
 
 _parsed = lru_cache(4096)(parse_selector)
@@ -40,23 +42,24 @@ class Labels(NamedTuple):
     """The known labels of a node, namespace or pod."""
 
     of: str
-    """`node`, `namespace` or `pod`."""
+    """The kind of object that has the labels: `node`, `namespace` or `pod`."""
     known: Mapping[str, str]
     complete: bool
-    """Whether there are no other labels."""
+    """Whether `known` contains all of the object's labels."""
 
 
 def candidates(
     request: PoolChoice, want: Want, pools: Pools, node_labels: Mapping[str, str] | None
 ) -> tuple[str, ...] | Refusal:
     """
-    The names of the pools that may serve a want, in the order in which they are tried; or why none may.
+    Returns the names of the pools that may serve a want, in the order to try them, or a `Refusal`.
 
     Args:
         request: The client's request.
-        want: One of the addresses that it asks for.
+        want: One of the addresses that the client requests.
         pools: All pools.
-        node_labels: The labels of this node. None: ignore selectors, as the key holds addresses already.
+        node_labels: This node's labels, or None to ignore the pools' selectors because the key already has
+            addresses.
     """
     names = pools.names(request.network)
     for name in want.pools:
@@ -73,7 +76,11 @@ def candidates(
 
 
 def _requested_service_pool(network: str, want: Want, pools: Pools) -> str:
-    """Returns a pool for Services that a want names, or that leaves it no other address; otherwise empty."""
+    """
+    Returns a Service pool that a want specifies, or "" if there is none.
+
+    A want specifies one by name, or by ranges that contain only addresses of Service pools.
+    """
     if named := [name for name in want.pools if pools[name].services]:
         return min(named)
     for_services = [pool for pool in _overlapping(network, want, pools) if pool.services]
@@ -83,7 +90,7 @@ def _requested_service_pool(network: str, want: Want, pools: Pools) -> str:
 def _choose(
     request: PoolChoice, want: Want, pools: Pools, node_labels: Mapping[str, str] | None
 ) -> tuple[str, ...] | Refusal:
-    """As `candidates`, for a valid request, and regardless of `Pool.restricted`."""
+    """Chooses pools like `candidates`, but assumes a valid request and ignores `Pool.restricted`."""
     is_new_pod = bool(request.subject.name) and node_labels is not None
     named = _in_order(want, pools, node_labels)
     if named and not want.fallback:
@@ -104,7 +111,11 @@ def _choose(
 def _without_restricted(
     names: tuple[str, ...], want: Want, pools: Pools, known: Sequence[Labels]
 ) -> tuple[str, ...] | Refusal:
-    """Removes the restricted pools that do not select a pod. The pod waits if its labels are unknown."""
+    """
+    Removes the restricted pools that do not select a pod, or returns a `Refusal`.
+
+    If a restricted pool selects by a label that is unknown, the refusal makes the pod wait for its labels.
+    """
     allowed: list[str] = []
     denials: list[str] = []
     for name in names:
@@ -114,7 +125,7 @@ def _without_restricted(
             allowed.append(name)
         elif name in want.pools or not want.within or _names_addresses_of(pool, want):
             denials.append(f"pool {name} is restricted, and {why}")
-            if _UNKNOWN in why:  # a later pool must not take its place only because the API server is late
+            if _UNKNOWN in why:  # do not fall back to a later pool just because the API server is slow
                 return Refusal(Reason.NOT_READY, f"{denials[-1]}. The pod waits until its labels are known.")
     if denials and not any(not want.within or _names_addresses_of(pools[name], want) for name in allowed):
         return Refusal(Reason.INVALID, f"{denials[0]}. Use another pool, or ask its administrator.")
@@ -122,7 +133,7 @@ def _without_restricted(
 
 
 def _in_order(want: Want, pools: Pools, node_labels: Mapping[str, str] | None) -> tuple[str, ...]:
-    """Returns the pools that a want names, in the order in which they are tried."""
+    """Returns the pools that a want specifies, in the order in which they are tried."""
     if node_labels is None or not want.local_first:
         return want.pools
     return tuple(
@@ -133,7 +144,12 @@ def _in_order(want: Want, pools: Pools, node_labels: Mapping[str, str] | None) -
 def why_unserved(
     request: PoolChoice, want: Want, pools: Pools, node_labels: Mapping[str, str] | None, name: str
 ) -> str:
-    """Why a pool does not serve a request that names no pool, as the end of a sentence. Empty: it does."""
+    """
+    Explains why the pool `name` does not serve a want that specifies no pool.
+
+    Returns the end of a sentence about the pool, or "" if the pool serves the want or the want chooses its
+    own pools.
+    """
     if want.pools or want.selector or node_labels is None:
         return ""
     in_range = _meant_by_ranges(request, want, pools)
@@ -141,7 +157,7 @@ def why_unserved(
 
 
 def why_uncovered(network: str, want: Want, pools: Pools) -> str:
-    """Explains that a requested range has addresses outside of all pools. Empty: it has none."""
+    """Explains that a requested range contains addresses outside all pools. Returns "" if it does not."""
     if not want.ranged or want.family is None:
         return ""
     ring = RingId(network, want.family)
@@ -161,20 +177,20 @@ def why_uncovered(network: str, want: Want, pools: Pools) -> str:
 
 
 def in_no_pool(text: str, network: str) -> str:
-    """The refusal for an address, as text, that is in no pool of a network."""
+    """Returns the error message for an address or range, given as text, that is in no pool of a network."""
     return f"{text} is in no pool of network {network}. {TO_LIST}"
 
 
 def _names_addresses(want: Want) -> bool:
-    """Whether a want is for one particular address, which decides the pool."""
+    """Returns whether a want is for one specific address, which then determines the pool."""
     return len(want.within) == 1 and want.within[0].size == 1
 
 
 def _names_addresses_of(pool: Pool, want: Want) -> bool:
     """
-    Whether a want is for ranges inside a pool, as in configurations of whereabouts.
+    Returns whether a want is for ranges inside a pool, as in whereabouts configurations.
 
-    A range that is larger than the pool does not mean this pool.
+    A range that extends beyond the pool does not count as a request for that pool.
     """
     wholes = union(part.range for part in pool.ranges if part.family is want.family)
     shared = {addresses: both for addresses in want.within if (both := meeting(wholes, addresses))}
@@ -183,11 +199,12 @@ def _names_addresses_of(pool: Pool, want: Want) -> bool:
 
 def _meant_by_ranges(request: PoolChoice, want: Want, pools: Pools) -> frozenset[str]:
     """
-    Returns the manual pools that may serve a want although it does not name them.
+    Returns the manual pools that may serve a want because of its ranges, although it does not name them.
 
-    A range means the pool that contains it, and every pool that is derived from NADs. It means the other
-    manual pools that it overlaps only if manual pools contain all of it. Otherwise a pod network's subnet
-    would take addresses that an administrator has reserved for machines.
+    A range implies the pool that contains it, and every overlapping pool that is derived from
+    NetworkAttachmentDefinitions. It implies other overlapping manual pools only if manual pools cover the
+    whole range. Otherwise a pod network's subnet would take addresses that an administrator has reserved for
+    machines.
     """
     manual = [pool for pool in _overlapping(request.network, want, pools) if pool.manual]
     is_covered = not _outside(manual, want)
@@ -212,7 +229,7 @@ def _overlapping(network: str, want: Want, pools: Pools) -> tuple[Pool, ...]:
 
 
 def _outside(some: Iterable[Pool], want: Want) -> tuple[Range, ...]:
-    """Returns the addresses in the ranges of a want that none of these pools has."""
+    """Returns the addresses in the ranges of a want that are in none of the given pools."""
     theirs = (part.range for pool in some for part in pool.ranges if part.family is want.family)
     return subtract(union(want.within), theirs)
 
@@ -233,7 +250,7 @@ def _labelled(network: str, text: str, pools: Pools, *, for_pod: bool) -> tuple[
 def _selecting(
     request: PoolChoice, want: Want, pools: Pools, node_labels: Mapping[str, str]
 ) -> tuple[str, ...] | Refusal:
-    """The pools whose selectors match the request. Pools without selectors come last."""
+    """Returns the pools whose selectors match the request, followed by the pools without selectors."""
     known = _labels(request.subject, node_labels)
     in_range = _meant_by_ranges(request, want, pools)
     reasons: dict[str, str] = {}
@@ -251,7 +268,8 @@ def _selecting(
     if uncovered := why_uncovered(request.network, want, pools):
         return Refusal(Reason.NO_SUCH_POOL, uncovered)
     related = {pool.name for pool in _overlapping(request.network, want, pools)} or reasons.keys()
-    # Explain pools with selectors first: a manual pool is hardly meant for a request that does not name it.
+    # Explain pools with selectors first, because a manual pool is rarely meant for a request that does not
+    # name it.
     nearest = sorted((name for name in reasons if name in related), key=lambda name: pools[name].manual)
     whys = [f"{name} {reasons[name]}" for name in nearest[:WHYS_SHOWN]]
     more = f" and {len(nearest) - WHYS_SHOWN} other pools do not either" if len(nearest) > WHYS_SHOWN else ""
@@ -263,10 +281,11 @@ def _selecting(
 
 
 def _is_routed(pool: Pool, request: PoolChoice, want: Want) -> bool:
-    """Whether a pool has addresses with routes for a want. Ranges in the want choose their pools alone."""
+    """Returns whether a pool has routed addresses for a want. A want with explicit ranges ignores routes."""
     if not request.routed or want.within:
         return True
-    # Any other pool would be the wrong one for this pod. A new pool without selectors is not worth a wait.
+    # A pool that selects this pod counts even if its routes are still to come, because any other pool would
+    # be the wrong one. A new pool without selectors is not worth that wait.
     has_gateway = any(part.gateway is not None for part in pool.ranges)
     if has_selectors(pool) and request.routable.includes(pool.name, has_gateway=has_gateway):
         return True
@@ -279,7 +298,7 @@ def _is_routed(pool: Pool, request: PoolChoice, want: Want) -> bool:
 
 
 def has_selectors(pool: Pool) -> bool:
-    """Whether a pool serves only some nodes, namespaces or pods."""
+    """Returns whether a pool serves only certain nodes, namespaces or pods."""
     return any(_selectors(pool))
 
 
@@ -288,7 +307,7 @@ def _selectors(pool: Pool) -> tuple[str, str, str]:
 
 
 def _labels(subject: Subject, node_labels: Mapping[str, str]) -> tuple[Labels, ...]:
-    """The labels of node, namespace and pod, in the order of `_selectors`."""
+    """Returns the labels of the node, the namespace and the pod, in the same order as `_selectors`."""
     namespace = dict(subject.namespace_labels or ())
     pod = dict(subject.labels or ())
     if subject.namespace:
@@ -305,7 +324,7 @@ def _labels(subject: Subject, node_labels: Mapping[str, str]) -> tuple[Labels, .
 
 def _why_not(pool: Pool, in_range: Collection[str], known: Iterable[Labels]) -> str:
     """
-    Why a pool does not serve a want, as the end of a sentence. Empty: it does.
+    Returns the end of a sentence that explains why a pool does not serve a want, or "" if it does.
 
     `in_range` is the result of `_meant_by_ranges` for that want.
     """
@@ -315,7 +334,7 @@ def _why_not(pool: Pool, in_range: Collection[str], known: Iterable[Labels]) -> 
 
 
 def _why_unselected(pool: Pool, known: Iterable[Labels]) -> str:
-    """As `_why_not`, for the selectors alone."""
+    """Explains which of a pool's selectors does not match, like `_why_not`. Returns "" if all match."""
     for text, labels in zip(_selectors(pool), known, strict=True):
         why = _why_not_selected(text, labels) if text else ""
         if why:
@@ -324,10 +343,10 @@ def _why_unselected(pool: Pool, known: Iterable[Labels]) -> str:
 
 
 def _why_not_selected(text: str, labels: Labels) -> str:
-    """Why a selector does not match some labels. Empty: it does."""
+    """Explains why the selector `text` does not match the labels. Returns "" if it matches."""
     try:
         selector = _parsed(text)
-    except ValueError:  # a later release's grammar, perhaps
+    except ValueError:  # possibly the syntax of a later release
         return "this daemon cannot read that selector"
     if not all(
         requirement.matches(labels.known)
@@ -341,5 +360,5 @@ def _why_not_selected(text: str, labels: Labels) -> str:
 
 
 def _is_known(requirement: Requirement, labels: Labels) -> bool:
-    """Whether it is known if there is a label that a selector asks for."""
+    """Returns whether the presence or absence of the label in a requirement is known."""
     return labels.complete or requirement.key in labels.known

@@ -1,4 +1,9 @@
-"""Limits the pools of a request to those of a fitting kind, by the rules for nested prefixes."""
+"""
+Restricts the pools of a request to those of a suitable kind, following the rules for nested prefixes.
+
+A nested pool has a `PrefixKind`: aggregate, network, pool or loopback. A requested address or block, called a
+*want*, can have a kind too. `protocol.nesting` defines which kinds may contain which.
+"""
 
 from __future__ import annotations
 
@@ -21,25 +26,29 @@ from weaveipam.core.state.nesting import prefixes
 from weaveipam.core.state.pools import Pools
 
 PLAIN = ""
-"""The kind of a pool that is no nested prefix."""
+"""The kind of an ordinary pool, which is not a nested prefix."""
 ANY_ADDRESS = (PLAIN, PrefixKind.NETWORK, PrefixKind.POOL, PrefixKind.LOOPBACK)
 """
-Kinds of pools that serve a request for an address of no particular kind.
+The kinds of pools that can serve a request for a single address that specifies no kind.
 
-Loopbacks serve it only if it names the pool or the address.
+A loopback pool serves such a request only if the request specifies the pool or the address.
 """
 ANY_BLOCK = (PLAIN, PrefixKind.AGGREGATE, PrefixKind.POOL)
-"""The same for blocks. Pools of the other two kinds have only single addresses."""
+"""
+The kinds of pools that can serve a request for a block that specifies no kind.
+
+Network and loopback pools provide only single addresses.
+"""
 
 
 def fitting(want: Want, network: str, names: Sequence[str], pools: Pools) -> tuple[str, ...] | Refusal:
     """
-    The pools whose kind allows them to serve a want, the best kinds first, or why none may.
+    Returns the pools whose kind allows them to serve a want, best kinds first, or a `Refusal`.
 
     Args:
-        want: One of the addresses that a request asks for.
+        want: One of the addresses that a client requests.
         network: The network of the pools.
-        names: The pools to choose from, in the order in which they would be tried.
+        names: The candidate pools, in the order in which they would otherwise be tried.
         pools: All pools.
     """
     if not want.kind and not pools.has_kinds(network):
@@ -56,7 +65,7 @@ def fitting(want: Want, network: str, names: Sequence[str], pools: Pools) -> tup
             names = (found[0],)
     fits = [name for name in names if pools[name].kind in allowed]
     if fits and want.kind:
-        # A block should be smaller than its pool, so a pool that would be given whole comes last.
+        # A block should be smaller than its pool, so a pool that the block would fill entirely comes last.
         return tuple(
             sorted(fits, key=lambda name: (_is_whole(want, pools[name]), allowed.index(pools[name].kind)))
         )
@@ -77,7 +86,7 @@ def _is_block(want: Want, names: Sequence[str], pools: Pools) -> bool:
 
 
 def _is_whole(want: Want, pool: Pool) -> bool:
-    """Whether a block would be as large as the largest range of a pool."""
+    """Returns whether the requested block is at least as large as the largest range of a pool."""
     length = want.prefix_length
     return length is not None and all(
         addresses.range.size <= 1 << max(0, addresses.family.bits - length) for addresses in pool.ranges
@@ -85,7 +94,7 @@ def _is_whole(want: Want, pool: Pool) -> bool:
 
 
 def _exact(want: Want) -> tuple[Family, Range] | None:
-    """The particular address that is asked for, if there is one."""
+    """Returns the specific address that a want asks for, or None if it does not ask for one."""
     if want.family is None or len(want.within) != 1 or want.within[0].size != 1:
         return None
     return want.family, want.within[0]
@@ -102,7 +111,7 @@ def _allowed(kind: str, *, block: bool, exact: bool) -> tuple[str, ...]:
 def _why(
     want: Want, block: bool, allowed: Sequence[str], names: Sequence[str], pools: Pools, network: str
 ) -> str:
-    """Why no kind of some pools fits, and which pools to use instead."""
+    """Explains that none of the candidate pools has a suitable kind, and suggests pools that do."""
     wanted = ("a block" if block else "an address") + (f" of kind {want.kind}" if want.kind else "")
     if not allowed:
         return (

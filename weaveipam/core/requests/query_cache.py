@@ -1,8 +1,8 @@
 """
-Caches the queries of similar requests for each set of pools.
+Caches the queries that `resolve` derives from requests, for as long as the pools do not change.
 
-Most requests are similar, such as those of all pods of a network. Without the cache, each would look at every
-pool.
+Most requests resolve to the same queries, such as those of all pods in a network. Without the cache, each
+request would have to examine every pool.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from weaveipam.core.requests.pool_choice import NAMESPACE_LABEL, POD_NAME_LABEL,
 from weaveipam.core.state.pools import Pools
 
 CACHED_MAX = 1024
-"""Entries for one set of pools. One more clears the cache."""
+"""The most entries for one set of pools. Adding another entry clears the cache."""
 
 _T = TypeVar("_T")
 
 
 def cached(pools: Pools, key: Hashable, compute: Callable[[], _T]) -> _T:
-    """The result of a function that depends only on the pools and the key. It must not be None."""
+    """Returns the cached result of `compute`, which must depend only on `pools` and `key` and not be None."""
     known: _T | None = pools.cache.get(key)
     if known is None:
         known = compute()
@@ -33,7 +33,7 @@ def cached(pools: Pools, key: Hashable, compute: Callable[[], _T]) -> _T:
 
 
 def cache_key(request: PoolChoice, pools: Pools, node_labels: Mapping[str, str] | None) -> Hashable:
-    """Equal for requests that have the same queries. Most names and labels do not matter."""
+    """Returns a key that only requests with the same queries share. It omits irrelevant names and labels."""
     network = request.network
     has_names = cached(pools, ("preallocations", network), lambda: _has_preallocations(pools, network))
     labels = cached(pools, ("labels", network), lambda: _labels(pools, network))
@@ -43,6 +43,7 @@ def cache_key(request: PoolChoice, pools: Pools, node_labels: Mapping[str, str] 
 
 
 def _selective(pools: Pools, network: str) -> list[str]:
+    """Returns a network's pools that have preallocations, or selectors for pods or namespaces."""
     return [name for name in pools.selective if pools.serves(network, name)]
 
 
@@ -51,19 +52,19 @@ def _has_preallocations(pools: Pools, network: str) -> bool:
 
 
 def _labels(pools: Pools, network: str) -> frozenset[str]:
-    """The labels of namespaces and pods in the selectors of a network's pools."""
+    """Returns the keys of the namespace and pod labels by which a network's pools select."""
     found: set[str] = set()
     for name in _selective(pools, network):
         for text in (pools[name].namespace_selector, pools[name].pod_selector):
             try:
                 found.update(requirement.key for requirement in parse_selector(text).requirements if text)
-            except ValueError:  # a later release's grammar: such a pool selects no pod
+            except ValueError:  # the syntax of a later release, so this pool selects no pod
                 continue
     return frozenset(found)
 
 
 def _label_values(subject: Subject, labels: frozenset[str]) -> Hashable:
-    """The values of some labels in a request."""
+    """Returns the values that a pod and its namespace have for the given labels, as part of a cache key."""
     if not labels:
         return ()
     return (

@@ -1,11 +1,13 @@
 """
-Asks the electors what the earlier identities of this daemon had, before it trusts its disk for durable keys.
+Fetches the records of this daemon's earlier identities, before it trusts its disk for durable keys.
 
-A disk that was replaced or restored lacks allocations, and has some that were released since. So does the
-disk of a daemon that was removed. Until a quorum has answered, requests for durable keys wait. Pods do not.
+A disk that was replaced or restored lacks some allocations, and contains others that have been released
+since. So does the disk of a daemon that was removed. Requests for durable keys therefore wait until a quorum
+of the electors has replied. Ordinary pods do not wait.
 
-There are two questions: under which addresses are records of this node filed, wherever they are owned now;
-and what is the newest statement under those addresses. `comparison` applies the answer.
+The fetch has two phases. The first finds the addresses under which this node's records are filed, regardless
+of who owns those addresses now. The second reads the newest record or tombstone under each of them.
+`comparison` then applies the result to the disk.
 """
 
 from __future__ import annotations
@@ -38,13 +40,14 @@ from weaveipam.core.state.replicas import is_durable_record, record_place
 from weaveipam.core.state.sticky_names import sticky_name_of
 
 PAUSE_MAX = 8
-"""Times `repeat_s`: the longest pause before the electors are asked again."""
+"""The longest pause before a request for records is retransmitted, in multiples of `repeat_s`."""
 
 Ask: TypeAlias = Callable[[Peer, NameRequest, float], list[Step]]
+"""A function that sends a request to a member that stores records. Its last argument is the current time."""
 
 
 class Recall:
-    """Fetches the records of the earlier identities once. `ask` sends a request to an elector."""
+    """The one-time fetch of the earlier identities' records. `ask` sends a request to an elector."""
 
     def __init__(
         self, local: LocalState, membership: MembershipView, rng: Random, state: AcceptorState, ask: Ask
@@ -59,17 +62,17 @@ class Recall:
         """Whether a decision has removed an earlier identity."""
         self._fetch: RecordFetch | None = None
         self._places: set[Place] | None = None
-        """The answer to the first question, as far as it has arrived. None: the second one is being asked."""
+        """The places that the first phase has found so far, or None during the second phase."""
         self._retry = Retry(local.settings.repeat_s, PAUSE_MAX * local.settings.repeat_s, at=-math.inf)
 
     def restore(self, records: Iterable[Record]) -> None:
-        """Load the state from the records of the store."""
+        """Determines from the stored records whether this identity has already completed the fetch."""
         self._is_done = Recalled(self._local.me) in records
 
     # Clients
 
     def _is_pending(self) -> bool:
-        """Whether an earlier identity is known, and the electors have not answered. If so, they are asked."""
+        """Returns whether an earlier identity's records have yet to be fetched. If so, schedules that."""
         local = self._local
         is_due = not self._is_done and (self._was_removed or any(map(local.is_earlier, local.rings.owners)))
         if not (is_due or local.allocations.marks.has_doubted):
@@ -79,13 +82,14 @@ class Recall:
         return True
 
     def holds_back(self, request: Allocate, existing: Allocation | None) -> bool:
-        """Whether a request must wait for the electors. `existing` is the allocation of its key."""
+        """Returns whether a request must wait for the electors. `existing` is its key's allocation."""
         if existing is not None:
             return self._is_in_question(existing)
         is_plain = not (request.dry_run or sticky_name_of(request) or request.key.startswith((GATEWAY, NODE)))
         return request.durable and is_plain and self._is_pending()
 
     def _is_in_question(self, allocation: Allocation) -> bool:
+        """Returns whether the electors' records may show that an allocation on the disk is outdated."""
         if self._local.allocations.marks.is_doubted(allocation):
             return True
         return (
@@ -93,7 +97,7 @@ class Recall:
         )
 
     def why_waiting(self) -> str:
-        """The sentence for a request that needs the answer of the electors."""
+        """Returns the error message for a request that is still waiting for the electors' records."""
         answered = () if self._fetch is None else (*self._fetch.responses, *self._fetch.unable)
         silent = [display_name(peer, self._membership) for peer in sorted(self._state.electors - {*answered})]
         waits = f"{listed(silent)} did not answer" if self._fetch and silent else "it is not admitted yet"
@@ -104,9 +108,14 @@ class Recall:
 
     def why_unreleased(self, request: Release, is_lost: Callable[[Allocation], bool]) -> str | None:
         """
-        Why a release must be tried again, as a record elsewhere would bring the key back; or None.
+        Explains why a release must be rejected for now, or returns None if it can proceed.
 
-        `is_lost` says whether the owner of a foreign allocation has given its address to another key.
+        A release must not succeed while a record at another member could bring the key back.
+
+        Args:
+            request: The release request.
+            is_lost: Returns whether the owner of a foreign allocation's address has allocated it to another
+                key.
         """
         local, key = self._local, request.key
         if key is not None:
@@ -118,7 +127,8 @@ class Recall:
         if allocation is None:
             may_be_durable = key is not None and not key.startswith((CNI, GATEWAY, NODE))
             if may_be_durable and not local.readiness.serving:
-                # Until it has heard the members, a daemon cannot know whether its disk is new or outdated.
+                # Until it has heard from other members, a daemon cannot know whether its disk is new or
+                # outdated.
                 return f"{local.me.name} is still starting, and does not know key {key} yet. Try again."
             return self.why_waiting() if may_be_durable and self._is_pending() else None
         if self._is_in_question(allocation):
@@ -128,16 +138,20 @@ class Recall:
         ring, address = record_place(allocation)
         holder = local.holder_at(ring, address.start)
         if local.is_earlier(holder):
-            is_listed = self._state.freezes_names  # this daemon's promise does not have the end
+            is_listed = self._state.freezes_names  # this daemon's promise would lack the tombstone
             return "a decision is being made about this key's record. Try again." if is_listed else None
         if holder is None or holder == local.me or is_lost(allocation):
             return None
         return f"{holder.name} has inherited key {allocation.key}. Release it there, or wait for that daemon."
 
-    # The questions
+    # Fetching the records
 
     def follow(self, state: AcceptorState) -> None:
-        """Take the acceptor's new state. Only the answers of one set of electors count together."""
+        """
+        Tracks the acceptor's state, and restarts the fetch if the configuration or the admission changes.
+
+        Replies from different sets of electors must not be combined into one quorum.
+        """
         before, self._state = self._state, state
         if before.config is not state.config or before.admitted != state.admitted:
             self._fetch, self._retry.at = None, -math.inf
@@ -146,11 +160,11 @@ class Recall:
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         return self._retry.at if self._state.admitted else math.inf
 
     def wake(self, now: float) -> list[Step]:
-        """Ask the electors, if there is anything to ask."""
+        """Starts the fetch if it is needed, or requests the pages that are still missing."""
         if now < self.wake_at:
             return []
         if self._fetch is None:
@@ -171,7 +185,7 @@ class Recall:
         return [*steps, *self._go_on(now)]
 
     def _resend_ends(self) -> None:
-        """The last process may have released allocations of an earlier identity, and not sent the ends."""
+        """Queues the tombstones for an earlier identity, which the previous process may not have sent."""
         local = self._local
         if self._is_done and any(map(local.is_earlier, local.rings.owners)):
             for end in local.names.snapshot().ended:
@@ -184,18 +198,22 @@ class Recall:
         return self._ask(elector, self._fetch.request_for(elector, self._state.config.number), now)
 
     def hear(self, elector: Peer, reply: NameReply, now: float) -> list[Step]:
-        """Take a reply of an elector, which may be for another request."""
+        """Processes an elector's reply, and ignores it if it does not belong to this fetch."""
         if self._fetch is None or (records := self._fetch.take(elector, reply)) is None:
             return []
         if self._places is not None:
             self._places.update(record.place for record in records)
         if elector == self._local.me:
-            self._retry.soon(now)  # clients are served between two pages
+            self._retry.soon(now)  # lets clients be served between pages
             return self._go_on(now)
         return [*self._ask_for_page(elector, now), *self._go_on(now)]
 
     def _go_on(self, now: float) -> list[Step]:
-        """If a quorum has answered, ask the second question, or apply the answer to that."""
+        """
+        Once a quorum has replied, starts the second phase, or applies the result of the second phase.
+
+        The fetch ends without records if a quorum has replied, but too few reachable electors can list them.
+        """
         fetch, electors = self._fetch, self._state.electors
         if fetch is None:
             return []
@@ -211,7 +229,12 @@ class Recall:
         return []
 
     def _spans(self, places: Iterable[Place]) -> Iterator[RingRanges]:
-        """The addresses under which the records in question are filed."""
+        """
+        Yields the addresses that the second phase asks about.
+
+        They are the places from the first phase, the places of doubted allocations, and all addresses that
+        earlier identities own.
+        """
         local = self._local
         for ring, address in chain(places, map(record_place, local.allocations.marks.doubted())):
             yield RingRanges(ring, (address,))
@@ -220,7 +243,7 @@ class Recall:
                 yield RingRanges(ring, tuple(run.range for run in runs.owned_by(peer)))
 
     def _conclude(self, lists: list[NameList] | None, now: float) -> list[Step]:
-        """Compare the disk with the lists of a quorum. None: there are none, so the disk is all there is."""
+        """Reconciles the disk with a quorum's lists and ends the fetch. With None, the disk is trusted."""
         records = None if lists is None else names_in_use(lists)
         steps = Comparison(self._local, self._membership, self._state.config, now).apply(records)
         self._is_done, self._fetch = True, None

@@ -1,4 +1,9 @@
-"""Fetches the records within some ranges from the members that store them, one page at a time."""
+"""
+Fetches the records filed under certain ranges from the members that store them, one page at a time.
+
+A *record* is the replica of a name or a durable allocation, kept by the electors or a standby. `recall` and
+`stale_records` use this module to read back the records that concern their own daemon.
+"""
 
 from __future__ import annotations
 
@@ -16,20 +21,27 @@ from weaveipam.core.state.extent import merge_spans
 from weaveipam.core.state.name_store import NameList
 
 RANGES_MAX = 256
-"""Ranges in one query."""
+"""The most ranges in one query."""
 
 
 @dataclass(slots=True)
 class _Source:
-    """A member that has more pages."""
+    """The progress of the fetch from a member that has more pages to send."""
 
     rest: list[tuple[RingId, Range]]
+    """The ranges that have not been read yet, in sorted order."""
     request: int
+    """The random number that identifies the request for the next page."""
     pages: list[NameList] = field(default_factory=list)
 
 
 class RecordFetch:
-    """One question to several members. The caller sends its requests. The options are as in `RecordQuery`."""
+    """
+    One paginated query to several members.
+
+    The caller sends the requests from `request_for`, and passes the replies to `take`. `is_brief` and
+    `origin` have the same meaning as in `RecordQuery`.
+    """
 
     def __init__(
         self,
@@ -46,7 +58,7 @@ class RecordFetch:
         self._origin = origin
         self._sources = {member: self._new_source() for member in sorted(members) if self._ranges}
         self.responses: dict[Peer, list[NameList]] = {member: [] for member in members if not self._ranges}
-        """The members that have sent their last page, with all pages. A brief fetch keeps none."""
+        """The pages of each member that has sent its last page. In a brief fetch, the lists stay empty."""
         self.unable: set[Peer] = set()
         """COMPAT(0.4.0, running): members that have replied, but do not list their records."""
 
@@ -59,17 +71,18 @@ class RecordFetch:
         return [*self._sources]
 
     def request_for(self, member: Peer, number: int) -> NameRequest:
-        """The request for the next page of an awaited member. `number` is that of the last decision."""
+        """Returns the request for an awaited member's next page. `number` is the last decision's number."""
         source = self._sources[member]
         spans = (RingRanges(ring, tuple(parts)) for ring, parts in by_ring(source.rest[:RANGES_MAX]).items())
         ring, first = source.rest[0]
-        # The entry numbers the request, and makes a daemon reply that ignores the query.
+        # The dummy entry carries the request number, and gets a reply even from a daemon that ignores the
+        # query.
         record = NameRecord(ring, Range(first.start, first.start + 1), Token(0, 0))
         entry = NameEntry(source.request, NameAction.LOOK, record)
         return NameRequest(number, (entry,), RecordQuery(tuple(spans), self._is_brief, self._origin))
 
     def take(self, member: Peer, reply: NameReply) -> Sequence[NameRecord] | None:
-        """The records in a reply; None if it does not answer the latest request to this member."""
+        """Returns the records in a reply and advances the fetch, or None if the reply is not awaited."""
         source, page = self._sources.get(member), reply.page
         if source is None or reply.done != (source.request,):
             return None
@@ -77,7 +90,8 @@ class RecordFetch:
             del self._sources[member]
             self.unable.add(member)
             return ()
-        if source.pages and source.pages[0].listed != page.listed:  # a list has replaced its records
+        # If a complete list of names has replaced the member's records since the first page, start over.
+        if source.pages and source.pages[0].listed != page.listed:
             self._sources[member] = self._new_source()
             return ()
         if not self._is_brief:
@@ -93,7 +107,7 @@ class RecordFetch:
 def ranges_after(
     ranges: list[tuple[RingId, Range]], place: tuple[RingId, Range]
 ) -> list[tuple[RingId, Range]]:
-    """The parts of sorted ranges that follow an address."""
+    """Returns the parts of the sorted ranges that come after the address in `place`."""
     ring, address = place
     index = bisect_right(ranges, (ring, address.start), key=lambda each: (each[0], each[1].start))
     of_ring, last = ranges[max(0, index - 1)]

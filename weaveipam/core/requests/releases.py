@@ -1,4 +1,4 @@
-"""Ends allocations: at a client's request, or when their time is over."""
+"""Releases allocations, either at a client's request or when their TTL expires."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClients
 
 
 class Releases:
-    """Releases the allocations of one node."""
+    """The component that releases the allocations of one node."""
 
     def __init__(
         self,
@@ -39,7 +39,7 @@ class Releases:
         self._allocation_manager = AllocationManager(local)
 
     def release(self, request_id: int, request: Release, now: float) -> list[Step]:
-        """Release the addresses of a key, or one address."""
+        """Releases the allocation of a key or of an address, and rejects the key's waiting requests."""
         steps: list[Step] = []
         if request.key is not None:
             for waiting in self._waiting.of_key(request.network, request.key):
@@ -72,7 +72,7 @@ class Releases:
         return [*steps, *self._release(request_id, released, now, Ending.RELEASED, name)]
 
     def _is_moving(self, name: Place) -> bool:
-        """Whether a name is in a grant from or to this daemon, so that neither of the two can release it."""
+        """Returns whether a name is in transit to or from this daemon, so that neither can release it."""
         local = self._local
         is_awaited = local.rings.owns(*name) and not local.has_received(*name)
         return is_awaited or any(
@@ -83,14 +83,19 @@ class Releases:
         return self._confirmation.of(allocation) is OwnerResponse.LOST
 
     def _why_elsewhere(self, ring: RingId, address: int) -> str:
-        """A sentence that names the other node which uses or owns an address. Empty: there is none."""
+        """Describes which other node uses or owns an address. Returns "" if no other node does."""
         for lent in self._local.loans.meeting(ring, Range(address, address + 1)):
             return f"key {lent.loan.key} has this address at {lent.holder.name}"
         run = self._local.rings[ring].at(address)
         return "" if run is None or run.owner == self._local.me else f"{run.owner.name} owns this address"
 
     def collect(self, request_id: int, request: Collect, now: float) -> list[Step]:
-        """Release all keys with a prefix, except those to keep. Addresses that are kept for names stay."""
+        """
+        Garbage-collects the keys with a prefix, except those that the request keeps.
+
+        If the request specifies a boot, only allocations from earlier boots are released. Addresses that are
+        kept for sticky names are not affected.
+        """
         if request.boot:
             unused, steps = self._allocation_manager.of_earlier_boots(
                 request.network, request.prefix, request.boot
@@ -116,11 +121,11 @@ class Releases:
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When the next TTL expires, in seconds on the monotonic clock."""
         return self._local.allocations.expirations.wake_at
 
     def wake(self, now: float) -> list[Step]:
-        """Release leases whose time is over, and kept addresses of names that another node owns now."""
+        """Releases expired allocations, and idle sticky names whose addresses another node now owns."""
         over = self._allocation_manager.take_expired(now)
         lost = self._local.foreign.waiting()
         if not over and not lost:

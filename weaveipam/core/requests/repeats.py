@@ -1,4 +1,9 @@
-"""Answers a key that has addresses already, or whose sticky name has some at this node."""
+"""
+Serves a request whose key already has addresses, or whose sticky name has addresses on this node.
+
+This makes allocation idempotent: the client gets the same addresses again, provided that they match the
+request and that `confirmation` allows the key to keep them.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +26,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClient
 
 
 class Repeats:
-    """Gives the same addresses again if they fit. `attempt` tries a request again from the beginning."""
+    """The allocation path for repeated requests. `attempt` restarts a request from the top."""
 
     def __init__(
         self,
@@ -41,7 +46,7 @@ class Repeats:
         self._allocation_manager = AllocationManager(local)
 
     def answer(self, waiting: WaitingClient, existing: Allocation, now: float) -> list[Step]:
-        """Answer a request with an existing allocation, refuse it, or let it wait."""
+        """Responds to a request with its existing allocation, rejects it, or leaves it waiting."""
         request, pools = waiting.request, self._local.pools
         if (response := self._confirmation.of(existing)) is not OwnerResponse.CONFIRMED:
             return self._doubt(waiting, existing, response, now)
@@ -58,15 +63,17 @@ class Repeats:
         self, waiting: WaitingClient, existing: Allocation, response: OwnerResponse, now: float
     ) -> list[Step]:
         """
-        Handle a repeated request whose addresses belong to another daemon, which has not confirmed them.
+        Handles a repeated request whose addresses another daemon owns and has not confirmed.
 
-        The owner has until the deadline to answer. Then the key gets other addresses. A durable, renewed or
-        shared allocation is in use already: if only the answer is missing, its request is refused instead.
+        The owner has until the request's deadline to reply, and otherwise the key gets other addresses.
+        However, an allocation that is durable, has a TTL or is shared is assumed to be in use. Unless its
+        address is known to be lost, it is kept and the request is rejected instead.
         """
         stays = existing.durable or existing.ttl_s is not None or existing.shared
         awaited = response is OwnerResponse.AWAITED or (stays and response is OwnerResponse.UNREACHABLE)
         if awaited and not waiting.late:
-            if not waiting.unconfirmed:  # each answer about another address comes here again
+            # Ask only once, although every reply about any address causes a retry.
+            if not waiting.unconfirmed:
                 self._confirmation.ask(now)
             waiting.unconfirmed = True
             return self._replies.wait(waiting)
@@ -86,7 +93,7 @@ class Repeats:
     def _give_again(
         self, waiting: WaitingClient, existing: Allocation, queries: tuple[AddressQuery, ...], now: float
     ) -> list[Step]:
-        """Answer with the addresses that the key has, or that are kept for its name."""
+        """Responds with the addresses that the key has or that are kept for its name, if they fit."""
         request, key = waiting.request, shared_allocations.key_for(waiting.request)
         if request.wants:
             fits = satisfies(existing, queries)
@@ -136,5 +143,9 @@ class Repeats:
 
 
 def _has_families(kept: Allocation, queries: tuple[AddressQuery, ...]) -> bool:
-    """Whether a name has the families that a new pod would get. Its pools may have gained or lost one."""
+    """
+    Returns whether a name has the address families that a new pod would get.
+
+    They can differ, because the pools may have gained or lost a family since the name got its addresses.
+    """
     return {assigned.family for assigned in kept.given} == {query.ring.family for query in queries}

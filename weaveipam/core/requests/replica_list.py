@@ -1,4 +1,4 @@
-"""Lists the records that this member stores for another one, for a backup while that member is down."""
+"""Lists the replicas that this member stores for another member, so that a backup can cover a down node."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from weaveipam.core.requests.record_fetch import ranges_after
 from weaveipam.core.state.local_state import LocalState
 
 PAGE = 1000
-"""Places in one response."""
+"""The most records and tombstones in one response."""
 
 
 def list_replicas(local: LocalState, query: GetReplicas) -> RecordPage:
-    """One page of the records and ends whose addresses the named member holds."""
+    """Returns one page of the records and tombstones filed under addresses that `query.node` holds."""
     held = [
         (ring, run.range)
         for ring in sorted(local.rings.all())

@@ -1,8 +1,9 @@
 """
-Tracks which members need this daemon's records, and which records still exist on this disk only.
+Tracks which members must store this daemon's records, and which records have no replica yet.
 
-The records go to the electors. If this daemon is the only elector, as in a cluster of two, they also go to a
-*standby*: another member that stores them without a vote.
+A *record* describes a name or a durable allocation, and is sent to the electors. If this daemon is the only
+elector, as in a cluster of two, its records also go to a *standby*: another member that stores them but has
+no vote. The electors and the standby together are the *holders*. `NameClaims` does the sending.
 """
 
 from __future__ import annotations
@@ -22,15 +23,15 @@ from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.replicas import is_durable_record, replica_of
 
 OVERDUE_S = 30.0
-"""How long an allocation may wait for its replica before `check` reports it."""
+"""Seconds that an allocation may wait for its replica before `check` reports it."""
 PAIR = 2
-"""With at most this many electors, the first one is a quorum on its own."""
+"""The largest number of electors at which the first elector is a quorum on its own."""
 SHOWN_MAX = 5
-"""Keys that the problem lists."""
+"""The most keys that the `unreplicated` problem lists."""
 
 
 class Replication:
-    """The replication state of one daemon's records. It is not stored: a start sends all records again."""
+    """The replication state of one daemon's records. It is not persisted, as a restart resends them all."""
 
     def __init__(self, local: LocalState, membership: MembershipView) -> None:
         self._local = local
@@ -38,19 +39,21 @@ class Replication:
         self._electors: frozenset[Peer] = frozenset()
         self.standby: Peer | None = None
         self._skipped: set[Peer] = set()
-        """Members that lack records of this daemon, because they did not respond."""
+        """The members that have missed some of this daemon's records, or are new as a standby."""
         self._check_at = math.inf
         self._pending: dict[Place, float] = {}
-        """The records that no other member has confirmed, each with the time when it was first sent."""
+        """
+        The places of the records that no other member has confirmed, each with the time of its first send.
+        """
         self._blocked_since = math.inf
-        """Since when changed records cannot be sent, because too many earlier ones lack a response."""
+        """Since when changed records have been blocked by too many unacknowledged ones, or `math.inf`."""
         self.outdated: set[Peer] = set()
         """The holders that run 0.3.0, and so do not keep allocations without a name."""
         self.is_limited = False
-        """Whether some allocations are not sent, because this daemon has more than the limit."""
+        """Whether some allocations are not replicated, because this daemon has more than `names_max`."""
 
     def follow(self, electors: frozenset[Peer]) -> None:
-        """Take the electors after a decision."""
+        """Updates the electors after a decision."""
         self._electors = electors
         self.outdated &= electors
         if not self._needs_standby:
@@ -67,24 +70,39 @@ class Replication:
 
     @property
     def all_holders(self) -> frozenset[Peer]:
-        """The members that need this daemon's ends. A standby has its own records too, from the lists."""
+        """
+        The members that must store this daemon's tombstones.
+
+        If this daemon is the standby, that includes itself, because it gets its own records with the complete
+        lists that decisions distribute.
+        """
         return self.holders | {self._local.me} if len(self._electors) == 1 else self.holders
 
     @property
     def pending(self) -> Iterable[Place]:
-        """The records that no other member has confirmed."""
+        """The places of the records that no other member has confirmed."""
         return self._pending.keys()
 
     def note_sent(self, place: Place, now: float) -> None:
-        """Note that a record needs a replica."""
+        """Registers that the record under a place needs a replica."""
         self._pending.setdefault(place, now)
 
     def note_done(self, place: Place) -> None:
-        """Note that a record has its replica, or no longer needs one."""
+        """Registers that the record under a place has its replica, or no longer needs one."""
         self._pending.pop(place, None)
 
     def mark(self, record: NameRecord, stored_by: Collection[Peer], number: int) -> None:
-        """Mark a durable allocation whose record a quorum and another disk have, after `number` decisions."""
+        """
+        Marks a durable allocation as replicated, once a quorum and a second disk have its record.
+
+        A later identity of this daemon relies on the mark to tell a released allocation from one that was
+        never replicated.
+
+        Args:
+            record: The allocation's record. Nothing is marked if the allocation has changed since.
+            stored_by: The members that have stored the record.
+            number: The number of the last decision.
+        """
         if (allocation := self._durable_allocation(record)) is None:
             return
         marks, me = self._local.allocations.marks, self._local.me
@@ -95,7 +113,7 @@ class Replication:
             marks.set(allocation, ReplicaMark(me.incarnation, number, partner))
 
     def lacks_mark(self, record: NameRecord) -> bool:
-        """Whether a record is that of a durable allocation here, which could have a mark and has none."""
+        """Returns whether a record belongs to a local durable allocation that could be marked, but is not."""
         allocation = self._durable_allocation(record)
         has_second_disk = self.holders != {self._local.me}
         return (
@@ -112,7 +130,7 @@ class Replication:
         return allocation if is_current else None
 
     def note_queue(self, now: float, *, is_blocked: bool) -> None:
-        """Note whether changed records wait behind others that lack a response."""
+        """Registers whether changed records are queued behind unacknowledged ones."""
         self._blocked_since = min(self._blocked_since, now) if is_blocked else math.inf
 
     def note_reply(self, member: Peer, *, keeps_durable: bool) -> None:
@@ -124,16 +142,16 @@ class Replication:
             self._skipped.add(member)
 
     def note_skipped(self, members: Iterable[Peer]) -> None:
-        """Note that some holders have missed a record."""
+        """Registers that some holders have missed a record, so that they get all records on their return."""
         self._skipped.update(members)
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when to call `needs_resync`."""
+        """When to call `needs_resync` next, in seconds on the monotonic clock."""
         return self._check_at
 
     def needs_resync(self, now: float) -> bool:
-        """Whether to send all records again, because a holder is back or there is a new standby."""
+        """Returns whether to resend all records, because a holder has returned or the standby is new."""
         if self._check_at == math.inf or self._check_at <= now:
             self._choose_standby()
             self._skipped &= self.holders
@@ -145,7 +163,11 @@ class Replication:
         return False
 
     def _choose_standby(self) -> None:
-        """Keep the standby while it runs. While no other member runs, keep it anyway: it may return."""
+        """
+        Chooses a standby if one is needed and the current one is missing or unreachable.
+
+        If no other member is reachable, the current standby is kept, because it may return.
+        """
         if not self._needs_standby or (self.standby and is_present(self.standby, self._membership)):
             return
         running = (member.peer for member in self._membership.alive())
@@ -156,10 +178,10 @@ class Replication:
 
     def problems(self, now: float, *, is_alone: bool) -> list[Problem]:
         """
-        One problem for all overdue replicas, or none.
+        Returns a single problem that covers all overdue replicas, or an empty list if none is overdue.
 
         Args:
-            now: Seconds on the monotonic clock.
+            now: The current time, in seconds on the monotonic clock.
             is_alone: Whether the cluster has no other member, so that nothing can be replicated.
         """
         since = min(self._blocked_since, next(iter(self._pending.values()), math.inf))

@@ -1,4 +1,4 @@
-"""Ends the requests for addresses of one node, or lets them wait."""
+"""Completes allocation requests with a response, or adds them to the node's queue of waiting requests."""
 
 from __future__ import annotations
 
@@ -13,37 +13,37 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClients
 
 Attempt: TypeAlias = Callable[[WaitingClient, float], list[Step]]
-"""Tries a request at some time, with one of the results of `Replies`."""
+"""A function that tries a request at the given time, and ends in one of the outcomes in `Replies`."""
 
 
 class Replies:
-    """The three results of an attempt to allocate: an answer, a refusal, or a wait."""
+    """The three outcomes of an allocation attempt: the request succeeds, is rejected, or waits."""
 
     def __init__(self, local: LocalState, waiting: WaitingClients) -> None:
         self._local = local
         self._waiting = waiting
 
     def answer(self, waiting: WaitingClient, allocation: Allocation, now: float) -> list[Step]:
-        """Give a client its allocation."""
+        """Responds to a request with its allocation."""
         self._waiting.drop(waiting.request_id)
         left_s = self._local.allocations.expirations.left_s(allocation, now)
         lost = self._local.lost_names.tell(allocation)
         return [Reply(waiting.request_id, Allocated(allocation, left_s, lost=lost))]
 
     def refuse(self, waiting: WaitingClient, refusal: Refusal) -> list[Step]:
-        """Refuse one request."""
+        """Rejects a request."""
         self._waiting.drop(waiting.request_id)
         return [Reply(waiting.request_id, refusal)]
 
     def refuse_all(self, detail: str) -> list[Reply]:
-        """Refuse all waiting requests."""
+        """Rejects all waiting requests as `NOT_READY`."""
         replies = [Reply(waiting.request_id, Refusal(Reason.NOT_READY, detail)) for waiting in self._waiting]
         for reply in replies:
             self._waiting.drop(reply.request_id)
         return replies
 
     def wait(self, waiting: WaitingClient) -> list[Step]:
-        """Let a request wait. If too many do, refuse it."""
+        """Queues a request, or rejects it if the queue is full."""
         if waiting not in self._waiting and len(self._waiting) >= self._local.settings.pending_max:
             detail = (
                 f"{self._local.settings.pending_max} requests are waiting already. Try again in a moment."
@@ -53,11 +53,11 @@ class Replies:
         return []
 
     def wait_for_electors(self, waiting: WaitingClient) -> list[Step]:
-        """Let a request wait until the electors have stored its name."""
+        """Queues a request until the electors have stored its name or confirmed its key."""
         waiting.query, waiting.unconfirmed = None, True
         return self.wait(waiting)
 
     def wait_for_name_pool(self, waiting: WaitingClient) -> list[Step]:
-        """Let a request wait until its network has a pool for names."""
+        """Queues a request until its network has a pool for name addresses."""
         self._waiting.needs_name_pool = True
         return self.wait(waiting)

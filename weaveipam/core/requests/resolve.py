@@ -1,7 +1,11 @@
 """
-Turns a request into queries: which pools and ranges each address may come from.
+Resolves an allocation request into queries, which specify the pools and ranges for each address.
 
-Refuses requests that no state of the pools could satisfy. It does not look at which addresses are free.
+A request consists of *wants*, one for each address or block. Each want becomes an `AddressQuery` over *pool
+slices*, which are the reserved or unreserved addresses of one pool in one family.
+
+This module rejects requests that the configured pools can never satisfy. It does not consider which addresses
+are free.
 """
 
 from __future__ import annotations
@@ -45,29 +49,29 @@ from weaveipam.core.state.sticky_names import name_address
 
 @dataclass(frozen=True, slots=True)
 class AddressQuery:
-    """Asks for `size` aligned addresses of any of the pool slices, within the ranges if there are any."""
+    """A query for `size` aligned addresses from any of `slices`, limited to `within` unless that is empty."""
 
     ring: RingId
     slices: tuple[PoolSlice, ...]
     within: tuple[Range, ...]
     size: int
     ranged: bool = False
-    """As in `Want`."""
+    """Whether `within` is a range to choose from, even if it contains a single address. See `Want`."""
     later: frozenset[PoolSlice] = frozenset()
-    """Slices that serve only if no member has a free address of the slices before them."""
+    """The fallback slices, which are used only if no member has a free address in the slices before them."""
 
     def of(self, wanted: Callable[[PoolSlice], bool]) -> AddressQuery:
-        """The same query with only the slices that the function accepts."""
+        """Returns this query with only the slices that `wanted` accepts."""
         slices = tuple([pool_slice for pool_slice in self.slices if wanted(pool_slice)])
         return self if slices == self.slices else replace(self, slices=slices)
 
     @property
     def exact(self) -> bool:
-        """Whether the query asks for particular addresses, and no others will do."""
+        """Whether the query asks for one specific address or block."""
         return len(self.within) == 1 and self.within[0].size == self.size
 
     def matching(self, pools: Pools) -> list[Range]:
-        """All addresses that match the query, free or not."""
+        """Returns all addresses that match the query, whether or not they are free."""
         spaces = [pools.spaces[pool_slice] for pool_slice in self.slices]
         if not self.within:
             return [addresses for space in spaces for addresses in space.assignable]
@@ -79,7 +83,7 @@ class AddressQuery:
         ]
 
     def suits(self, assigned: Assigned) -> bool:
-        """Whether an allocated address is one that the query asks for."""
+        """Returns whether an allocated address or block satisfies the query."""
         return (
             assigned.family is self.ring.family
             and assigned.range.size == self.size
@@ -92,12 +96,13 @@ def resolve(
     request: Allocate, pools: Pools, node_labels: Mapping[str, str] | None = None
 ) -> tuple[AddressQuery, ...] | Refusal:
     """
-    The queries of a request, one for each address, or why it can never be satisfied.
+    Returns one query for each requested address, or a `Refusal` if the request can never be satisfied.
 
     Args:
         request: The client's request.
         pools: All pools.
-        node_labels: As in `candidates`.
+        node_labels: This node's labels, or None to ignore the pools' selectors because the key already has
+            addresses.
     """
     wrong = why_malformed(request)
     if wrong:
@@ -112,14 +117,14 @@ def _cached(
         return Refusal(Reason.NO_SUCH_POOL, _no_pools(request.network))
     compute = partial(_resolved, request, pools, node_labels)
     if any(addresses.size == 1 for want in request.wants for addresses in want.within):
-        return compute()  # requests for one particular address are seldom the same twice
+        return compute()  # requests for a specific address rarely repeat
     return cached(pools, cache_key(request, pools, node_labels), compute)
 
 
 def _resolved(
     request: PoolChoice, pools: Pools, node_labels: Mapping[str, str] | None
 ) -> tuple[AddressQuery, ...] | Refusal:
-    """As `resolve`, without the cache. Takes time linear in the number of pools of the network."""
+    """Resolves a well-formed request without the cache, in time linear in the network's number of pools."""
     queries: list[AddressQuery] = []
     for want in request.wants or (Want(),):
         names = candidates(request, want, pools, node_labels)
@@ -147,9 +152,10 @@ def _others(
     request: PoolChoice, named: Collection[Family], pools: Pools, node_labels: Mapping[str, str] | None
 ) -> list[AddressQuery]:
     """
-    Queries for the families that the request does not name, as far as a pool has them.
+    Returns queries for the address families that the request does not specify, where a pool has them.
 
-    They use the pools that the request names. If it names none, they use those that serve any request.
+    The queries use `other_pools`, or else the pools that the request specifies. If there are none, they use
+    the pools that would serve a request without wants.
     """
     where = request.other_pools
     if where is None:
@@ -166,14 +172,14 @@ def _others(
 
 
 def _is_futile(query: AddressQuery | Refusal, pools: Pools) -> bool:
-    """Whether a query is for any address of a family that its pools have wholly reserved."""
+    """Returns whether a query asks for any address in a family that all of its pools have fully reserved."""
     if isinstance(query, Refusal) or query.within:
         return False
     return all(pools.is_all_reserved(pool_slice.pool, query.ring.family) for pool_slice in query.slices)
 
 
 def why_malformed(request: Allocate) -> str:
-    """Why a request is invalid, regardless of the pools. Empty: it is valid."""
+    """Explains why a request is invalid regardless of the pools. Returns "" if it is valid."""
     if not _is_text(request.key, KEY_BYTES_MAX) or not request.key:
         return f"a key must have 1 to {KEY_BYTES_MAX} bytes of text"
     if request.key.startswith(KEPT):
@@ -197,7 +203,7 @@ def why_malformed(request: Allocate) -> str:
 
 
 def _is_text(text: str, bytes_max: int) -> bool:
-    """Whether a text is short enough, and valid: JSON can contain lone surrogates, which cannot be stored."""
+    """Returns whether a string is short enough and storable. JSON allows lone surrogates, which are not."""
     try:
         return len(text.encode()) <= bytes_max
     except UnicodeEncodeError:
@@ -205,7 +211,11 @@ def _is_text(text: str, bytes_max: int) -> bool:
 
 
 def repeated(request: Allocate, existing: Allocation) -> Allocate:
-    """The request, narrowed to the family and pool of each address of its key, unless it names others."""
+    """
+    Narrows a repeated request to the family and pool of each address that its key already has.
+
+    A want keeps its own pools if it explicitly asks for something else, so that the conflict is detected.
+    """
     if request.other_families:
         request = _as_given(request, existing)
     if len(request.wants) != len(existing.given):
@@ -222,7 +232,7 @@ def repeated(request: Allocate, existing: Allocation) -> Allocate:
 
 
 def _as_given(request: Allocate, existing: Allocation) -> Allocate:
-    """The request with the families that its key has, instead of `other_families`."""
+    """Replaces `other_families` in a request with explicit wants for the families that its key has."""
     left = list(request.wants)
     wants: list[Want] = []
     for assigned in existing.given:
@@ -234,24 +244,25 @@ def _as_given(request: Allocate, existing: Allocation) -> Allocate:
 
 
 def satisfies(existing: Allocation, queries: Sequence[AddressQuery]) -> bool:
-    """Whether each address of an allocation matches its query."""
+    """Returns whether each address of an allocation matches the corresponding query."""
     return len(existing.given) == len(queries) and all(
         query.suits(assigned) for assigned, query in zip(existing.given, queries, strict=True)
     )
 
 
 def _families_of(names: Sequence[str], pools: Pools) -> tuple[Family, ...]:
-    """The families that some pools have."""
+    """Returns the address families that occur in the given pools."""
     return tuple(family for family in Family if any(pools.has_family(name, family) for name in names))
 
 
 def _default_families(names: Sequence[str], pools: Pools) -> tuple[Family, ...]:
     """
-    The families of the addresses that a client gets if its request names no family.
+    Returns the address families that a client gets if its request specifies none.
 
-    These are the families of all pools with IPv4, if there are any, and of the pools that the cluster was
-    formed with. A cluster that was formed with a pool for each family is dual stack. An IPv6 pool that is
-    created later, for another purpose, changes nothing for existing clients; see `state.families`.
+    If any of the pools has IPv4, the families come from those pools and from the pools with which the cluster
+    was formed. Otherwise they come from all the pools. So a cluster that was formed with one pool per family
+    is dual-stack, while an IPv6 pool that is created later for another purpose does not affect existing
+    clients. See `state.families`.
     """
     carriers = [name for name in names if pools.has_family(name, Family.V4)]
     carriers = [*carriers, *(name for name in names if name in pools.serving_all)] if carriers else [*names]
@@ -260,18 +271,18 @@ def _default_families(names: Sequence[str], pools: Pools) -> tuple[Family, ...]:
 
 @dataclass(frozen=True, slots=True)
 class _Choice:
-    """One address or block that a request asks for, and the pools that may serve it."""
+    """One requested address or block, and the pools that may serve it."""
 
     request: PoolChoice
     want: Want
     names: tuple[str, ...]
-    """The pools, in the order in which they are tried."""
+    """The names of the candidate pools, in the order in which they are tried."""
     pools: Pools
     """All pools."""
     node_labels: Mapping[str, str] | None
 
     def families(self) -> tuple[Family, ...]:
-        """The families to make a query for. Only a request that asks for nothing particular has several."""
+        """Returns the families that need a query. Only a request without any wants can have several."""
         if not self.request.wants:
             return self._served(_default_families(self.names, self.pools))
         families = _families_of(self.names, self.pools)
@@ -280,7 +291,7 @@ class _Choice:
         return () if self.want.within else self._served(families)[:1]
 
     def _served(self, families: tuple[Family, ...]) -> tuple[Family, ...]:
-        """Leaves out a wholly reserved family if there is another one. So a family can be taken out."""
+        """Omits fully reserved families, unless none would remain. This lets an operator retire a family."""
         if not families[1:]:
             return families
         return (
@@ -288,7 +299,7 @@ class _Choice:
         )
 
     def query(self, family: Family) -> AddressQuery | Refusal:
-        """The query for addresses of a family."""
+        """Returns the query for this want in one family, or a `Refusal`."""
         want, pools, ring = self.want, self.pools, RingId(self.request.network, family)
         if any(addresses.stop > family.size for addresses in want.within):
             return Refusal(
@@ -317,17 +328,17 @@ class _Choice:
         if not slices:
             return self._why_none(ring, within)
         later = self._later(slices)
-        if want.ranged and not want.pools:  # the order of the ranges counts before the names of their pools
+        if want.ranged and not want.pools:  # the order of the ranges overrides the order of pool names
             slices.sort(key=lambda pool_slice: (pool_slice in later, self._first_range(pool_slice)))
         return AddressQuery(ring, tuple(slices), tuple(within), size, want.ranged, later)
 
     def _first_range(self, pool_slice: PoolSlice) -> int:
-        """The index of the first requested range of which a pool slice has addresses."""
+        """Returns the index of the first requested range in which a pool slice has addresses."""
         found = map(self.pools.spaces[pool_slice].assignable_within, self.want.within)
         return next((index for index, addresses in enumerate(found) if addresses), 0)
 
     def _later(self, slices: Sequence[PoolSlice]) -> frozenset[PoolSlice]:
-        """The fallback slices: all named pools but the first, or else those that are not preferred."""
+        """Returns the fallback slices: all specified pools but the first, or else the non-preferred pools."""
         if self.want.pools:
             return frozenset(slices[1:])
         if self.want.selector or self.node_labels is None:
@@ -336,17 +347,17 @@ class _Choice:
         return frozenset(plain) if len(plain) < len(slices) else frozenset()
 
     def _is_preferred(self, name: str) -> bool:
-        """Whether a pool was made for such requests: it selects them, or is derived from their range."""
+        """Returns the fallback slices: all specified pools but the first, or else the non-preferred ones."""
         pool = self.pools[name]
         return has_selectors(pool) or (self.want.ranged and pool.is_derived)
 
     def _has_any(self, pool_slice: PoolSlice, within: Sequence[Range]) -> bool:
-        """Whether a pool slice has addresses that can be allocated, in some ranges if there are any."""
+        """Returns whether a pool is meant for this request: it has selectors or derives from its range."""
         space = self.pools.spaces.get(pool_slice)
         return space is not None and (not within or any(map(space.assignable_within, within)))
 
     def _indexed(self, index: int, ring: RingId) -> tuple[Range, ...] | Refusal:
-        """The address with an index, in the first of the pools that has the family."""
+        """Returns the address at position `index` in the first candidate pool that has the ring's family."""
         if self.want.within or self.want.prefix_length is not None:
             detail = "an index stands for one address. Leave out the range and the prefix length."
             return Refusal(Reason.INVALID, detail)
@@ -363,7 +374,7 @@ class _Choice:
         return Refusal(Reason.INVALID, detail)
 
     def _preallocated(self, family: Family) -> tuple[Range, ...]:
-        """The address that the first of the pools keeps for the request's name, if one does."""
+        """Returns the first address that a candidate pool has preallocated to the request's name, if any."""
         if self.request.name:
             for pool in self.names:
                 for preallocation in self.pools[pool].preallocations:
@@ -372,7 +383,7 @@ class _Choice:
         return ()
 
     def _why_none(self, ring: RingId, within: Sequence[Range]) -> Refusal:
-        """Why no pool has an address in some ranges. Without ranges: why none has an address of a family."""
+        """Explains why no candidate pool has an address in `within`, or in the family if that is empty."""
         if not within:
             detail = (
                 f"every IPv{int(ring.family)} address in {_pools(self.names)} is reserved. Name another pool."
@@ -413,10 +424,11 @@ def _pools(names: Sequence[str]) -> str:
 
 
 def name_query(name: str, network: str, pools: Pools) -> AddressQuery | Refusal:
-    """The query for the record of a sticky name, which must be here before the name gets addresses."""
+    """Returns the query for a name's hidden address, which a node must own before the name gets addresses."""
     ring, addresses = RingId(network, Family.V6), name_address(name)
     found = pools.range_at(ring, addresses.start)
-    if found is None or not any(pools.spaces_in(ring, addresses)):  # or it is excluded, perhaps by a limit
+    # The name address is unusable if it is in no pool, or if it is excluded, for example by a limit.
+    if found is None or not any(pools.spaces_in(ring, addresses)):
         taken = [pools.range_at(ring, part.start) for part in meeting(pools.whole(ring), NAMES)]
         pool = next((other[0] for other in taken if other is not None), automatic_name(network))
         detail = (

@@ -1,4 +1,4 @@
-"""Answers `weaveipam routes`: which members own the addresses of the pools, and at which hosts they run."""
+"""Tells `weaveipam routes` which members own the addresses of each pool, and on which hosts they run."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.node_blocks import ranges_of
 
 KEPT_MAX = 4
-"""Answers in the cache. The clients of a node seldom ask for different pools."""
+"""The most cached responses. The clients on one node rarely ask for different sets of pools."""
 
 _RINGS = tuple(RingId(DEFAULT_NETWORK, family) for family in Family)
 
 _Spaces: TypeAlias = dict[str, list[tuple[Family, Range]]]
-"""Addresses by the name of their member."""
+"""Address ranges with their family, by member name."""
 
 
 class Routing:
-    """Answers `GetRouting`. While nothing changes, the last answer comes from a cache."""
+    """The handler for `GetRouting` requests. It returns a cached response for as long as nothing changes."""
 
     def __init__(self, name: str, host_of: Callable[[str], str | None]) -> None:
         self._name = name
         self._host_of = host_of
-        """The host in the endpoint of the member with a name; None: it is not known."""
+        """Returns the host in a member's endpoint, given the member's name, or None if it is unknown."""
         self._kept: dict[GetRouting, tuple[object, RoutingView]] = {}
-        """The last answers, each with the data that it depends on."""
+        """The last response to each query, together with the state from which it was computed."""
 
     def answer(
         self,
@@ -44,18 +44,18 @@ class Routing:
         known: bool,
     ) -> RoutingView:
         """
-        The current owners and hosts.
+        Returns the current owners of the requested pools' addresses, and their hosts.
 
         Args:
-            query: The pools to answer for.
+            query: The request, which specifies the pools.
             local: The state of this node.
-            borrowed: Addresses of other owners that are in use at this node.
+            borrowed: The addresses that are in use on this node, but owned by other members.
             state: The state of this daemon, as in `Status`.
-            moves: Changes whenever a member may have got another host.
-            known: Whether this node knows the owners.
+            moves: A counter that changes whenever a member's host may have changed.
+            known: Whether this node knows the owners yet.
         """
         rings, loans = map(local.rings.__getitem__, _RINGS), map(local.loans.of, _RINGS)
-        # Quick to compare: unchanged parts are the same objects.
+        # Comparing this tuple is cheap, because unchanged parts are identical objects.
         basis = (state, moves, known, local.pools.revision, *rings, *loans, borrowed)
         before, view = self._kept.get(query, (None, None))
         if view is not None and basis == before:
@@ -93,7 +93,7 @@ class Routing:
 
 
 def _chosen(query: GetRouting, pools: Sequence[Pool]) -> tuple[tuple[Pool, ...], tuple[tuple[str, str], ...]]:
-    """The pools with routes, and for each other pool in the request the reason why it has none."""
+    """Returns the pools to route, and the name and reason for each requested pool that cannot be routed."""
     whys = {pool.name: _why_unrouted(pool) for pool in pools}
     named = {*(query.pools or whys)} - {ALL}
     wanted = named.union(pool.name for pool in pools if ALL in query.pools and _has_gateway(pool))
@@ -109,7 +109,7 @@ def _has_gateway(pool: Pool) -> bool:
 
 
 def _why_unrouted(pool: Pool) -> str:
-    """Why a pool has no routes. Empty: it has."""
+    """Explains why a pool cannot be routed. Returns "" if it can."""
     if pool.network != DEFAULT_NETWORK:
         return (
             f"pool {pool.name} is in network {pool.network}, and routes lead to the addresses of network "
@@ -121,7 +121,7 @@ def _why_unrouted(pool: Pool) -> str:
 
 
 def _note_owners(local: LocalState, ring: RingId, whole: Sequence[Range], owned: _Spaces) -> None:
-    """Add the owner of each part of `whole` to `owned`, with neighbouring runs joined."""
+    """Adds each part of `whole` to `owned` under its owner's name, merging adjacent runs."""
     for addresses in whole:
         start, stop, name = addresses.start, addresses.start, ""
         for run in local.rings[ring].within(addresses):

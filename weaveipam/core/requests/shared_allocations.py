@@ -1,14 +1,17 @@
 """
-Addresses that several containers use at once: those of a virtual machine while it moves.
+Manages addresses that several containers use at once, such as a virtual machine's during live migration.
 
-The containers ask with one sticky name, and have its addresses under one key, `shared_key`, at every daemon.
-A daemon stores its own containers with the allocation, and releases it with the last of them.
+The containers request the same sticky name, and every daemon stores the addresses under the same key,
+`shared_key`. Each daemon records its own containers with the allocation, and releases the allocation together
+with the last of them.
 
-If a second daemon gets such a request, it asks the owner of the name, which tells it the allocation (`join`).
-It stores this for its container. It answers the client when the owners of the addresses have confirmed them
-for the key, as for any foreign address in use (`transfer.reclaim`). While containers at the owner use the
-addresses, they stay there. Then they are transferred to a daemon that still has containers, so that the old
-host can go.
+When a second daemon receives such a request, it asks the owner of the name, which replies with the
+allocation. The daemon stores a copy for its container (see `join`). It responds to the client once the owners
+of the addresses have confirmed them for the key, as for any address that is in use on one daemon and owned by
+another (see `transfer.reclaim`).
+
+The owner keeps the addresses for as long as its own containers use them. After that, they are transferred to
+a daemon that still has containers, so that the old host can be decommissioned.
 """
 
 from __future__ import annotations
@@ -28,20 +31,25 @@ from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClient
 
 
 def key_for(request: Allocate) -> str:
-    """The key under which a request's allocation is stored: its own, or that of its shared name."""
+    """Returns the key under which a request's allocation is stored: its own, or its name's shared key."""
     name = sticky_name_of(request) if request.shared else ""
     return shared_key(name) if name else request.key
 
 
 def existing_for(allocations: AllocationTable, request: Allocate) -> Allocation | None:
-    """The allocation of a request's key, its own or a shared one, or else that kept for its name."""
+    """
+    Returns the existing allocation for a request, or None.
+
+    It looks under the request's own key, then the shared key, and then the key that keeps an idle sticky
+    name's addresses.
+    """
     name = sticky_name_of(request)
     keys = (request.key, key_for(request), *([kept_key(name)] if name else []))
     return next((found for key in keys if (found := allocations.get(request.network, key))), None)
 
 
 def attach(allocations: AllocationTable, allocation: Allocation, request: Allocate) -> Persist | None:
-    """Record that a container uses a shared allocation. None: it is not shared, or nothing changes."""
+    """Records that a container uses a shared allocation. Returns None if it is not shared or is unchanged."""
     before = allocations.containers.get((allocation.network, allocation.key), ())
     boot = allocations.boots.get((allocation.network, allocation.key), "")
     if not allocation.shared or (request.key in before and request.boot in {"", boot}):
@@ -53,7 +61,11 @@ def attach(allocations: AllocationTable, allocation: Allocation, request: Alloca
 
 
 def detach(allocations: AllocationTable, allocation: Allocation, gone: Collection[str]) -> Persist | None:
-    """Remove containers from a shared allocation. None, and no change, if none or all would remain."""
+    """
+    Removes the containers in `gone` from a shared allocation.
+
+    Changes nothing and returns None if no container would remain, or if none would be removed.
+    """
     before = allocations.containers.get((allocation.network, allocation.key), ())
     left = tuple(key for key in before if key not in gone)
     if not left or left == before:
@@ -63,14 +75,18 @@ def detach(allocations: AllocationTable, allocation: Allocation, gone: Collectio
 
 
 def has_others(allocations: AllocationTable, allocation: Allocation, request: Allocate) -> bool:
-    """Whether other containers of this node use an allocation too."""
+    """Returns whether containers on this node other than the requesting one use an allocation."""
     return any(
         key != request.key for key in allocations.containers.get((allocation.network, allocation.key), ())
     )
 
 
 def collected(allocations: AllocationTable, request: Collect) -> tuple[tuple[Allocation, ...], list[Persist]]:
-    """The allocations that `Collect` releases, and the writes for shared ones that stay in use."""
+    """
+    Returns the allocations that a `Collect` releases, and detaches its containers from shared ones.
+
+    The second result contains the writes for the shared allocations that remain in use.
+    """
     keep = frozenset(request.keep)
     unused: list[Allocation] = []
     steps: list[Persist] = []
@@ -89,9 +105,9 @@ def join(
     local: LocalState, waiting: WaitingClients, asking: Iterable[WaitingClient], allocation: Allocation
 ) -> list[Step]:
     """
-    Let the clients in `asking` share an allocation that another daemon has reported for their name.
+    Attaches the clients in `asking` to a shared allocation that another daemon has reported for their name.
 
-    They get their answer once the owners of the addresses have confirmed them for the key here.
+    The clients get their response later, once the owners of the addresses have confirmed them for the key.
     """
     allocations = local.allocations
     joining = [
@@ -111,7 +127,7 @@ def join(
 
 
 def users_elsewhere(local: LocalState, allocation: Allocation) -> tuple[Peer, ...]:
-    """The other daemons whose containers use the addresses of a name, sorted."""
+    """Returns the other daemons whose containers share the addresses of a name, in sorted order."""
     if not len(local.loans) or not allocation.name:
         return ()
     found = {
@@ -124,7 +140,7 @@ def users_elsewhere(local: LocalState, allocation: Allocation) -> tuple[Peer, ..
 
 
 def why_elsewhere(allocation: Allocation, users: Iterable[Peer]) -> str:
-    """The refusal for a name whose addresses are in use by containers elsewhere."""
+    """Returns the error message for a name whose addresses are in use by containers on other nodes."""
     where = ", ".join(user.name for user in users)
     has = text_of(allocation)
     return f"name {allocation.name} has {has}, which containers at {where} use. Delete these first."

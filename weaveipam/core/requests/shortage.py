@@ -1,4 +1,4 @@
-"""Handles requests for which this node has no address: searches at other members, or says why not."""
+"""Handles requests for which this node has no free address: finds a donor, or explains the rejection."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClient
 
 
 class Shortage:
-    """Lets requests wait for `Searches`, and refuses them once no member has a matching address."""
+    """The component that queues requests during `Searches`, and rejects them if no member has an address."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class Shortage:
         """Until when a grant with the addresses of a name may arrive, long after its client has gone."""
 
     def search(self, query: AddressQuery, waiting: WaitingClient, now: float) -> list[Step]:
-        """Search other members for a query, or refuse the request if all searches have failed."""
+        """Queues a request and starts a search for its query, or rejects it if all searches have failed."""
         overloaded = self._replies.wait(waiting)
         if overloaded:
             return overloaded
@@ -60,7 +60,8 @@ class Shortage:
         silent = any(reachable.intersection(search.silent) for search in failed)
         unsure = silent or self.is_elsewhere(query) or self._has_unknown_owner(query)
         if unsure and not any(search.taken for search in failed):
-            # Search again after a pause: a member that did not answer or is not known yet may have some.
+            # Search again after a pause, because a member that did not respond or is not known yet may have
+            # addresses.
             waiting.failed.clear()
             waiting.query = SpaceQuery(query.slices[0], query.within, query.size)
             self._searches.start_later(waiting.query, now + self._local.settings.round_pause_s)
@@ -71,11 +72,11 @@ class Shortage:
         return self._replies.refuse(waiting, refusal)
 
     def search_for(self, waiting: WaitingClient) -> Search | None:
-        """The search for which a request waits, if any."""
+        """Returns the search that a request is waiting for, if any."""
         return None if waiting.query is None else self._searches.get(waiting.query)
 
     def why_late(self, waiting: WaitingClient, search: Search | None) -> Refusal:
-        """The refusal for a request at its deadline. `search` is the one for which it has waited."""
+        """Returns the `Refusal` for a request that has timed out. `search` is the one that it waited for."""
         query, ready = waiting.query, self._local.readiness.serving and self._local.readiness.admitted
         holder = None if query is None else self.holder_of_name(query.pool_slice.ring, query.within)
         place = name_place(waiting.request)
@@ -97,14 +98,15 @@ class Shortage:
         return now < self._names_until
 
     def is_elsewhere(self, query: AddressQuery) -> bool:
-        """Whether a query is for a name whose addresses are at another node, or on the way here."""
+        """Returns whether a query is for a name that another node holds, or that is still in transit."""
         return self.holder_of_name(query.ring, query.within) not in {None, self._local.me}
 
     def _has_unknown_owner(self, query: AddressQuery) -> bool:
         """
-        Whether the owner of some of the addresses is not known here yet.
+        Returns whether the owner of some of a query's addresses is not known yet.
 
-        A node that took no part in the decision for a pool learns of the pool first, and then of its owners.
+        A node that took no part in the decision to create a pool learns of the pool first, and of its owners
+        later.
         """
         ring = self._local.rings[query.ring]
         return any(
@@ -113,5 +115,5 @@ class Shortage:
         )
 
     def holder_of_name(self, ring: RingId, within: Sequence[Range]) -> Peer | None:
-        """The member with the addresses of a name. None: the query is for no name, or the name has none."""
+        """Returns the member that holds a name address, or None if `within` is not one or it has no owner."""
         return self._local.holder_at(ring, within[0].start) if is_name_address(within) else None

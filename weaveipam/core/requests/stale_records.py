@@ -1,8 +1,9 @@
 """
-Finds the records of allocations and names that this daemon has released, and whose end a member has missed.
+Finds replicas of this daemon's released allocations and names at members that missed the tombstone.
 
-Ends are not on the owner's disk until they are sent, and a member that is down gets none. So the owner asks
-for the records under its addresses: after a start, when the electors change, and when a member is back.
+The owner does not persist a tombstone before sending it, so a crash can lose it, and a member that is down
+never receives it. The owner therefore fetches the records filed under its addresses after it starts, when the
+electors change, and when a member is reachable again. `NameClaims` then sends the missing tombstones.
 """
 
 from __future__ import annotations
@@ -25,9 +26,16 @@ from weaveipam.core.state.membership_view import MembershipView, is_present
 
 class StaleRecords:
     """
-    Passes the records that may be stale to `check`.
+    The scan for records that may be stale.
 
-    `ask` sends a request to a member. `is_disk_current` says whether the witnesses have confirmed this disk.
+    Args:
+        local: The state of this node.
+        membership: The view of the other members.
+        rng: The source of request numbers.
+        replication: Provides the members that store this daemon's records.
+        ask: Sends a request to a member.
+        check: Receives the records that may be stale.
+        is_disk_current: Returns whether the rollback witnesses have confirmed that this disk is up to date.
     """
 
     def __init__(
@@ -53,17 +61,17 @@ class StaleRecords:
         self._retry = Retry(local.settings.repeat_s, PAUSE_MAX * local.settings.repeat_s)
 
     def look(self) -> None:
-        """Ask all members that store records of this daemon."""
+        """Starts a new scan of all members that store this daemon's records."""
         self._fetch = None
         self._retry.soon(-math.inf)
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         return self._retry.at
 
     def wake(self, now: float) -> list[Step]:
-        """Ask the members that run and have not answered."""
+        """Requests the next page from each reachable member that has not sent all its pages."""
         if now < self.wake_at:
             return []
         holders, me = self._replication.all_holders, self._local.me
@@ -76,24 +84,24 @@ class StaleRecords:
             return []
         self._retry.again(now)
         if not self._is_disk_current():
-            return []  # to a disk that went back in time, the newest records would look stale
+            return []  # after a disk rollback, the newest records would look stale
         running = [member for member in awaited if member == me or is_present(member, self._membership)]
         requests = [(member, self._fetch.request_for(member, self.number)) for member in running]
         return [step for member, request in requests for step in self._ask(member, request, now)]
 
     def hear(self, member: Peer, reply: NameReply, now: float) -> list[Step]:
-        """Take a reply of a member, which may be for another request."""
+        """Processes a member's reply, and ignores it if it does not belong to this scan."""
         if self._fetch is None or (records := self._fetch.take(member, reply)) is None:
             return []
         self._check(filter(self._may_be_released, records))
         if member not in self._fetch.awaited:
             return []
         if member == self._local.me:
-            self._retry.soon(now)  # clients are served between two pages
+            self._retry.soon(now)  # lets clients be served between pages
             return []
         return self._ask(member, self._fetch.request_for(member, self.number), now)
 
     def _may_be_released(self, record: NameRecord) -> bool:
-        """A release raises the token."""
+        """Returns whether a record's token is older than the ring's, as it is after a release."""
         run = self._local.rings[record.ring].at(record.address.start)
         return run is not None and record.token < run.token

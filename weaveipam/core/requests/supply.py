@@ -1,4 +1,9 @@
-"""Takes the addresses for a request out of the free ones of this node."""
+"""
+Takes the addresses for a request from this node's free space.
+
+Addresses are first taken tentatively, so that a request for several addresses can be undone if one of them is
+not available.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +29,11 @@ from weaveipam.core.transfer.waiting_clients import WaitingClient
 
 
 class Supply:
-    """A request passes `allowed` and `take_all`, and then `use` or `put_back`."""
+    """
+    The source of free addresses for requests.
+
+    Call `allowed` and `take_all` for a request, and then either `use` or `put_back`.
+    """
 
     def __init__(
         self, local: LocalState, searches: Searches, shortage: Shortage, block_limits: NodeBlockLimits
@@ -39,21 +48,33 @@ class Supply:
     def allowed(
         self, queries: Sequence[AddressQuery], request: Allocate, *, sticky: bool
     ) -> tuple[AddressQuery, ...] | Refusal | None:
-        """Limit queries to the pools that serve this node now. None: it has to wait for its block."""
+        """
+        Restricts queries to the pools and blocks from which this node may currently allocate.
+
+        Returns:
+            The restricted queries, a `Refusal`, or None if the request must wait until this node has claimed
+            its block in a pool with `per_node`.
+        """
         for query in queries:
             closed = None if request.restoring else why_closed(self._local, query, request.key)
             if (closed := closed or why_unshared(self._local, query, request)) is not None:
                 return closed
         if request.restoring:
             return self._block_limits.limit(queries, sticky=sticky, restoring=True)
-        if self._local.pools.bounded:  # a quick check, as there may be thousands of pools
+        if self._local.pools.bounded:  # a fast path, because there may be thousands of pools
             queries = [query.of(partial(self._local.can_allocate, query.size)) for query in queries]
         return self._block_limits.limit(queries, sticky=sticky)
 
     def take_all(
         self, queries: Iterable[AddressQuery], waiting: WaitingClient, now: float
     ) -> tuple[list[Taken] | None, list[Step]]:
-        """Take addresses for all queries. If one finds none, put all back, return None, and search for it."""
+        """
+        Takes addresses for all queries, or for none.
+
+        Returns:
+            The addresses and the steps to perform. If a query finds no address, the addresses are None, and
+            the request has been queued for a search at other members or rejected.
+        """
         request = waiting.request
         taken: list[Taken] = []
         steps: list[Step] = [*self.gateways.reserve_named(request)]
@@ -69,26 +90,26 @@ class Supply:
         return taken, steps
 
     def assigned(self, taken: Iterable[Taken]) -> tuple[Assigned, ...]:
-        """Addresses as clients get them, with prefix length and gateway."""
+        """Returns the taken addresses as clients see them, with prefix length and gateway."""
         return tuple([self._block_limits.assigned(space.pool_slice.ring, space.range) for space in taken])
 
     def use(
         self, taken: Iterable[Taken], request: Allocate, allocation: Allocation, now: float
     ) -> list[Step]:
-        """Commit the addresses to an allocation, and start its TTL."""
+        """Commits the taken addresses to an allocation, and starts its TTL."""
         self._local.changes.allocated.update((space.pool_slice, None) for space in taken)
         steps: list[Step] = [*self.gateways.reserve_first(request, allocation.given)]
         self._local.allocations.expirations.begin(now)
         return steps
 
     def put_back(self, taken: Iterable[Taken]) -> None:
-        """Undo `take_all`."""
+        """Undoes `take_all`."""
         for space in taken:
             self._allocation_manager.put_back(space)
 
     def _take(self, query: AddressQuery, waiting: WaitingClient) -> Taken | None:
-        """Take addresses from the first slice that has some. None: search at other members first."""
-        is_free_elsewhere = False  # whether another member may have free addresses of an earlier slice
+        """Takes addresses from the first slice that has any, or returns None if a search is needed."""
+        is_free_elsewhere = False  # whether another member may have free addresses in an earlier slice
         for pool_slice in query.slices:
             if is_free_elsewhere and pool_slice in query.later:
                 return None  # a fallback pool is used only when the preferred ones are full everywhere
@@ -97,7 +118,7 @@ class Supply:
                 wanted = SpaceQuery(pool_slice, query.within, query.size)
                 is_free_elsewhere = self._may_be_free_elsewhere(wanted, waiting)
             if not (pool_space.sequential or pool_space.space.free_count or pool_space.space.cooling_count):
-                continue  # a quick check, as there may be a thousand full pools
+                continue  # a fast path, because there may be a thousand full pools
             wanted = wanted or SpaceQuery(pool_slice, query.within, query.size)
             cooling = query.exact or wanted in waiting.failed or self._searches.accepts_cooling(wanted)
             if not (cooling or waiting.late or self._searches.is_lowest(wanted, waiting)):
@@ -109,18 +130,18 @@ class Supply:
             )
             if taken is not None:
                 return taken
-        # A free address of any slice is better than one in cooldown.
+        # Retry with addresses in cooldown only now, because a free address in any slice is preferable.
         return self._take(replace(query, later=frozenset()), waiting) if query.later else None
 
     def _may_be_free_elsewhere(self, wanted: SpaceQuery, waiting: WaitingClient) -> bool:
-        """Whether a search for a client may find addresses at another member."""
+        """Returns whether a search on behalf of a client may still find addresses at another member."""
         if waiting.late or not self._local.readiness.admitted:
             return False
         return wanted not in waiting.failed and not self._searches.has_failed(wanted)
 
 
 def allocation_for(request: Allocate, addresses: tuple[Assigned, ...], name: str = "") -> Allocation:
-    """The allocation for a request, with the name that keeps its addresses."""
+    """Builds the allocation for a request. `name` is its sticky name or cluster-wide name, if it has one."""
     return Allocation(
         shared_allocations.key_for(request),
         request.network,

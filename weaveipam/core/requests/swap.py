@@ -1,8 +1,8 @@
 """
-Replaces some of the addresses that are kept for a name.
+Replaces some of the addresses that are kept for a sticky name.
 
-A client can ask with a sticky name for something else than before, as its network has another pool now. The
-name keeps the addresses that still fit, and the others are released.
+A client can request different addresses under the same sticky name, for example because its network now uses
+another pool. The name keeps the addresses that still match the request, and the others are released.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from weaveipam.core.state.sticky_names import is_reserved
 
 
 def reusable(kept: Allocation, queries: Sequence[AddressQuery]) -> tuple[Assigned | None, ...]:
-    """For each query a kept address that fits it, or None. No address is used twice."""
+    """Returns, for each query, a kept address that satisfies it, or None. No address is used twice."""
     left = list(kept.given)
     found: list[Assigned | None] = []
     for query in queries:
@@ -31,16 +31,18 @@ def reusable(kept: Allocation, queries: Sequence[AddressQuery]) -> tuple[Assigne
 
 def exchange(local: LocalState, kept: Allocation, given: Allocation, now: float) -> Persist:
     """
-    Replace the kept allocation of a name by a new one, which may have some of its addresses.
+    Replaces the allocation that is kept for a name with a new one, which may reuse some of its addresses.
+
+    The addresses that are not reused start their cooldown.
 
     Args:
         local: The state of this node.
         kept: The allocation that was kept for the name.
-        given: The new allocation. Its last address is the name's own, as in `kept`.
-        now: Seconds on the monotonic clock. The other addresses of `kept` begin their cooldown.
+        given: The new allocation. Its last address is the hidden name address, as in `kept`.
+        now: The current time, in seconds on the monotonic clock.
 
     Returns:
-        The records to store before the client gets its answer.
+        The write to persist before the client gets its response.
     """
     if not is_reserved(kept):
         local.lost_names.exchange(kept)

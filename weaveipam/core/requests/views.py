@@ -1,4 +1,4 @@
-"""Pools, rings, allocations and look-ups, as clients see them. Changes nothing."""
+"""Builds the read-only views of pools, networks, rings and allocations that clients query."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from weaveipam.core.transfer.refill import refill_below
 def pool_uses(
     local: LocalState, reachable: Collection[Peer], names: Iterable[str] | None = None
 ) -> tuple[PoolUse, ...]:
-    """The use of every pool, or of those named, sorted by name. Takes time linear in their runs."""
+    """Returns the usage of all pools, or of those in `names`, sorted by name. Linear in their ring runs."""
     foreign, pools = _foreign(local), local.pools
     wanted = pools if names is None else (pools[name] for name in sorted(names) if name in pools)
     return tuple(_pool_use(local, pool, reachable, foreign) for pool in wanted)
@@ -34,7 +34,12 @@ def pool_uses(
 def pool_counts(
     local: LocalState, names: Iterable[str] | None = None, *, all_pools: bool
 ) -> tuple[PoolCount, ...]:
-    """This daemon's addresses in all pools or those named, by family; sorted, without automatic pools."""
+    """
+    Counts this daemon's addresses in all pools, or in those in `names`, sorted by pool and family.
+
+    Automatic name pools are omitted. So are pools in which this daemon owns nothing, unless `all_pools` is
+    set.
+    """
     foreign = _foreign(local)
     counts: dict[tuple[str, Family], PoolCount] = {}
     for pool_slice in local.pools.spaces if names is None else chain(*map(local.pools.slices_of, names)):
@@ -57,7 +62,7 @@ def pool_counts(
 
 
 def networks(names: Iterable[str], uses: Collection[PoolUse]) -> tuple[NetworkView, ...]:
-    """Some networks, with the sums over their pools."""
+    """Returns a view of each of the named networks, with totals over its pools."""
     inside: dict[str, list[PoolUse]] = {}
     for use in uses:
         inside.setdefault(use.pool.network, []).append(use)
@@ -80,7 +85,7 @@ def _network(name: str, uses: Collection[PoolUse]) -> NetworkView:
 
 
 def ring_view(local: LocalState, query: GetRing) -> RingView | Refusal:
-    """The runs of one ring."""
+    """Returns the runs of one ring, or a `Refusal` if the network has no pool of that family."""
     if query.ring not in local.pools.rings():
         network, family = query.ring
         detail = f"network {network} has no IPv{int(family)} pools. {TO_LIST}"
@@ -89,7 +94,7 @@ def ring_view(local: LocalState, query: GetRing) -> RingView | Refusal:
 
 
 def lookup(local: LocalState, me: Peer, query: Lookup, now: float) -> LookupResult | Refusal:
-    """The allocation of a key at this node, or the owner of any address."""
+    """Looks up the allocation of a key on this node, or the owner and local allocation of an address."""
     if query.key is not None:
         allocation = local.allocations.get(query.network, query.key)
         if allocation is None:
@@ -117,7 +122,7 @@ def lookup(local: LocalState, me: Peer, query: Lookup, now: float) -> LookupResu
 
 
 def _in_no_pool(local: LocalState, ring: RingId, address: int) -> str:
-    """Says that no pool of a network contains an address, and names the networks where one does."""
+    """Explains that no pool of a network contains an address, and lists the networks in which a pool does."""
     text = format_address(ring.family, address)
     others = [
         other.network
@@ -157,7 +162,7 @@ def _pool_use(
 
 
 def _unreachable(local: LocalState, pool_slice: PoolSlice, reachable: Collection[Peer]) -> int:
-    """The number of addresses of a pool slice that unreachable members own."""
+    """Returns the number of addresses in a pool slice that unreachable members hold."""
     return sum(
         run.size
         for addresses in local.pools.spaces[pool_slice].assignable
@@ -167,7 +172,7 @@ def _unreachable(local: LocalState, pool_slice: PoolSlice, reachable: Collection
 
 
 def _blocks(local: LocalState, pool: Pool) -> tuple[MemberBlock, ...]:
-    """The blocks that members have of a pool."""
+    """Returns the members' blocks in a pool with `per_node`."""
     found = (
         MemberBlock(peer, node_block.family, block)
         for node_block in pool.per_node
@@ -181,7 +186,7 @@ def _blocks(local: LocalState, pool: Pool) -> tuple[MemberBlock, ...]:
 
 
 def _spare(local: LocalState, pool_slice: PoolSlice) -> int:
-    """Free addresses of a pool with per_node that are outside this node's block."""
+    """Counts the free addresses of a `per_node` pool outside the usable part of this node's block."""
     pool, space = local.pools[pool_slice.pool], local.pools.spaces[pool_slice].space
     subnets = (
         pod_subnet(block.range, node_block)
@@ -193,7 +198,7 @@ def _spare(local: LocalState, pool_slice: PoolSlice) -> int:
 
 
 def _foreign(local: LocalState) -> dict[PoolSlice, int]:
-    """For each pool slice, the number of addresses that are allocated here and owned by others."""
+    """Returns, for each pool slice, the number of addresses that are allocated here but owned by others."""
     found: dict[PoolSlice, int] = {}
     for loan, _ in local.foreign.loans(local.rings):
         for pool_slice, both in local.pools.areas_in(loan.ring, loan.range):

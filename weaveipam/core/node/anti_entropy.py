@@ -1,7 +1,10 @@
 """
-Anti-entropy: two members compare what they know of the rings and of each other, and exchange the differences.
+Anti-entropy: two members compare their rings and membership tables, and exchange the differences.
 
-`weaveipam.core.gossip.reconcile` finds the differences. Here are the tables that it compares.
+This repairs whatever gossip has failed to deliver. `weaveipam.core.gossip.reconcile` implements the
+comparison, and this module supplies the *tables* to compare: one for each ring, and the membership table,
+whose name is None. A starting node uses the same mechanism to request everything that it lacks, with a
+`Sync`.
 """
 
 from __future__ import annotations
@@ -29,15 +32,15 @@ from weaveipam.core.protocol.values import Endpoint, RingId
 from weaveipam.core.requests.address_manager import AddressManager
 
 SPARE = 4096
-"""Statements and fingerprints that may answer one packet, besides two for each statement in the tables."""
+"""How many statements and fingerprints one packet may trigger in reply, beyond twice the tables' size."""
 RINGS_IN_TURN = 32
-"""Unchanged rings that a comparison includes while other rings change."""
+"""The number of unchanged rings that a comparison includes, in rotation, while other rings are changing."""
 DECISION_WEIGHT = 0x9E3779B97F4A7C15
-"""Weight of each decision in the fingerprint. Odd, so that different numbers of decisions always differ."""
+"""The weight of each decision in the fingerprint. It is odd, so different decision counts never collide."""
 
 
 class AntiEntropy:
-    """Compares the knowledge of one node with that of other members."""
+    """The component that reconciles one node's rings and membership table with those of other members."""
 
     def __init__(
         self, gossip: Gossip, manager: AddressManager, decisions: DecisionMember, rng: Random
@@ -47,24 +50,26 @@ class AntiEntropy:
         self._manager = manager
         self._rng = rng
         self._answered = 0
-        """Statements and fingerprints that have answered the current packet."""
+        """The number of statements and fingerprints sent in reply to the current packet."""
         self._merge_counts: dict[RingId, int] = {}
-        """Those of the rings when this node last began a comparison."""
+        """The merge count of each ring when this node last started a comparison."""
         self._turn = 0
+        """The index of the first ring in the next rotation."""
         self._statements: int | None = None
-        """Those in all tables. They are counted at most once for a packet."""
+        """The number of statements in all tables, or None if they have not been counted for this packet."""
 
     @property
     def fingerprint(self) -> int:
-        """A 64-bit hash of the rings, members and decisions. Members that know the same have the same."""
+        """A 64-bit hash of the rings, members and decision number, equal on members that are in sync."""
         rings, members = self._manager.local.rings.fingerprint, self._gossip.member_digest.fingerprint
         return (rings + members + self._decisions.number * DECISION_WEIGHT) % TOTALS
 
     def follow(self, effects: Iterable[Effect]) -> list[Step]:
         """
-        Turn the effects of gossip into steps. Each `Reconcile` becomes the start of a comparison.
+        Converts gossip effects into steps, replacing each `Reconcile` with the start of a comparison.
 
-        Call this before the next message is handled: only what earlier steps have stored may be sent.
+        Call this before handling the next message, because only state that earlier steps have persisted may
+        be sent.
         """
         steps: list[Step] = []
         for effect in effects:
@@ -75,16 +80,17 @@ class AntiEntropy:
         return steps
 
     def begin(self, partner: Endpoint) -> list[SendMessage]:
-        """The first messages of a comparison with a member whose fingerprint differs."""
+        """Returns the first messages of a comparison with a member whose fingerprint differs."""
         number = SendMessage(partner, Decided(self._decisions.number))
         tables = [(name, self._table(name)) for name in (*self._rings_to_compare(), None)]
         return [number, *(SendMessage(partner, outline) for outline in reconcile.begin(tables))]
 
     def _rings_to_compare(self) -> list[RingId]:
         """
-        The rings that changed since the last call, and some others in turn. All if none changed.
+        Returns the rings that have changed since the last call, plus some others in rotation.
 
-        While rings change, fingerprints mostly differ because of news that is on its way.
+        If no ring has changed, returns all rings. While rings are changing, fingerprints mostly differ
+        because of updates that are still in transit, so a full comparison would be wasted.
         """
         rings = self._manager.local.rings
         before, self._merge_counts = self._merge_counts, dict(rings.merge_counts)
@@ -96,20 +102,20 @@ class AntiEntropy:
         return sorted({*changed, *islice(rings.all(), first, self._turn)})
 
     def ask(self, *partners: Endpoint) -> list[SendMessage]:
-        """Ask each of these members for everything that this node lacks."""
+        """Sends a `Sync` to each of the members, which requests everything that this node lacks."""
         if not partners:
             return []
         duplicates = self._gossip.duplicates
-        outlines = reconcile.sync(self._tables())  # once for all, as it takes milliseconds for large tables
+        outlines = reconcile.sync(self._tables())  # computed once, as large tables take milliseconds
         sync = Sync(duplicates.process, outlines, self._decisions.number, duplicates.serving)
         return [SendMessage(partner, sync, stream=True) for partner in partners]
 
     def answers(self, message: Synced) -> bool:
-        """Whether a `Synced` answers a `Sync` of this process, and not of one before a restart."""
+        """Returns whether a `Synced` replies to a `Sync` from this process, not from before a restart."""
         return message.asked == self._gossip.duplicates.process
 
     def next_packet(self) -> None:
-        """Reset the limit on answers. Call it before the messages of each packet."""
+        """Resets the limit on replies. Call it before handling the messages of each packet."""
         self._answered, self._statements = 0, None
 
     def receive(
@@ -121,20 +127,21 @@ class AntiEntropy:
         is_newcomer: bool,
     ) -> list[Step]:
         """
-        Learn what a member shares, and share what it lacks.
+        Merges what a member shares, and replies with what that member lacks.
 
-        A newcomer does not know everything: it never says that its answer to a `Sync` is complete.
+        A newcomer's own state is still incomplete, so it never ends its reply to a `Sync` with `Synced`.
         """
         steps: list[Step]
         match message:
             case TableDigest():
                 if self._enough():
                     return []
-                rng = self._rng if message.ring is None else None  # rumours tell of members too
+                rng = self._rng if message.ring is None else None  # rumours also spread the membership table
                 responses = reconcile.answer(message, self._table(message.ring), rng)
                 return [self._tell(header, response) for response in responses]
             case Sync():
-                # Decisions first: without them the sender may reject what the answer says of the rings.
+                # Send decisions first, because without them the sender may reject the ring statements that
+                # follow.
                 steps = [] if self._answered else [*self._decisions.missing_config(header, message.number)]
                 steps += [self._tell(header, share, stream=True) for share in self._all_beyond(message)]
                 if is_newcomer or self._enough():
@@ -144,7 +151,8 @@ class AntiEntropy:
                 learned = self._manager.learn(Ownership(message.ring, message.runs), now)
                 asks = message.asks and not self._enough()
                 lacking = self._manager.local.rings.missing_from(message) if asks else None
-                # Not published: the few other members that lack it find out by comparing too.
+                # Do not publish these statements. The few other members that lack them get them through their
+                # own comparisons.
                 steps = [step for step in learned if not isinstance(step, Publish)]
                 return steps if lacking is None else [*steps, self._tell(header, lacking)]
             case MemberShare():
@@ -158,7 +166,7 @@ class AntiEntropy:
         return steps if lacking is None else [*steps, self._tell(header, lacking)]
 
     def _all_beyond(self, message: Sync) -> Iterator[reconcile.Share]:
-        """The entries that the sender of a `Sync` may lack: parts that differ, and tables it left out."""
+        """Yields what the sender of a `Sync` may lack: parts that differ, and tables that it omitted."""
         for outline in message.outlines:
             if self._enough():
                 return
@@ -171,6 +179,7 @@ class AntiEntropy:
     def _tell(
         self, header: Header, response: TableDigest | reconcile.Share, *, stream: bool = False
     ) -> SendMessage:
+        """Wraps a reply for sending, and counts it towards the limit for the current packet."""
         match response:
             case TableDigest():
                 self._answered += 1 + len(response.lengths)
@@ -182,10 +191,10 @@ class AntiEntropy:
 
     def _enough(self) -> bool:
         """
-        Whether the current packet has got more answers than a full `Sync` would need.
+        Returns whether the current packet has triggered more replies than a full `Sync` would need.
 
-        This caps the replies that one packet can trigger. A `Sync` that is cut off gets no `Synced`, and the
-        next difference in fingerprints begins a comparison again.
+        This caps the traffic that one packet can cause. A truncated reply to a `Sync` does not end with
+        `Synced`, and the next fingerprint mismatch starts a new comparison.
         """
         beyond = self._answered - SPARE
         if beyond > 0 and self._statements is None:

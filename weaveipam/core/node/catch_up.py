@@ -1,17 +1,19 @@
 """
-Holds back answers that may be wrong only because this daemon has missed a decision.
+Holds back responses that may be wrong only because this daemon has missed a decision.
 
-A client can create a pool at one daemon, and use it at another one in the next moment. So before a daemon
-refuses a request that may wait, it asks the electors for the number of their last decision. A majority of
-them has accepted each decision that a client was told of. If the daemon is behind, it gets their
-configuration and tries the request again. If too few electors answer, the refusal stands after a moment.
+A client can create a pool through one daemon, and immediately use it through another. So before a daemon
+rejects a request that is allowed to wait, it asks the electors for the number of their last decision. This is
+sufficient because a quorum has accepted every decision that was reported to a client. If the daemon is
+behind, it fetches the electors' configuration and retries the request. If too few electors reply, the
+rejection is sent after a short wait.
 
-A change that seems to be made already waits in the same way, because a missed decision may have undone it.
-It succeeds only if a majority answers.
+A change that appears to have been made already waits in the same way, because a missed decision may have
+undone it. It succeeds only if a quorum replies.
 
-The question is `Decided` with a number that no cluster reaches, followed by a `PresenceQuery`. Every release
-answers both in one packet: the first with its own number, and the second with the number of the question.
-Since wire version 4 a `ConfigSum` follows, which also tells of a decision that the elector has only accepted.
+The *question* to the electors is a `Decided` with a number that no cluster ever reaches, followed by a
+`PresenceQuery`. Every release replies to both in one packet: to the first with its own decision number, and
+to the second with the question's number. Since wire version 4, the packet also contains a `ConfigSum`, which
+reveals a proposal that the elector has accepted but does not know to be decided.
 """
 
 from __future__ import annotations
@@ -38,12 +40,12 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, as_identity, is_present
 
 UNREACHED = 1 << 62
-"""A number of decisions that no cluster reaches."""
+"""A decision number that no cluster ever reaches."""
 PATIENCE_S = 2.0
-"""Seconds to wait for a majority of the electors that seems to run, besides two round trips."""
+"""Seconds to wait for a quorum that appears to be reachable, in addition to two round trips."""
 
 _FINAL = frozenset((Reason.NOT_READY, Reason.OVERLOADED, Reason.IN_USE, Reason.NOT_OWNER))
-"""Refusals of an allocation that do not follow from the pools."""
+"""The reasons for rejecting an allocation that do not depend on the pool configuration."""
 _BEHIND = Refusal(
     Reason.NOT_READY, "this daemon has not received the last changes of pools yet. Try again in a moment."
 )
@@ -54,43 +56,47 @@ _UNCONFIRMED = (
 )
 
 RetryableRequest: TypeAlias = Allocate | Change | GetPools
-"""Requests that say how long they may wait."""
+"""The requests that specify how long they may wait, and whose outcome a missed decision can change."""
 
 
 @dataclass(slots=True)
 class _Held:
+    """A request whose response may have to wait for the electors."""
+
     request: RetryableRequest
     deadline: float
     response: Response | None = None
-    """The answer so far. None: the allocator is still working on the request."""
+    """The provisional response, or None while the request is still being processed."""
     config: ClusterConfig | None = None
-    """The configuration that `answer` follows from."""
+    """The configuration on which `response` is based."""
     needs_vote: bool = False
-    """Whether the request is a change, and this daemon took no part in decisions yet."""
+    """Whether the request is a change that was tried before this daemon could take part in decisions."""
     question: int = 0
-    """The number of the first question that was sent after the request came. 0: none yet."""
+    """The number of the first question sent after the request arrived, or 0 if none has been sent yet."""
     patient_until: float = math.inf
+    """When to stop waiting for replies to that question, in seconds on the monotonic clock."""
     accepted: dict[Peer, int] = field(default_factory=dict)
-    """The last decision that each elector had accepted when it answered."""
+    """The number of the last decision that each elector had accepted when it replied."""
     decided: int = 0
-    """The last decision that any of them knew to be complete."""
+    """The number of the last decision that any of these electors knew to be complete."""
 
     @property
     def is_success(self) -> bool:
-        """Whether the answer so far would tell the client that its change is made."""
+        """Whether the provisional response would tell the client that its change has been made."""
         return isinstance(self.response, PoolChanged | NetworkChanged)
 
 
 class CatchUp:
     """
-    The requests of one node whose answers wait for news of the electors.
+    The requests on one node whose responses are waiting for the electors' decision numbers.
 
     Args:
-        acceptor: Has the configuration.
-        local: Says whether this daemon serves, and takes part in decisions.
-        membership: The other members.
-        process: The number of this process. Answers to an earlier one do not count.
-        attempt: Handles a request as if it had just come.
+        acceptor: Provides the current configuration.
+        local: Indicates whether this daemon is serving, and whether it takes part in decisions.
+        membership: The view of the other members.
+        process: The number of this process. It seeds the question numbers, so that replies to an earlier
+            process do not count.
+        attempt: Handles a request as if it had just arrived.
     """
 
     def __init__(
@@ -106,8 +112,11 @@ class CatchUp:
         self._membership = membership
         self._attempt = attempt
         self._held: dict[int, _Held] = {}
+        """The requests whose response is being held back, by request ID."""
         self._watched: dict[int, _Held] = {}
-        """Allocations that wait for addresses, and changes that wait for a decision."""
+        """
+        The allocations that are waiting for addresses and the changes waiting for a decision, by request ID.
+        """
         self._question = process >> 2
         """The number of the last question."""
         self._due_at = math.inf
@@ -116,23 +125,24 @@ class CatchUp:
     # Clients
 
     def answer(self, request_id: int, request: RetryableRequest, now: float) -> list[Step]:
-        """Handle a request. The steps lack its reply if that has to wait."""
+        """Handles a request. The returned steps omit its `Reply` if that has to wait."""
         steps = self._attempt(request_id, request, now)
         last = steps[-1] if steps else None
         is_allocated = (
             type(last) is Reply and last.request_id == request_id and type(last.response) is Allocated
         )
         if is_allocated or (request.wait_s <= 0 and not isinstance(request, Change)):
-            return steps  # the quick way out for most requests
+            return steps  # the fast path, which most requests take
         return self._review(request_id, _Held(request, now + request.wait_s), steps)
 
     def takes(self, reply: Reply) -> bool:
-        """Whether a late reply has to wait for the electors. Then no client must get it."""
+        """Returns whether a delayed `Reply` must wait for the electors. If so, do not send it."""
         held = self._watched.pop(reply.request_id, None)
         if held is None:
             return False
         if isinstance(held.request, Change):
-            # A ballot of this member has heard a quorum, but another member's decision may be outdated.
+            # This member's own ballot has just heard from a quorum, but a decision learned from another
+            # member may be outdated.
             config = self._acceptor.state.config
             is_own = config is self._acceptor.proposed and config is not held.config
             if is_own or isinstance(reply.response, Refusal):
@@ -140,12 +150,12 @@ class CatchUp:
         return self._holds(reply.request_id, held, reply.response)
 
     def cancel(self, request_id: int) -> None:
-        """Forget a request, as its client has gone."""
+        """Forgets a request whose client has disconnected."""
         self._held.pop(request_id, None)
         self._watched.pop(request_id, None)
 
     def release(self, release: Release) -> list[Reply]:
-        """End the wait of all requests for a key that is being released: they must allocate nothing later."""
+        """Stops holding the requests for a key that is being released, so that no retry allocates it."""
         found = [
             request_id
             for request_id, held in (*self._held.items(), *self._watched.items())
@@ -155,10 +165,11 @@ class CatchUp:
         return self._end(found)
 
     def end(self) -> list[Reply]:
-        """Give all clients their answers so far, as this node stops."""
+        """Returns the provisional responses of all held requests, because this node is stopping."""
         return self._end([*self._held, *self._watched])
 
     def _end(self, request_ids: Sequence[int]) -> list[Reply]:
+        """Forgets the requests, and returns their held responses. An unconfirmed success becomes an error."""
         steps: list[Reply] = []
         for request_id in request_ids:
             held = self._held.get(request_id)
@@ -175,7 +186,7 @@ class CatchUp:
         return Refusal(Reason.NOT_READY, detail)
 
     def _review(self, request_id: int, held: _Held, steps: list[Step]) -> list[Step]:
-        """The steps of an attempt, without its reply if that has to wait."""
+        """Returns the steps of an attempt, without the request's `Reply` if that has to wait."""
         for step in steps:
             if isinstance(step, Reply) and step.request_id == request_id:
                 is_held = self._holds(request_id, held, step.response)
@@ -186,7 +197,7 @@ class CatchUp:
         return steps
 
     def _holds(self, request_id: int, held: _Held, response: Response) -> bool:
-        """Keep an answer until the electors have answered, if a decision can change it."""
+        """Holds a response back if a missed decision could change it, and returns whether it was held."""
         readiness = self._local.readiness
         if isinstance(held.request, Allocate) and (
             not isinstance(response, Refusal) or response.reason in _FINAL or why_malformed(held.request)
@@ -202,7 +213,7 @@ class CatchUp:
         return True
 
     def _is_current(self, held: _Held) -> bool:
-        """Whether this daemon knows all decisions that a client can have known when it sent a request."""
+        """Returns whether this daemon knows every decision that the client may have known when it asked."""
         state = self._acceptor.state
         own = held.accepted.setdefault(state.me, state.accepted_number)
         if held.needs_vote or max(own, held.decided) > state.config.number:
@@ -214,7 +225,7 @@ class CatchUp:
     # Electors
 
     def hear(self, sender: Peer, messages: Sequence[Message]) -> None:
-        """Look for an answer in a packet. Call it for each packet of a member, after it was handled."""
+        """Looks for an elector's reply in a packet. Call it after handling each packet from a member."""
         if not self._held:
             return
         questions = [message.query for message in messages if isinstance(message, PresenceReply)]
@@ -233,11 +244,11 @@ class CatchUp:
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         return self._due_at
 
     def wake(self, now: float, round_trip_s: float) -> list[Step]:
-        """Try requests again, give the answers that need not wait any longer, and ask the electors."""
+        """Retries requests, returns the responses that need not wait any longer, and queries the electors."""
         if now < self._due_at:
             return []
         steps: list[Step] = []
@@ -269,7 +280,12 @@ class CatchUp:
         return self._end([request_id])
 
     def _until(self, held: _Held) -> float:
-        """When a request ends its wait. It uses all its time only if that is sure to help."""
+        """
+        Returns when a request stops waiting for the electors.
+
+        An unconfirmed change waits at least until its deadline. A rejection does so only if waiting is
+        certain to help.
+        """
         if held.is_success:
             return max(held.deadline, held.patient_until)
         helps = held.needs_vote or held.decided > self._acceptor.state.config.number
@@ -282,7 +298,7 @@ class CatchUp:
         return max(PATIENCE_S, settings.donor_timeout_s) if is_expected else settings.donor_timeout_s
 
     def _ask(self) -> list[Step]:
-        """Ask the electors that have not answered, or are ahead. Their number makes this member catch up."""
+        """Queries the electors that are ahead or have not replied. Replies make this member catch up."""
         config, steps = self._acceptor.state.config, list[Step]()
         for elector in (peer for peer in config.electors if peer != self._local.me):
             member = as_identity(elector, self._membership)

@@ -1,4 +1,9 @@
-"""Applies what the members decide to the addresses of this node."""
+"""
+Applies the cluster's decisions to this node's addresses.
+
+`DecisionMember` takes part in consensus, and `AddressManager` manages addresses. This module connects the
+two: it initializes both when the node joins or restarts, and passes state between them after each input.
+"""
 
 from __future__ import annotations
 
@@ -14,19 +19,23 @@ from weaveipam.core.state.rings import combine
 
 
 class DecisionFollower:
-    """Applies decisions to the addresses. The node calls `follow` after each input."""
+    """The link between consensus and the address manager. The node calls `follow` after each input."""
 
     def __init__(self, decisions: DecisionMember, manager: AddressManager) -> None:
         self._decisions = decisions
         self._manager = manager
         self._local = manager.local
         self._config: ClusterConfig | None = None
-        """The decisions that are applied. None after a start: the last one may not have been applied."""
+        """
+        The configuration that was last applied. None after a start, so that the last one is applied again.
+        """
         self.recovered: Sequence[Leased] = ()
-        """Allocations from a damaged store that has lost its `Born`. They are loaded by `join`."""
+        """
+        The allocations recovered from a damaged store that has lost its `Born` record. `join` loads them.
+        """
 
     def join(self, genesis: ClusterGenesis, now: float) -> list[Step]:
-        """Store the birth of a cluster, take part in its decisions, and own a share of its addresses."""
+        """Persists a cluster's genesis, starts taking part in its decisions, and sets up the rings."""
         born = Persist((Born(genesis),), (), Durability.HOST)
         write = combine(born, *self._begin(genesis, (), now))
         recovered, self.recovered = self.recovered, ()
@@ -35,7 +44,7 @@ class DecisionFollower:
         return [write, *self._local.join_cluster(genesis)]
 
     def restore(self, genesis: ClusterGenesis, records: Sequence[Record], now: float) -> list[Step]:
-        """Load the decisions and allocations from the records of the store."""
+        """Loads the decisions and allocations from stored records."""
         few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
         self._begin(genesis, few, now)
         state = self._decisions.acceptor.state
@@ -51,11 +60,12 @@ class DecisionFollower:
         return founded
 
     def follow(self, now: float) -> list[Step]:
-        """Apply the decisions that were completed since the last call."""
+        """Applies the decisions completed since the last call, and proposes those that this node needs."""
         self._decisions.candidacies.leaves_cluster = self._manager.leaver.leaving
         steps = self._decisions.announce(now)
         owners = self._manager.names.take_absent_owners()
-        if owners is not None and self._local.readiness.voting:  # otherwise the clients ask again
+        # If this daemon cannot vote yet, the clients that still wait will trigger the proposal again.
+        if owners is not None and self._local.readiness.voting:
             steps += self._decisions.take_names(owners, self._manager.names.wanted, now)
         self._manager.rollback.follow(self._decisions.acceptor.state, now)
         if self._manager.leaver.leaving:

@@ -1,4 +1,10 @@
-"""Holds back the requests that could get a wrong response while an heir is still adopting allocations."""
+"""
+Defers the requests that could get a wrong response while this node is adopting inherited allocations.
+
+When a member is removed, another member, the *heir*, inherits its durable allocations. The heir adopts a
+large inheritance in slices, so its allocation table is incomplete for a while. Requests that cannot depend on
+the inherited allocations, such as those for ordinary pods, are still served immediately.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +20,7 @@ _READS_ALLOCATIONS = (GetAllocations, Lookup, GetCheck, GetConflicts, GetReport)
 
 
 class DeferredRequests:
-    """The requests that wait for the end of an `Adoption`, in their order."""
+    """The requests that are waiting for an `Adoption` to finish, in order of arrival."""
 
     def __init__(self, adoption: Adoption, local: LocalState) -> None:
         self._adoption = adoption
@@ -25,23 +31,23 @@ class DeferredRequests:
         return bool(self._requests)
 
     def defers(self, request_id: int, request: Request) -> bool:
-        """Queue a request if it has to wait, and return whether it does."""
+        """Queues a request if it has to wait, and returns whether it was queued."""
         if not (self._adoption.is_pending or self._requests) or self._is_independent(request):
             return False
         self._requests[request_id] = request
         return True
 
     def cancel(self, request_id: int) -> None:
-        """Forget a request whose client has gone."""
+        """Forgets a request whose client has disconnected."""
         self._requests.pop(request_id, None)
 
     def take(self) -> dict[int, Request]:
-        """Empty the queue, and return its requests by id."""
+        """Empties the queue, and returns its requests by request ID."""
         requests, self._requests = self._requests, {}
         return requests
 
     def _is_independent(self, request: Request) -> bool:
-        """Whether the response depends on no inherited allocation, as for the status or an ordinary pod."""
+        """Returns whether a request is unaffected by inherited allocations, as an ordinary pod's is."""
         if isinstance(request, Query):
             return not isinstance(request, _READS_ALLOCATIONS)
         if not isinstance(request, Allocate | Release) or request.key is None:
@@ -49,7 +55,9 @@ class DeferredRequests:
         if request.key in self._adoption.keys or self._would_overtake(request.key):
             return False
         if any(self._local.grants.allocations()):
-            return False  # the decision may have voided their grant, and they return only after the adoption
+            # The decision may have voided the grant of these allocations, and they come back only after the
+            # adoption.
+            return False
         known = self._local.allocations.get(request.network, request.key)
         if known is not None and (known.durable or known.name):
             return False
@@ -59,7 +67,7 @@ class DeferredRequests:
         return not (is_replicated or request.dry_run or request.restoring)
 
     def _would_overtake(self, key: str) -> bool:
-        """Whether a deferred request is about this key."""
+        """Returns whether a request for this key would overtake a deferred request that affects it."""
         for other in self._requests.values():
             if isinstance(other, Allocate | Release) and other.key == key:
                 return True

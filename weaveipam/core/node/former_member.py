@@ -1,9 +1,9 @@
 """
-A daemon that has left its cluster, and stays out of it until it is told to join again.
+The state machine of a daemon that has left its cluster, and stays out until it is told to join again.
 
-A supervisor such as the kubelet restarts a daemon whatever its exit status. If the daemon joined again then,
-a node that is about to be removed would get a new member, and later removals would wait for it. So the daemon
-runs, answers its clients, and sends nothing to peers.
+A supervisor such as the kubelet restarts a daemon regardless of its exit status. If the daemon then rejoined,
+a node that is about to be decommissioned would become a member again, and later removals would wait for it.
+So the daemon keeps running and responds to its clients, but sends nothing to peers.
 """
 
 from __future__ import annotations
@@ -39,13 +39,13 @@ WHAT_HELPS = "run `weaveipam join` to join again"
 WHY = f"this node has left the cluster: {WHAT_HELPS}"
 
 StateMachine: TypeAlias = "Node | FormerMember"
-"""The object that the daemon's driver calls with packets, requests and the time."""
+"""The object to which the daemon's driver passes packets, requests and timer events."""
 
 
 def restore(
     identity: Peer, settings: NodeSettings, rng: Random, records: Sequence[Record], now: float
 ) -> StateMachine:
-    """Create a `Node` as `Node.restore` does, or a `FormerMember` if the daemon has left and stays out."""
+    """Creates a `Node` from stored records, or a `FormerMember` if the daemon has left and must stay out."""
     left = former_identity(records) if settings.stays_out else None
     if left is None:
         return Node.restore(identity, settings, rng, records, now)
@@ -53,7 +53,7 @@ def restore(
 
 
 def former_identity(records: Sequence[Record]) -> Peer | None:
-    """The identity that has left, if the next one must not join by itself. Otherwise None."""
+    """Returns the identity that has left if its successor must not join automatically, and otherwise None."""
     if any(isinstance(record, Admitted) for record in records):
         return None  # COMPAT(0.1.0, stored): it ignored `Left.stays_out`, and has joined since
     return next((record.peer for record in records if isinstance(record, Left) and record.stays_out), None)
@@ -61,11 +61,11 @@ def former_identity(records: Sequence[Record]) -> Peer | None:
 
 class FormerMember:
     """
-    A state machine like `Node`, with the same four inputs.
+    A stand-in for `Node`, with the same four inputs, that belongs to no cluster.
 
     Args:
-        left: The identity that has left the cluster; status and departure show it.
-        settings: As for the node; only the keys are used.
+        left: The identity that has left the cluster. It is shown in the status and the leave progress.
+        settings: The node's settings. Only those for encryption are used.
     """
 
     def __init__(self, left: Peer, settings: NodeSettings) -> None:
@@ -73,37 +73,37 @@ class FormerMember:
         self._security = PacketSecurity(settings.keyring, settings.session)
         self._is_reported = False
         self.revision = 0
-        """As that of a node. It never changes."""
+        """The counterpart of `Node.revision`. It never changes."""
 
     @property
     def wake_at(self) -> float:
-        """Minus infinity until the first `wake`, and infinity afterwards."""
+        """When `wake` is next due: immediately at first, and never after that."""
         return math.inf if self._is_reported else -math.inf
 
     def wake(self, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - as of a node
-        """Write to the log, once, why the daemon does nothing."""
+        """Logs once why the daemon is idle."""
         if self._is_reported:
             return ()
         self._is_reported = True
         return (Report.info("stays-out", detail=WHY),)
 
     def receive(self, packet: bytes, source: Endpoint, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - as above
-        """Ignore a packet: the peers know that this daemon has left."""
+        """Ignores a packet, because the peers already know that this daemon has left."""
         return ()
 
     def cancel(self, request_id: int, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - as above
-        """Do nothing, as every request is answered at once."""
+        """Does nothing, because every request gets an immediate response."""
         return ()
 
     def request(self, request_id: int, request: Request, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - as above
-        """Answer at once. After `Join`, a node takes over with the records in the store."""
+        """Responds immediately. After `Join`, the daemon restarts as a `Node` from the stored records."""
         if isinstance(request, SetKeyring):
             reports = self._security.change(request.ring, ())
             return (*reports, Reply(request_id, self._security.show(())))
         if not isinstance(request, Join):
             return (Reply(request_id, self._answer(request)),)
         return (
-            # `used`: an operator wants this member, so it may get addresses at once.
+            # Set `used`, because an operator wants this member, so it may get addresses immediately.
             Persist((Left(self._left, used=True),), (), Durability.HOST),
             Report.info("joins-again"),
             Reply(request_id, self._status("joining", "the daemon was told to join its cluster again")),
@@ -112,7 +112,7 @@ class FormerMember:
 
     def _answer(self, request: Request) -> Response:
         match request:
-            case _ if isinstance(request, GetStatus | Setting):  # the next node reads the settings anew
+            case _ if isinstance(request, GetStatus | Setting):  # the next node rereads the settings
                 return self._status("left", WHAT_HELPS)
             case GetLeaveProgress() | Leave():
                 return LeaveProgress(self._left, "left", "", (), 0, 0, (), (), ())
@@ -120,7 +120,7 @@ class FormerMember:
                 return Released(())
             case GetAllocations():
                 return Allocations(())
-            case GetRouting():  # no routes: the former ones would lead to wrong nodes
+            case GetRouting():  # no routes, because the old ones would lead to the wrong nodes
                 unrouted = tuple((pool, WHY) for pool in request.pools)
                 return RoutingView(
                     self._left.name, "left", known=True, pools=(), unrouted=unrouted, members=()

@@ -1,4 +1,9 @@
-"""Replaces the identity of a daemon that has left, was removed, or has an outdated store."""
+"""
+Replaces the identity of a daemon that has left, has been removed, or has an outdated store.
+
+An identity is the daemon's name plus an incarnation number. The new identity owns no addresses, so the
+records that belong to the old one, such as its grants and votes, are deleted. Allocations are kept.
+"""
 
 from __future__ import annotations
 
@@ -16,16 +21,16 @@ from weaveipam.core.requests.address_manager import AddressManager
 
 class IdentityChange:
     """
-    Replaces the identity in the store.
+    The component that writes a new identity to the store.
 
     Args:
-        me: The identity so far.
-        manager: Knows most of the records that belong to that identity.
-        decisions: Knows the others.
-        security: Has the keys, which the next identity keeps.
-        rng: Makes the next identity different from that of a copied disk.
-        stays_out: As in `NodeSettings`.
-        machine: As in `Identity`; the next identity keeps it.
+        me: The current identity.
+        manager: Lists the address-related records that belong to the current identity.
+        decisions: Lists the consensus records that belong to the current identity.
+        security: Holds the encryption keys, which the next identity keeps.
+        rng: Makes the next identity differ from the one that a copy of this disk would choose.
+        stays_out: Whether the daemon keeps running after it has left, instead of exiting.
+        machine: The value of `Identity.machine`, which the next identity keeps.
     """
 
     def __init__(
@@ -47,17 +52,23 @@ class IdentityChange:
         self._stays_out = stays_out
         self._machine = machine
         self.has_left = False
-        """Whether the store belongs to the next identity already. Then this one must not write to it."""
+        """
+        Whether the store already belongs to the next identity. If so, the current one must not write to it.
+        """
 
     def leave(self) -> Persist:
-        """The write that gives the store to the next identity. This one only announces that it has left."""
+        """
+        Returns the write that hands the store over to the next identity.
+
+        From then on, the current identity only announces that it has left.
+        """
         self.has_left = True
         identity = new_identity.next_identity((self._me,), self._rng)
         left = Left(self._me, stays_out=self._stays_out)
         return new_identity.take_identity(identity, self._records(), (left,), self._machine)
 
     def end(self, why: TakeNewIdentity | Stop) -> tuple[Effect, ...]:
-        """Stop this node. With `TakeNewIdentity`, the daemon goes on with an identity that owns nothing."""
+        """Stops this node. With `TakeNewIdentity`, the daemon restarts as an identity that owns nothing."""
         if isinstance(why, Stop):
             return (Restart(self._security.ring) if self._stays_out else why,)
         known = (self._me,) if why.later is None else (self._me, why.later)
@@ -75,5 +86,5 @@ class IdentityChange:
         )
 
     def _records(self) -> tuple[RecordKey, ...]:
-        """The keys of the records that the next identity must not have."""
+        """Returns the keys of the records that the next identity must not inherit."""
         return (*self._manager.identity_records(), *self._decisions.acceptor.state.identity_keys())

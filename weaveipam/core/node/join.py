@@ -1,7 +1,8 @@
 """
-Prepares all parts of a node for its cluster, once the node has formed or found one.
+Initializes the components of a node for its cluster, once the node has formed or found one.
 
-`Formation` decides which cluster that is.
+`Formation` decides which cluster that is. A cluster is identified by its *genesis*, which contains its seeds
+and initial pools.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from weaveipam.core.settings import NodeSettings
 
 
 def init_options(settings: NodeSettings) -> InitOptions:
-    """The settings with which a node forms a cluster, or finds one."""
+    """Extracts the settings with which a node forms or finds a cluster."""
     return InitOptions(
         endpoint=settings.endpoint,
         join=settings.join,
@@ -35,7 +36,7 @@ def init_options(settings: NodeSettings) -> InitOptions:
 
 
 class Joiner:
-    """Makes a node the member of a cluster, and knows which cluster that is."""
+    """The component that makes a node a member of a cluster, and records which cluster that is."""
 
     def __init__(
         self,
@@ -56,21 +57,21 @@ class Joiner:
         self._startup = startup
         self._decisions = decisions
         self.genesis: ClusterGenesis | None = None
-        """The birth of this node's cluster. None: it belongs to no cluster yet."""
+        """The genesis of this node's cluster, or None if the node does not belong to a cluster yet."""
         self.cluster_id = UNFORMED
 
     def is_fellow(self, header: Header) -> bool:
-        """Whether the sender of a packet belongs to the same cluster as this node."""
+        """Returns whether the sender of a packet belongs to the same cluster as this node."""
         return self.genesis is not None and header.cluster_id == self.cluster_id
 
     def restore(self, genesis: ClusterGenesis, now: float) -> None:
-        """Rejoin the cluster that is in the store, after a restart."""
+        """Rejoins the stored cluster after a restart."""
         self._bind(genesis)
         others = bool(self._formation.endpoints()) or len(genesis.seeds) > 1
         self._startup.come_back(now, others=others)
 
     def try_to_form(self, now: float) -> list[Step]:
-        """Form a cluster, if this node may do so now."""
+        """Forms a cluster, if this node has none and may form one now."""
         genesis = None if self.genesis is not None else self._formation.decide(now)
         if genesis is None:
             return []
@@ -80,7 +81,7 @@ class Joiner:
     def hear_stranger(
         self, header: Header, source: Endpoint, messages: Iterable[Message], now: float
     ) -> list[Step]:
-        """Handle a packet that comes from outside this node's cluster, or while it has none."""
+        """Handles a packet from outside this node's cluster, or any packet while the node has no cluster."""
         steps: list[Step] = []
         steps += self._formation.receive_foreign(header, source, self.cluster_id, self.genesis, now)
         for message in messages:
@@ -115,7 +116,7 @@ class Joiner:
         return self.genesis is not None and holder is not None and holder.peer != header.sender
 
     def _join(self, header: Header, genesis: ClusterGenesis, now: float) -> list[Step]:
-        """Enter the cluster of a member. This node may have belonged to it before."""
+        """Joins the cluster of the member that has replied. This node may have belonged to it before."""
         steps: list[Step] = [*self._formation.known.store(header.sender, header.endpoint)]
         steps += self._enter(genesis, now)
         if self._me in genesis.seeds:
@@ -124,6 +125,7 @@ class Joiner:
         return [*steps, *self._startup.ask_for_all(header.endpoint)]
 
     def _enter(self, genesis: ClusterGenesis, now: float) -> list[Step]:
+        """Persists the genesis and starts all components, after forming or when joining a cluster."""
         steps: list[Step] = []
         if self._settings.pools and self._settings.pools != genesis.pools:
             names = ", ".join(pool.name for pool in genesis.pools) or "none"
@@ -134,7 +136,7 @@ class Joiner:
         steps += self._decisions.join(genesis, now)
         names = ",".join(seed.name for seed in genesis.seeds)
         steps.append(Report.info("cluster-joined", cluster=self.cluster_id.hex(), seeds=names))
-        # Without this, the addresses of the other founders would seem unreachable at first.
+        # Introduce the other seeds to gossip, or their addresses would appear unreachable at first.
         for header in self._formation.heard_seeds(genesis):
             steps += self._anti_entropy.follow(self._gossip.receive_header(header, now))
         return steps

@@ -1,8 +1,9 @@
 """
-Tells the daemon which records are lost, and which removals may have lost some.
+Notifies the daemon of lost names and durable allocations, and of removals that may have lost some.
 
 The survivors never learn what a removed daemon had on its disk. They can only know that its records were not
-replicated to them. A removal without such evidence is not reported, so autoscaling leaves no findings.
+replicated to them. A removal without such evidence is not reported, so that routine autoscaling leaves no
+findings in `check`.
 """
 
 from __future__ import annotations
@@ -25,21 +26,23 @@ _RAN_OUTDATED = "ran 0.3.0, which does not replicate durable allocations"
 
 
 class LossWatch:
-    """Finds the losses of one node. The node calls `follow` after each input."""
+    """The component that detects losses on one node. The node calls `follow` after each input."""
 
     def __init__(self, decisions: DecisionMember, local: LocalState, membership: MembershipView) -> None:
         self._decisions = decisions
         self._local = local
         self._membership = membership
         self._config: ClusterConfig | None = None
-        """The decisions that are examined. None until the node is restored or has joined a cluster."""
+        """
+        The configuration that was last examined, or None until the node is restored or has joined a cluster.
+        """
 
     def restore(self) -> None:
-        """Start from the stored decisions, because the first input can already bring a removal."""
+        """Starts from the stored configuration, because even the first input can bring a removal."""
         self._config = self._decisions.acceptor.state.config
 
     def follow(self, now: float) -> list[Notify]:
-        """A notification for each loss since the last call."""
+        """Returns a notification for each loss since the last call."""
         losses = self._local.lost_names.take_new()
         before, self._config = self._config, self._decisions.acceptor.state.config
         if before is not None and before is not self._config:
@@ -61,7 +64,7 @@ class LossWatch:
         return []
 
     def _of_removals(self, before: ClusterConfig, after: ClusterConfig, now: float) -> list[Loss]:
-        """The members that were removed between two configurations, and whose records may be lost."""
+        """Returns a loss for each member removed between two configurations whose records may be lost."""
         gone = after.former_peers - before.former_peers
         # Only electors report, because an operator must acknowledge the finding on each node that has it.
         reporters = set(before.electors).difference(gone) or after.electors
@@ -93,7 +96,7 @@ class LossWatch:
         return ""
 
     def _had_no_records(self, before: ClusterConfig, after: ClusterConfig, known: Container[Peer]) -> bool:
-        """Whether this daemon was running to receive the records of the lost electors, and there are none."""
+        """Returns whether this daemon was there to receive the lost electors' records, and none exist."""
         if len(self._local.names) or after.kept:
             return False
         is_standby = len(before.electors) == 1 and before.electors[0] in known

@@ -1,26 +1,27 @@
 """
-The whole behaviour of one daemon, without I/O. Start reading here.
+The complete behaviour of one daemon, as a state machine that performs no I/O. Start reading here.
 
-`weaveipam.daemon` calls a `Node` with four inputs: a packet, a client's request, a client that has gone, and
-the time. The node passes each to the part that handles it, and returns effects for the daemon to perform in
-order: store records, send packets, answer clients, write to the log. Every input ends in `_finish`.
+`weaveipam.daemon` feeds a `Node` four kinds of input: a packet, a client's request, a client's disconnection,
+and the expiry of a timer. The node dispatches each input to the component that handles it. The components
+return *steps*, which `_finish` turns into the *effects* that the daemon performs in order: persist records,
+send packets, respond to clients, and log events.
 
-| part | does |
+| Component | Responsibility |
 | --- | --- |
-| `Formation`, `Joiner` | find a cluster, or form one |
-| `Startup` | after a start, ask members for news before clients are answered |
-| `Gossip` | know which members are alive, and spread news among them |
-| `AntiEntropy` | compare what two members know, and exchange the differences |
+| `Formation`, `Joiner` | find or form a cluster |
+| `Startup` | sync with other members after a start, before clients are served |
+| `Gossip` | detect which members are alive, and spread updates among them |
+| `AntiEntropy` | compare the state of two members, and exchange the differences |
 | `AddressManager` | allocate addresses to clients, and transfer them between members |
-| `DecisionMember`, `DecisionFollower` | agree with the members on removals and pools, and apply that here |
-| `Adoption`, `DeferredRequests` | adopt many inherited allocations in slices, and serve only pods meanwhile |
-| `LossWatch` | tell the daemon about records that are lost, or may be |
-| `CatchUp` | ask the electors for missed decisions before a request is refused |
-| `Splits` | find members with another result of the same decision, and agree on one |
-| `Queries` | answer requests that change nothing |
-| `RemoteRequests` | ask other members for this daemon's clients |
-| `PacketSecurity`, `Packets` | encrypt, encode and decode |
-| `IdentityChange` | end an identity: the daemon has left, was removed, or has an outdated store |
+| `DecisionMember`, `DecisionFollower` | reach consensus on removals and pools, and apply the decisions |
+| `Adoption`, `DeferredRequests` | adopt many inherited allocations in slices, serving only pods meanwhile |
+| `LossWatch` | notify the daemon of records that are or may be lost |
+| `CatchUp` | ask the electors for missed decisions before a request is rejected |
+| `Splits` | detect and resolve conflicting results of the same decision |
+| `Queries` | serve read-only requests |
+| `RemoteRequests` | forward the requests of this daemon's clients to other members |
+| `PacketSecurity`, `Packets` | encrypt, decrypt, encode and decode packets |
+| `IdentityChange` | replace the identity after a leave, a removal or a disk rollback |
 """
 
 from __future__ import annotations
@@ -124,26 +125,27 @@ from weaveipam.core.transfer.conflicts import resolution
 from weaveipam.errors import PeerError
 
 MakeGossip: TypeAlias = Callable[..., Gossip]
-"""Creates a `Gossip`, with the same arguments. Benchmarks pass other implementations."""
+"""A factory with the same arguments as `Gossip`. Benchmarks use it to substitute other implementations."""
 
 
 class Node:
     """
-    One daemon as a state machine: the same inputs always give the same effects.
+    One daemon as a deterministic state machine: the same inputs always produce the same effects.
 
-    An input has at most one `Persist`, and it comes first. Only a new identity is a write of its own.
+    An input produces at most one `Persist`, which precedes all other effects. The only exception is a change
+    of identity, which is a separate write.
 
     Args:
-        me: The identity of this daemon. It is on stable storage already.
-        settings: What is configured.
+        me: The identity of this daemon. It must already be on stable storage.
+        settings: The node's configuration.
         rng: The only source of random numbers.
-        now: Seconds on the monotonic clock.
-        make_gossip: Makes the part that finds members and spreads news.
-        machine: As in `Identity`.
+        now: The current time, in seconds on the monotonic clock.
+        make_gossip: Creates the component for membership and dissemination.
+        machine: The value of `Identity.machine`, which a new identity keeps.
     """
 
     _ANTI_ENTROPY: ClassVar[type[AntiEntropy]] = AntiEntropy
-    """Benchmarks replace this class to measure another way of comparing."""
+    """The anti-entropy implementation. Benchmarks override it to measure other algorithms."""
 
     def __init__(
         self,
@@ -155,7 +157,7 @@ class Node:
         machine: str | None = None,
     ) -> None:
         self.me = me
-        size = settings.wire.own.encoded_size  # no message is longer in the version before
+        size = settings.wire.own.encoded_size  # no message is longer in the previous wire version
         self._gossip = gossip = make_gossip(me, settings.endpoint, settings.gossip, rng, now, size=size)
         self._security = security = PacketSecurity(settings.keyring, settings.session)
         self._packets = packets = Packets(me, settings.endpoint, settings.wire, security, gossip)
@@ -195,7 +197,7 @@ class Node:
             me, manager, decisions, security, rng, stays_out=settings.stays_out, machine=machine
         )
         self._restored: list[Step] = []
-        """The steps from `restore`. The first input returns them."""
+        """The steps produced by `restore`. They are returned with the effects of the first input."""
         self._timed_before_joining, self._timed = self._list_timed()
 
     @classmethod
@@ -208,7 +210,7 @@ class Node:
         now: float,
         gossip: MakeGossip = Gossip,
     ) -> Node:
-        """Create a node from the records of a store, in any order. Call `wake` at once."""
+        """Creates a node from stored records in any order. Call `wake` immediately afterwards."""
         records = tuple(records)
         few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
         machine = next((record.machine for record in few if isinstance(record, Identity)), None)
@@ -221,17 +223,17 @@ class Node:
             node._losses.restore()
         else:
             node._follower.recovered = [record for record in records if isinstance(record, Leased)]
-        node._local.allocations.transitions = []  # the stored allocations began earlier
+        node._local.allocations.transitions = []  # loading an allocation is not an event in its history
         return node
 
     def _advise(self, about: Collection[Peer]) -> str:
-        """Forward to `Queries`, which is created after the components that ask for advice."""
+        """Forwards to `Queries`, which is created after the components that ask for advice."""
         return self._queries.advice(about)
 
     # The four inputs
 
     def receive(self, packet: bytes, source: Endpoint, now: float) -> tuple[Effect, ...]:
-        """Handle a packet from the network. Invalid bytes cause a report, and never an exception."""
+        """Handles a packet from the network. An invalid packet causes a report, and never an exception."""
         try:
             header, messages, key = self._packets.read(packet)
         except codec.VersionError as error:
@@ -246,12 +248,13 @@ class Node:
         if self._gossip.duplicates.holder(header) is None:
             steps += self._formation.known.store(header.sender, header.endpoint)
         steps += self._anti_entropy.follow(self._gossip.receive_header(header, now))
-        if self._gossip.members.get(header.sender.name) is not None:  # None: there are too many members
+        if self._gossip.members.get(header.sender.name) is not None:  # None if the membership table is full
             self._security.heard(header.sender.name, key)
         steps += self._decisions.heard(header, now)
         self._anti_entropy.next_packet()
         for message in messages:
-            # An adoption is brief, and members repeat the messages that it drops.
+            # Dropping messages during an adoption is harmless, because it is brief and members retransmit
+            # them.
             is_ignored = self._manager.leaver.left or self._adoption.is_pending
             if not is_ignored or isinstance(message, ProbeMessage):
                 steps += self._with_consequences(self._dispatch_message(header, message, now), now)
@@ -259,7 +262,7 @@ class Node:
         return self._finish(steps, now)
 
     def request(self, request_id: int, request: Request, now: float) -> tuple[Effect, ...]:
-        """Handle a client's request. The `Reply` comes now or after a later input."""
+        """Handles a client's request. Its `Reply` is among the effects of this input or of a later one."""
         return self._finish(self._dispatch_request(request_id, request, now), now)
 
     def _dispatch_request(  # noqa: C901, PLR0912 - a case for each kind of request
@@ -307,7 +310,7 @@ class Node:
         return steps
 
     def cancel(self, request_id: int, now: float) -> tuple[Effect, ...]:
-        """Stop working on a request: its client has gone."""
+        """Abandons a request whose client has disconnected."""
         steps = self._decisions.proposer.cancel(request_id, now)
         self._manager.waiting.drop(request_id)
         self._manager.name_releases.cancel(request_id)
@@ -317,11 +320,11 @@ class Node:
         return self._finish(steps, now)
 
     def wake(self, now: float) -> tuple[Effect, ...]:
-        """Do all work that is due by `now`. An early call does no harm."""
+        """Runs all timers that are due by `now`. Calling it early is harmless."""
         earlier = self._packets.send_unfinished()
         if self._adoption.is_pending:
             return self._finish(self._adoption.advance(now), now, earlier)
-        # After a start, the last decision may not have been applied. The parts rely on it.
+        # After a start, the last decision may not have been applied yet, and the components rely on it.
         steps = self._consequences(now) if self._joiner.genesis is not None else []
         for request_id, request in self._deferred.take().items():
             steps += self._with_consequences(self._dispatch_request(request_id, request, now), now)
@@ -336,28 +339,28 @@ class Node:
 
     @property
     def wake_at(self) -> float:
-        """When to call `wake` at the latest, in seconds on the monotonic clock. Infinity: never."""
+        """When `wake` is next due, in seconds on the monotonic clock, or `math.inf` for never."""
         if self._restored or self._packets.has_unfinished or self.is_adopting:
             return -math.inf
         return min([part.wake_at for part in self._active_timers()])
 
     @property
     def is_adopting(self) -> bool:
-        """Whether requests that depend on inherited allocations are deferred now."""
+        """Whether requests that depend on inherited allocations are currently deferred."""
         return self._adoption.is_pending or bool(self._deferred)
 
     @property
     def revision(self) -> object:
-        """Changes with the members, their profiles, the decisions and the labels of this node."""
+        """A value that changes with the members, their profiles, the decisions, pools and node labels."""
         members, decided = self._gossip.members, self._decisions.acceptor.state.config.number
         local = self._local.pools.revision, self._local.node_labels
         return self._gossip.profiles.revision, members.moves, members.me.state, decided, local
 
     def end_identity(self, why: TakeNewIdentity) -> tuple[Effect, ...]:
-        """Give the store to a new identity, before the first input. Do not use this node afterwards."""
+        """Hands the store over to a new identity before the first input. Do not use this node afterwards."""
         return (*self._write(self._restored), *self._effects([*self._restored, why]))
 
-    # Messages of members
+    # Messages from members
 
     def _dispatch_message(  # noqa: C901 - a case for each kind of message
         self, header: Header, message: Message, now: float
@@ -393,7 +396,7 @@ class Node:
 
     def _receive_probe(self, header: Header, probe: ProbeMessage, now: float) -> list[Step]:
         steps = self._anti_entropy.follow(self._gossip.receive(header, probe, self._digest(), now))
-        if isinstance(probe, Ping):  # these share the packet of the ack
+        if isinstance(probe, Ping):  # these messages travel in the same packet as the ack
             steps += [*self._splits.compare(header, now), *self._decisions.candidacies.repeat(header)]
             steps += self._losses.ask_release(header, now)
         return steps
@@ -401,7 +404,7 @@ class Node:
     def _receive_from_own_identity(
         self, header: Header, messages: Iterable[Message], now: float
     ) -> list[Step]:
-        """Handle a packet with this daemon's own identity: an echo, or from a copy of its store."""
+        """Handles a packet with this daemon's own identity: an echo, or one from a copy of its store."""
         steps = self._anti_entropy.follow(self._gossip.receive_header(header, now))
         if header.cluster_id != self._joiner.cluster_id:
             return steps
@@ -416,7 +419,7 @@ class Node:
         return self._remote.ask(request_id, request, now)
 
     def _answer_member(self, request_id: int, request: QuickRequest, now: float) -> list[Step]:
-        """Answer a request of another member as for a client of this daemon."""
+        """Serves another member's request as if a local client had sent it, with an immediate `Reply`."""
         if isinstance(request, Release):
             return [*self._catch_up.release(request), *self._manager.release_here(request_id, request, now)]
         steps = self._local.inspections.want(request.inspection) if isinstance(request, GetReport) else []
@@ -426,7 +429,7 @@ class Node:
         return [*steps, Reply(request_id, response)]
 
     def _attempt(self, request_id: int, request: RetryableRequest, now: float) -> list[Step]:
-        """Handle a request with the pools that this daemon knows now."""
+        """Handles a request with the pools that this daemon currently knows. `CatchUp` may call it again."""
         if isinstance(request, Allocate):
             return self._manager.allocate(request_id, request, now)
         if isinstance(request, GetPools):
@@ -435,7 +438,7 @@ class Node:
             return [Reply(request_id, self._queries.not_ready(now))]
         return self._with_consequences(self._decisions.proposer.change(request_id, request, now), now)
 
-    # Requests of operators
+    # Requests from operators
 
     def _reconfigure(self, request_id: int, request: Setting, now: float) -> list[Step]:
         steps: list[Step] = []
@@ -469,14 +472,14 @@ class Node:
             return [Reply(request_id, self._queries.not_ready(now))]
         survivors = None if request.survivors is None else frozenset(request.survivors)
         steps: list[Step] = []
-        if removed:  # otherwise they are removed already, and the client only polls for progress
+        if removed:  # otherwise they are already removed, and the client is only polling for progress
             steps = self._decisions.proposer.remove(removed, survivors, now, forced=request.forced)
         return [*steps, Reply(request_id, self._queries.answer(GetDecisionProgress(request.names), now))]
 
-    # Time
+    # Timers
 
     def _list_timed(self) -> tuple[tuple[Timed, ...], tuple[Timed, ...]]:
-        """The parts to wake, in order: before this node has a cluster, and afterwards."""
+        """Returns the components to wake, in order, both before and after this node has a cluster."""
         lateness = self._gossip.lateness
         forming = Timer(lambda: self._formation.wake_at, self._wake_formation)
         member = (
@@ -509,13 +512,14 @@ class Node:
     def _digest(self) -> Digest:
         return Digest(self._anti_entropy.fingerprint, self._manager.hints())
 
-    # The end of an input
+    # Finishing an input
 
     def _finish(self, steps: Sequence[Step], now: float, earlier: Iterable[Send] = ()) -> tuple[Effect, ...]:
         """
-        End an input: draw the consequences of its changes, store all in one write, and then tell others.
+        Finishes an input: reacts to its changes, merges its writes into one, and puts that write first.
 
-        `earlier` are packets that earlier inputs have left to send.
+        The order ensures that no peer or client hears of a change before it is persisted. `earlier` contains
+        packets that previous inputs left unsent.
         """
         steps, self._restored = [*self._restored, *steps], []
         if self._joiner.genesis is not None and all(map(_keeps_identity, steps)):
@@ -526,24 +530,24 @@ class Node:
         return (*write, *earlier, *self._effects(steps))
 
     def _consequences(self, now: float) -> list[Step]:
-        """Apply new decisions, and let waiting requests, refills and timers follow all changes."""
+        """Applies new decisions, and lets waiting requests, refills and timers react to all changes."""
         if self._adoption.is_pending:
             return [*self._losses.follow(now)]
         steps = self._follower.follow(now)
-        # A lone elector decides synchronously, so an adoption can begin in `follow` too.
+        # A sole elector decides synchronously, so `follow` itself can start an adoption.
         return [*steps, *self._adoption.finish(now), *self._manager.settle(now), *self._losses.follow(now)]
 
     def _with_consequences(self, steps: Sequence[Step], now: float) -> list[Step]:
         """
-        For a part of an input, so that the next part sees a settled state.
+        Appends the consequences of one stage of an input, so that the next stage sees a settled state.
 
-        For example, clients get the addresses of a grant before the next message can ask for them.
+        For example, waiting clients get the addresses of a grant before the next message can request them.
         """
         follows = steps and self._joiner.genesis is not None and all(map(_keeps_identity, steps))
         return [*steps, *self._consequences(now)] if follows else [*steps]
 
     def _write(self, steps: Sequence[Step]) -> tuple[Persist, ...]:
-        """The write for the cooldowns and all steps up to the end of this identity, if there is any."""
+        """Merges the cooldown changes and all writes before this identity ends into at most one write."""
         writes = [step for step in takewhile(_keeps_store, steps) if type(step) is Persist]
         cooldowns = self._local.record_cooldowns()
         if self._identity.has_left or not (writes or cooldowns):
@@ -551,7 +555,7 @@ class Node:
         return (combine(cooldowns, *writes),)
 
     def _effects(self, steps: Sequence[Step]) -> list[Effect]:
-        """Turn all steps but the writes into effects. Successive messages to one target share packets."""
+        """Converts all steps except writes into effects. Consecutive messages to one target share packets."""
         effects: list[Effect] = []
         allocations = self._local.allocations
         if allocations.transitions:
@@ -589,5 +593,5 @@ def _keeps_store(step: Step) -> bool:
 
 
 def _target(step: Step) -> tuple[Endpoint, bool] | None:
-    """The endpoint of a message, and whether it needs a stream. None: the step is no message."""
+    """Returns a message's endpoint and whether it needs a stream, or None if the step is not a message."""
     return (step.target, step.stream) if isinstance(step, SendMessage) else None

@@ -1,4 +1,10 @@
-"""Puts messages into packets: as few as possible, in the protocol version of the receiver."""
+"""
+Packs messages into as few packets as possible, in the receiver's protocol version, and decodes packets.
+
+Small messages travel in datagrams, whose spare room is filled with gossip. Large ones travel on a stream. A
+configuration with many pools is encoded incrementally over several inputs, so that it does not stall the
+node. A `Dialect` is the codec for one protocol version.
+"""
 
 from __future__ import annotations
 
@@ -20,25 +26,25 @@ from weaveipam.core.protocol.messages.voting import Accept, ConfigShare, Prepare
 from weaveipam.core.protocol.values import Endpoint
 
 BULK_BYTES = 8 * DATAGRAM_BYTES_MAX
-"""Longer messages to one target go on a stream, which controls its rate and repeats what is lost."""
+"""The total size above which messages to one target use a stream, for flow control and retransmission."""
 AT_ONCE = 200
-"""Pools of a configuration, or messages that follow it, that are encoded at a time."""
+"""The number of pools in a configuration, or of messages after it, that are encoded in one increment."""
 UNFINISHED_MAX = 64
-"""Packets with larger configurations that wait. Further ones are dropped, and their members ask again."""
+"""The most packets that can await incremental encoding. Further ones are dropped, and requested again."""
 BALLOT_MESSAGES_MAX = 4
-"""Messages of ballots whose bytes are kept: for electors and for other members, in both versions."""
+"""The number of cached ballot messages: one for electors and one for other members, in both versions."""
 
 
 class Packets:
     """
-    Encodes and decodes the packets of one node.
+    The encoder and decoder for the packets of one node.
 
     Args:
         me: The identity of this daemon.
-        endpoint: Where others reach it.
-        wire: The protocol versions of this release.
+        endpoint: The endpoint at which other members reach this daemon.
+        wire: The protocol versions that this release supports.
         security: Encrypts and decrypts packets.
-        gossip: Adds news to packets that have room, once the node belongs to a cluster.
+        gossip: Supplies the updates to piggyback on datagrams, once the node belongs to a cluster.
     """
 
     def __init__(
@@ -52,12 +58,13 @@ class Packets:
         self._versions = Versions(wire)
         self._cluster_id = UNFORMED
         self._unfinished: dict[tuple[Endpoint, int], Iterator[Sequence[Send] | None]] = {}
-        """By target and number of messages."""
+        """The incremental encoders in progress, by target and number of messages."""
         self._of_ballots: deque[tuple[Dialect, Message, bytes]] = deque(maxlen=BALLOT_MESSAGES_MAX)
+        """The most recently encoded ballot messages, each with its dialect and its bytes."""
         self.introduce(UNFORMED)
 
     def introduce(self, cluster_id: bytes) -> None:
-        """Put this cluster id into the header of all further packets."""
+        """Sets the cluster ID in the header of all subsequent packets."""
         self._cluster_id = cluster_id
         header = Header(cluster_id, self._me, self._endpoint, self._wire.own.version)
         self._heads = {
@@ -66,17 +73,17 @@ class Packets:
         self._formed = cluster_id != UNFORMED
 
     def move(self, endpoint: Endpoint) -> None:
-        """Put this endpoint into the header of all further packets."""
+        """Sets the endpoint in the header of all subsequent packets."""
         self._endpoint = endpoint
         self.introduce(self._cluster_id)
 
     def read(self, packet: bytes) -> tuple[Header, tuple[Message, ...], Key]:
         """
-        The header and messages of a packet, and the key that it was encrypted with.
+        Decrypts and decodes a packet, and returns its header, its messages and the key that encrypted it.
 
         Raises:
-            VersionError: This release does not support its version. Call `not_understood`.
-            PeerError: The bytes are no valid packet. Has a short reason.
+            VersionError: This release does not support the packet's version. Call `not_understood`.
+            PeerError: The bytes are not a valid packet. The exception contains a short reason.
         """
         content, key = self._security.open(packet)
         header, messages = self._wire.decode_content(content)
@@ -85,22 +92,23 @@ class Packets:
         return header, messages, key
 
     def not_understood(self, header: Header, now: float) -> tuple[Report | Send, ...]:
-        """The reports and the answer for a packet of an unsupported version."""
+        """Returns the reports and the reply, if any, for a packet with an unsupported version."""
         answered, reports = self._versions.not_understood(header, now)
         return (*reports, *(self.sends(header.endpoint, ()) if answered else ()))
 
     def sends(self, target: Endpoint, messages: Sequence[Message], *, stream: bool = False) -> Iterator[Send]:
         """
-        The packets for some messages to one target, in order. Without messages: an empty datagram.
+        Yields the packets for messages to one target, in order. Without messages, yields an empty datagram.
 
-        If the receiver is known to have the older version, messages that this version lacks are left out. If
-        its version is not known, such messages go in this daemon's version, in packets of their own.
-        Messages with a large configuration are left to `send_unfinished`.
+        If the receiver is known to use the older protocol version, messages that do not exist in that version
+        are omitted. If its version is unknown, such messages are sent in this daemon's version, in separate
+        packets. If the messages include a large configuration, nothing is yielded, and `send_unfinished`
+        returns the packet later.
 
         Args:
             target: The receiver.
-            messages: What to send.
-            stream: Whether to use a stream. Messages longer than `BULK_BYTES` always do.
+            messages: The messages to send.
+            stream: Whether to use a stream. Messages that exceed `BULK_BYTES` in total always use one.
         """
         if any(type(each) is ConfigShare and len(each.config.pools) > AT_ONCE for each in messages):
             if len(self._unfinished) < UNFINISHED_MAX:
@@ -116,10 +124,15 @@ class Packets:
             yield from self._pack(target, own if is_new else dialect, list(filter(None, run)), stream=stream)
 
     def _encode(self, dialect: Dialect, message: Message) -> bytes:
-        """As `Dialect.encode_message`. A ballot sends the same to all members, and it can name them all."""
+        """
+        Encodes a message, with a cache for ballot messages.
+
+        A ballot sends the same message to every member, and that message can list all members.
+        """
         if type(message) is not Prepare and type(message) is not Accept:
             return dialect.encode_message(message)
-        # No dict: a hash would read the whole message, while `==` skips the parts that both share.
+        # The cache is not a dict, because hashing would read the whole message, whereas `==` skips the parts
+        # that are identical objects.
         for earlier_dialect, earlier, entry in self._of_ballots:
             if earlier_dialect is dialect and earlier == message:
                 return entry
@@ -129,11 +142,11 @@ class Packets:
 
     @property
     def has_unfinished(self) -> bool:
-        """Whether `send_unfinished` has something to do."""
+        """Whether a packet is waiting for `send_unfinished` to encode it."""
         return bool(self._unfinished)
 
     def send_unfinished(self) -> Sequence[Send]:
-        """Encode the next piece of a large packet. Returns the packet when it is complete."""
+        """Encodes the next increment of a large packet, and returns the packet once it is complete."""
         key = next(iter(self._unfinished), None)
         if key is None or not (sends := next(self._unfinished[key])):
             return ()
@@ -141,6 +154,7 @@ class Packets:
         return sends
 
     def _slowly(self, target: Endpoint, messages: Sequence[Message]) -> Iterator[Sequence[Send] | None]:
+        """Encodes a large packet incrementally. Yields None after each increment, and finally the packet."""
         dialect, entries = self._versions.dialect(target), []
         for count, message in enumerate(messages, 1):
             if isinstance(message, ConfigShare):
@@ -154,10 +168,11 @@ class Packets:
     def _pack(
         self, target: Endpoint, dialect: Dialect, entries: list[bytes], *, stream: bool
     ) -> Iterator[Send]:
-        """The packets for encoded messages of one version."""
+        """Yields the packets for messages that are already encoded in one protocol version."""
         if stream or sum(map(len, entries)) > BULK_BYTES:
             if entries:
-                # No honest request needs more than one packet. What is cut off is compared again later.
+                # No legitimate request needs more than one packet. Anything that is truncated here is
+                # repaired by a later comparison.
                 yield self._packet(target, dialect, entries[: codec.MESSAGES_MAX], Channel.STREAM)
             return
         batch: list[bytes] = []
@@ -169,7 +184,7 @@ class Packets:
         yield self._datagram(target, dialect, batch)
 
     def _datagram(self, target: Endpoint, dialect: Dialect, entries: list[bytes]) -> Send:
-        """Encoded messages, and news if there is room. Goes on a stream if it is too long."""
+        """Builds a datagram and fills its spare room with gossip, or uses a stream if it is too long."""
         room = self._room(dialect, entries)
         if room < 0:
             return self._packet(target, dialect, entries, Channel.STREAM)
@@ -178,7 +193,7 @@ class Packets:
         return self._packet(target, dialect, entries, Channel.DATAGRAM)
 
     def _room(self, dialect: Dialect, entries: list[bytes]) -> int:
-        """The bytes left in a datagram with these messages. Negative: they do not fit."""
+        """Returns the bytes left in a datagram with these messages, which is negative if they do not fit."""
         head = OVERHEAD_BYTES + codec.FRAME_BYTES + len(self._heads[dialect.version])
         return DATAGRAM_BYTES_MAX - head - sum(map(len, entries))
 

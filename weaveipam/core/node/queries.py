@@ -1,4 +1,9 @@
-"""Answers requests that change nothing: status, members, pools, checks."""
+"""
+Serves read-only requests, such as those for the status, the members, the pools and `check`.
+
+This module also determines which identities a removal request refers to, and builds the advice about
+unresponsive members that other components include in their error messages.
+"""
 
 from __future__ import annotations
 
@@ -56,11 +61,11 @@ from weaveipam.core.state.membership_view import display_name, reachable, with_a
 from weaveipam.core.transfer.conflicts import all_conflicts, conflict_problems
 
 SENTENCES_MAX = 100
-"""Conflicts in a status. `GetConflicts` answers with all of them."""
+"""The most address conflicts that a status describes. `GetConflicts` returns all of them."""
 
 
 class Queries:
-    """Reads all parts of a node, and changes none."""
+    """The handler for read-only requests. It reads all components of a node, and changes none of them."""
 
     def __init__(  # noqa: PLR0913, PLR0917 - the parts of the node
         self,
@@ -88,17 +93,20 @@ class Queries:
         self._lister = AllocationLister(manager.local)
         self._routing = Routing(self._me.name, self._host_of)
         self._meant: frozenset[Peer] = frozenset()
-        """The identities that the last request for a removal named, without those removed before."""
+        """
+        The identities that the last removal request referred to, except those that were already removed.
+        """
         self._checked_at = 0.0
+        """When a report with checks was last requested, in seconds on the monotonic clock, or 0 if never."""
         self._on_kubernetes = on_kubernetes
 
     @property
     def _cluster_id(self) -> bytes:
-        """Empty while the node belongs to no cluster."""
+        """The ID of this node's cluster, or empty while the node belongs to none."""
         return b"" if self._joiner.genesis is None else self._joiner.cluster_id
 
     def answer(self, query: Query, now: float) -> Response:  # noqa: C901, PLR0912 - a case for each query
-        """Answer a request from the present state of the node."""
+        """Returns the response to a query, based on the current state of the node."""
         match query:
             case GetKeyring():
                 is_removed = self._local.trust.is_removed
@@ -156,11 +164,11 @@ class Queries:
         return Networks(views.networks([only], views.pool_uses(self._local, self._reachable(), pools)))
 
     def not_ready(self, now: float) -> Refusal:
-        """The refusal of a request that this daemon cannot handle before it serves."""
+        """Returns the `Refusal` for a request that arrives before this daemon can serve or vote."""
         return Refusal(Reason.NOT_READY, self._state(now)[1] or self._why_no_vote(now))
 
     def _why_no_vote(self, now: float) -> str:
-        """Why a daemon that serves takes no part in decisions yet, and what to do."""
+        """Explains why a serving daemon does not take part in decisions yet, and what the operator can do."""
         rollback = self._manager.rollback
         names = listed([display_name(peer, self._gossip.members) for peer in sorted(rollback.unheard)])
         return (
@@ -171,7 +179,7 @@ class Queries:
         )
 
     def advice(self, about: Collection[Peer]) -> str:
-        """Advice for an operator about members that do not answer; empty if all of `about` answer."""
+        """Returns advice for an operator about unresponsive members, or "" if all in `about` respond."""
         return self._advisor(about).advice(about) if about else ""
 
     def _advisor(self, more: Collection[Peer] = ()) -> RemovalAdvisor:
@@ -189,22 +197,23 @@ class Queries:
 
     def identities_to_remove(self, query: RemovePeers, now: float) -> tuple[Peer, ...] | Refusal:
         """
-        The identities to remove for some names, without those that were removed already.
+        Resolves the names in a removal request to identities, omitting those that are already removed.
 
-        `name#incarnation` names one identity, as in the field `awaited`. If a daemon runs with a new
-        identity, its name stands for the earlier ones, even if these are all removed: it may have come back
-        after the same removal was requested a moment ago.
+        `name#incarnation` specifies a single identity, as in the field `awaited`. If a daemon is running
+        under a new identity, its plain name refers only to its earlier identities, even if those are all
+        removed already. The reason is that the daemon may have returned just after the same removal was
+        requested.
         """
         if not self._local.readiness.serving:
             return self.not_ready(now)
-        if len(query.names) > REMOVED_MAX // 2:  # each may have an earlier identity
+        if len(query.names) > REMOVED_MAX // 2:  # each daemon may also have an earlier identity
             detail = (
                 f"the request names {len(query.names)} daemons. Remove at most {REMOVED_MAX // 2} at once."
             )
             return Refusal(Reason.INVALID, detail)
         identities = self._identities()
         removed = set(self._removed(query.names))
-        # Only electors, and members that have met it, know a daemon that owns nothing.
+        # A daemon that owns nothing is known only to the electors, and to members that have met it.
         known = identities.union(removed, self._formation.known.all())
         found: set[Peer] = set()
         for name in query.names:
@@ -227,7 +236,7 @@ class Queries:
         return tuple(sorted(self._meant))
 
     def _identities(self) -> set[Peer]:
-        """All identities that are known to have been members, and may own addresses."""
+        """Returns all identities that are known to have been members, and may own addresses."""
         proposal = self._decisions.proposer.proposal
         identities = {member.peer for member in self._gossip.members.all()}
         state = self._decisions.acceptor.state
@@ -238,9 +247,10 @@ class Queries:
 
     def _admitted(self) -> set[Peer]:
         """
-        All identities that may have been admitted and are not known to be removed.
+        Returns all identities that may have been admitted and are not known to be removed.
 
-        Electors have a list of them. Other members know those that they have met, admitted or not.
+        Electors have the roster of admitted members. Other members fall back on the identities that they have
+        met, whether or not those were admitted.
         """
         state = self._decisions.acceptor.state
         identities = {*state.roster, *state.electors, *self._local.rings.owners}
@@ -289,9 +299,10 @@ class Queries:
 
     def _left_over(self, name: str, removed: Collection[Peer], fenced: Collection[Peer]) -> list[Peer]:
         """
-        The current identity of a name whose earlier identities were all removed before, if it seems to run.
+        Returns the current identity of a name if it seems to be running, and only earlier ones were removed.
 
-        It may have stopped a moment ago: then the operator means this one.
+        This applies only if those identities were removed before the last request. The daemon may have
+        stopped a moment ago, in which case the operator means its current identity.
         """
         earlier = {peer for peer in removed if peer.name == name}
         member = self._gossip.members.get(name)
@@ -309,7 +320,7 @@ class Queries:
         return all_conflicts(self._local, self._manager.reclaimer)
 
     def _pools(self, page: PoolPage | None, only: Sequence[str] | None = None) -> Sequence[str] | None:
-        """The names of the pools that a query is about; None: all."""
+        """Returns the names of the pools that a query covers, or None for all pools."""
         return only if page is None else self._local.pools.page(page.after, page.limit)[0]
 
     def _check(self, now: float, page: PoolPage | None = None) -> Check:
@@ -407,6 +418,7 @@ class Queries:
         return Forming(now, self._me, me.endpoint, self._cluster_id.hex(), alive, answered, self._checked_at)
 
     def _state(self, now: float) -> tuple[str, str]:
+        """Returns the daemon's state as shown in its status, and the reason if it is not ready."""
         if not self._cluster_id:
             refused = f"; {self._security.told}" if self._security.told else ""
             forming = self._formation.may_form
@@ -423,7 +435,7 @@ class Queries:
         return "ready", ""
 
     def _why_not_alone(self, now: float) -> str:
-        """Why a restarted daemon does not serve yet, and when it will at the latest."""
+        """Explains why a restarted daemon is not serving yet, and when it will start at the latest."""
         if now < self._gossip.duplicates.refused_until:
             return self._gossip.duplicates.why
         left_s = max(0.0, self._startup.alone_at - now)

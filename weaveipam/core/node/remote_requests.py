@@ -1,14 +1,17 @@
 """
-Sends a client's request to several members: to find, list or release allocations, or for reports.
+Forwards a client's request to other members, for example to find or release allocations, or get reports.
 
-The daemon that a client asks is the *asker*. It sends the request to the members that may know more, repeats
-it until they answer, and answers the client when all have, or when the client's time is over. Members that
-have not answered by then are in the answer too, so that the client sees that it is incomplete.
+The daemon that receives the client's request is the *asker*. It sends the request to the members that may
+have relevant data, and retransmits it until they reply. It responds to the client when all reachable members
+have replied, or when the client's deadline expires. The response also lists the *silent* members, which have
+not replied, so that the client can see that it is incomplete.
 
-A request for the addresses of names need not end with a silent owner. If the name is unused, a decision takes
-it from that owner (`requests.name_claims`), and the new owner answers.
+A lookup of name addresses (the hidden addresses of sticky names and cluster-wide keys) can succeed even if
+their owner is silent. If the name is unused, a decision takes it from that owner (see
+`requests.name_claims`), and the new owner replies.
 
-Any member may release addresses of any other one. Members trust each other: all have the keys of the cluster.
+Any member may release the addresses of any other member. Members trust each other, because they all have the
+cluster's encryption keys.
 """
 
 from __future__ import annotations
@@ -60,36 +63,36 @@ from weaveipam.core.state.membership_view import as_identity, is_present
 from weaveipam.core.state.name_store import Place
 
 REPEAT_S = 0.25
-"""Seconds until a request without an answer is repeated. Doubles each time."""
+"""Seconds until an unacknowledged request is retransmitted. The interval doubles each time."""
 SEEK_S = 0.05
-"""Seconds between two checks whether a decision has taken names from a silent owner."""
+"""Seconds between checks whether a decision has taken names from a silent owner."""
 RELEASES_MAX = 1024
-"""Releases, and batches of claims, whose answers are kept, in case the request is repeated."""
+"""How many replies to releases, and to batches of claims, are cached in case of a retransmission."""
 HERE = -1
 """The id of requests that this daemon answers for other members, or as one of them. Clients have others."""
 _PADDING = GetAllocations(key="-", limit=1)
 """COMPAT(0.2.0, running): it crashes if it knows no field of a request, so newer requests have this too."""
 
 AnswerHere: TypeAlias = Callable[[int, QuickRequest, float], list[Step]]
-"""Answers a request of a client of this daemon, at once: a `Reply` with the same id is among the steps."""
+"""A function that serves a request immediately. Its steps include a `Reply` with the given request ID."""
 
 
 @dataclass(slots=True)
 class _Inquiry:
-    """A client's request that waits for the answers of members."""
+    """A client's request that is waiting for replies from members."""
 
     request_id: int
     request: MemberRequest
     deadline: float
     follows: bool
-    """Whether members that an answer names are asked as well. Not if the client has named all members."""
+    """Whether to also query the members that replies refer to. False if the client specified the members."""
     responses: list[MemberResponse] = field(default_factory=list)
     open: dict[int, Peer] = field(default_factory=dict)
-    """Members that have been asked and have not answered, by the number of the request."""
+    """The members that have been queried and have not replied yet, by request number."""
     asked: set[Peer] = field(default_factory=set)
     retry: Retry = field(default_factory=lambda: Retry(REPEAT_S))
     seek_at: float = math.inf
-    """For names: when to check their silent owners."""
+    """For a lookup of names, when to check their silent owners next."""
     awaits_decision: bool = False
     """Whether a decision may still take names from a silent owner."""
     owners: set[Peer] = field(default_factory=set)
@@ -98,15 +101,15 @@ class _Inquiry:
 
 class RemoteRequests:
     """
-    Asks other members for this daemon's clients, and answers such requests of others.
+    The component that queries other members for this daemon's clients, and serves their queries in turn.
 
     Args:
-        members: All members that gossip knows.
-        local: What this daemon has.
-        names: Finds out whether the names of a silent member are in use.
-        releases: Delays the answers to releases of names.
-        rng: Chooses the numbers of requests.
-        answer_here: Answers a request as for a client of this daemon.
+        members: All members known through gossip.
+        local: The state of this node.
+        names: Determines whether the names of a silent member are in use.
+        releases: Delays the responses to releases of sticky names.
+        rng: The source of request numbers.
+        answer_here: Serves a request as if a local client had sent it.
     """
 
     def __init__(
@@ -125,16 +128,16 @@ class RemoteRequests:
         self._rng = rng
         self._answer_here = answer_here
         self._inquiries: dict[int, _Inquiry] = {}
-        """By the client's request id."""
+        """The inquiries in progress, by the client's request ID."""
         self._released: OrderedDict[tuple[Peer, int], RemoteResponse] = OrderedDict()
-        """Answers to the last releases, by member and number of the request."""
+        """The replies to recent releases, by sender and request number."""
         self._claimed: OrderedDict[tuple[Peer, int], RemoteResponse | None] = OrderedDict()
-        """As `_released`, for claims. None while they are in progress."""
+        """The replies to recent batches of claims, by sender and request number. None while in progress."""
 
-    # For clients of this daemon
+    # Requests from this daemon's clients
 
     def ask(self, request_id: int, request: AskMembers, now: float) -> list[Step]:
-        """Send a client's request to the members that can answer it."""
+        """Sends a client's request to the members that it specifies, or else to all relevant members."""
         targets = self._named(request.names) if request.names else self._informed(request.request)
         if isinstance(targets, Refusal):
             return [Reply(request_id, targets)]
@@ -150,7 +153,7 @@ class RemoteRequests:
         return [*steps, *self._finish(inquiry, now)]
 
     def _receive(self, sender: Peer, response: RemoteResponse, now: float) -> list[Step]:
-        """Handle the answer of a member. Late and repeated answers are ignored."""
+        """Handles a member's reply. Late and duplicate replies are ignored."""
         inquiry = next(
             (inquiry for inquiry in self._inquiries.values() if response.request in inquiry.open), None
         )
@@ -165,12 +168,12 @@ class RemoteRequests:
         return [*self._add(inquiry, sender, content, now), *self._finish(inquiry, now)]
 
     def cancel(self, request_id: int) -> None:
-        """Stop asking: the client has gone."""
+        """Abandons a request whose client has disconnected."""
         self._inquiries.pop(request_id, None)
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         if not self._inquiries:
             return math.inf
         return min(
@@ -178,7 +181,7 @@ class RemoteRequests:
         )
 
     def wake(self, now: float) -> list[Step]:
-        """Repeat requests without an answer, and answer clients whose time is over."""
+        """Retransmits unacknowledged requests, and responds to the clients whose deadline has passed."""
         steps: list[Step] = []
         for inquiry in list(self._inquiries.values()):
             if inquiry.seek_at <= now < inquiry.deadline:
@@ -191,17 +194,17 @@ class RemoteRequests:
         return steps
 
     def hear(self, header: Header, message: RemoteMessage, now: float) -> list[Step]:
-        """Handle a request or an answer of another member."""
+        """Handles a request or a reply from another member."""
         if isinstance(message, RemoteRequest):
             return self._answer(header, message, now)
         return self._receive(header.sender, message, now)
 
     def pass_on(self, read: HistoryRead, now: float) -> list[Step]:
-        """Give the history to the member that has asked for it, which can be this one."""
+        """Delivers the allocation history to the member that requested it, which may be this one."""
         return self._deliver(_message(read.effect.number, read.history), read.effect.asker, now)
 
     def finish_claims(self, done: ClaimsDone, now: float) -> list[Step]:
-        """Give the results of claims to the member that has sent them, which can be this one."""
+        """Delivers the results of a batch of claims to the member that sent it, which may be this one."""
         wanted = done.wanted
         response = _message(wanted.number, done.results)
         if (wanted.sender, wanted.number) in self._claimed:
@@ -213,10 +216,10 @@ class RemoteRequests:
             return self._receive(self._local.me, response, now)
         return [SendMessage(asker, response)]
 
-    # For other members
+    # Requests from other members
 
     def _answer(self, header: Header, message: RemoteRequest, now: float) -> list[Step]:
-        """Answer a request of another member. A repeated release gets the first answer again."""
+        """Serves another member's request. A retransmitted release gets the original reply again."""
         again = self._released.get((header.sender, message.request))
         if again is not None:
             return self._reply(header, message, again, now)
@@ -239,7 +242,7 @@ class RemoteRequests:
         return [*steps, *self._reply(header, message, response, now)]
 
     def _claim(self, wanted: ClaimsWanted) -> list[Step]:
-        """Have the daemon perform claims, only once although their request is repeated."""
+        """Asks the daemon to perform a batch of claims, only once even if the request is retransmitted."""
         key = wanted.sender, wanted.number
         if key in self._claimed:
             response = self._claimed[key]
@@ -252,6 +255,8 @@ class RemoteRequests:
     def _reply(
         self, header: Header, message: RemoteRequest, response: RemoteResponse, now: float
     ) -> list[Step]:
+        """Sends a reply, which first waits for the electors if it reports the release of a sticky name."""
+
         def refuse(refusal: Refusal) -> SendMessage:
             return SendMessage(
                 header.endpoint, _message(message.request, Refused(refusal.reason.value, refusal.detail))
@@ -262,10 +267,10 @@ class RemoteRequests:
             return [tell]
         return self._releases.answer(message.release, response.released, tell, refuse, now)
 
-    # Details
+    # Helpers
 
     def _named(self, names: Iterable[str]) -> list[Peer] | Refusal:
-        """The identities of the members with these names, or a refusal if a name is unknown."""
+        """Returns the identities of the members with the given names, or a `Refusal` if a name is unknown."""
         found: list[Peer] = []
         for name in dict.fromkeys(names):
             member = self._members.get(name)
@@ -279,7 +284,7 @@ class RemoteRequests:
         return found
 
     def _informed(self, request: MemberRequest | None) -> list[Peer]:
-        """The members that can know the answer: the owners of an address or a range, or all."""
+        """Returns the members to query: this daemon, and the requested addresses' owners or else all."""
         me = self._local.me
         removed = self._local.trust.is_removed
         if isinstance(request, GetAllocations) and request.place is not None:
@@ -291,7 +296,7 @@ class RemoteRequests:
         return [me, *sorted(peer for peer in known if peer != me and not removed(peer))]
 
     def _seek(self, inquiry: _Inquiry, now: float) -> list[Step]:
-        """Ask for a decision that takes unused names from silent owners. After it, ask the new owners."""
+        """Asks for a decision that takes unused names from silent owners, and then queries the new owners."""
         steps: list[Step] = []
         owners = self._informed(inquiry.request)
         if inquiry.awaits_decision and set(owners) != inquiry.owners:
@@ -303,9 +308,10 @@ class RemoteRequests:
 
     def _doubtful_names(self, inquiry: _Inquiry) -> list[Place]:
         """
-        For each silent owner, a name that may be unused.
+        Returns one name address for each silent owner that may hold unused names in the requested range.
 
-        Of a range of names, it is one from the middle of a longer run. The decision then takes the whole run.
+        For a range of names, the address is taken from the middle of a run of several addresses. The decision
+        then takes that whole run.
         """
         place = _names_in(inquiry.request)
         assert place is not None, "only requests for names are sought"
@@ -335,7 +341,7 @@ class RemoteRequests:
         return steps
 
     def _tell(self, number: int, peer: Peer, request: MemberRequest) -> list[Step]:
-        """The request as a message to a member; empty if the member seems to be gone."""
+        """Returns the steps that send a request to one member, or nothing if the member seems unreachable."""
         member = as_identity(peer, self._members)
         if member is None or not member.present:
             return []
@@ -365,7 +371,7 @@ class RemoteRequests:
         return is_present(peer, self._members)
 
     def _add(self, inquiry: _Inquiry, peer: Peer, content: MemberReply, now: float) -> list[Step]:
-        """Store an answer, and ask the members that it names."""
+        """Records a member's reply, and queries any further members that the reply refers to."""
         inquiry.responses.append(MemberResponse(peer, content))
         if not (inquiry.follows and isinstance(content, Allocations)):
             return []
@@ -373,7 +379,7 @@ class RemoteRequests:
         return self._send(inquiry, others, now) if others else []
 
     def _finish(self, inquiry: _Inquiry, now: float) -> list[Step]:
-        """Answer the client, if all members that seem to run have answered, or its time is over."""
+        """Responds to the client at its deadline, or once no reachable member or decision is awaited."""
         is_open = inquiry.awaits_decision and bool(inquiry.open)
         if now < inquiry.deadline and (is_open or any(map(self._is_present, inquiry.open.values()))):
             return []
@@ -406,7 +412,7 @@ class RemoteRequests:
         )
 
     def _here(self, request: QuickRequest, now: float) -> tuple[list[Step], MemberReply]:
-        """Perform a request at this daemon. Returns the steps without the `Reply`, and the answer."""
+        """Performs a request on this daemon, and returns its steps without the `Reply`, and the response."""
         steps = self._answer_here(HERE, request, now)
         response = next(
             step.response for step in steps if isinstance(step, Reply) and step.request_id == HERE
@@ -422,7 +428,7 @@ class RemoteRequests:
 
 
 def _names_in(request: MemberRequest) -> Place | None:
-    """The ring and range that a request asks for, if all its addresses stand for names; else None."""
+    """Returns the ring and range that a request asks for if they are all name addresses, or else None."""
     place = request.place if isinstance(request, GetAllocations) else None
     return place if place is not None and place[0].family is Family.V6 and NAMES.covers(place[1]) else None
 

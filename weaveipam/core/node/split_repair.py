@@ -1,8 +1,10 @@
 """
-Brings back what running containers need, after this member has given up its configuration in a split.
+Restores what running containers need after this member has abandoned its configuration in a split.
 
-The other side may lack the pools of their addresses, and may never have admitted this member. Ordinary
-decisions and admissions mend both.
+In a *split* (see `splits`), members have conflicting results for the same decision, and one side adopts the
+other's configuration. That configuration may lack the pools of addresses that are in use on this member, and
+the other side may never have admitted this member. This module fixes both through ordinary decisions and
+admission requests.
 """
 
 from __future__ import annotations
@@ -26,38 +28,39 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, as_identity
 
 SUFFIX = "-split"
-"""Ends the name of a pool with the rest of one that overlaps with the pools of the other side."""
+"""The name suffix of a pool that holds the remainder of a lost pool that conflicts with the winning side."""
 STEM_MAX = 48
-"""Characters of the earlier name before `SUFFIX`, so that the whole is a valid name."""
+"""The most characters of the lost pool's name that precede `SUFFIX`, so that the result is a valid name."""
 
 
 class SplitRepair:
-    """Does nothing before `begin`."""
+    """The component that proposes lost pools again and requests readmission. It is idle until `begin`."""
 
     def __init__(self, decisions: DecisionMember, local: LocalState, membership: MembershipView) -> None:
         self._decisions = decisions
         self._local = local
         self._membership = membership
         self._lost: list[Pool] = []
-        """Earlier pools with addresses that are in use here, and in no pool now."""
+        """The abandoned pools with addresses that are in use on this node, but no longer in any pool."""
         self._asked: Change | None = None
+        """The change that was last proposed, if any."""
         self._admitted_by: set[Peer] | None = None
-        """The electors that have this member on their roster. None: there are enough."""
+        """The electors that have confirmed this member on their roster, or None if no more are needed."""
         self.wake_at = math.inf
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
 
     def begin(self, earlier: Sequence[Pool], now: float) -> None:
-        """Call it with the pools of the configuration that this member has just given up."""
+        """Starts the repair. `earlier` contains the pools of the configuration that was just abandoned."""
         self._lost += pools_in_use(self._local, earlier, self._local.pools.listed)
         self._admitted_by, self.wake_at = set(), now
 
     def admitted_by(self, elector: Peer, vote: AdmissionVote) -> None:
-        """Count the answer of an elector."""
+        """Counts an elector's admission vote."""
         if self._admitted_by is not None and vote.newcomer == self._local.me:
             self._admitted_by.add(elector)
 
     def wake(self, now: float) -> list[Step]:
-        """Ask for the next pool that is missing, and for a place on the roster."""
+        """Proposes the next missing pool, and asks the electors to add this member to the roster."""
         if now < self.wake_at:
             return []
         steps = [*self._ask_for_admission(), *self._ask_for_pool(now)]
@@ -87,7 +90,7 @@ class SplitRepair:
         self._lost = pools_in_use(self._local, self._lost, config.pools)
         if not self._lost:
             return []
-        self._lost.append(pool := self._lost.pop(0))  # so that one which is refused stops no other
+        self._lost.append(pool := self._lost.pop(0))  # rotate, so that a rejected pool blocks no other
         self._asked = change_for(pool, config)
         return proposer.want(self._asked, now)
 
@@ -96,9 +99,9 @@ def pools_in_use(
     local: LocalState, before: Sequence[Pool], after: Sequence[Pool], *, only_own: bool = False
 ) -> list[Pool]:
     """
-    The pools of `before` with addresses that containers use here, and that no pool of `after` has.
+    Returns the pools in `before` with addresses that are in use on this node, but in no pool of `after`.
 
-    With `only_own`, addresses of other owners do not count.
+    With `only_own`, allocations whose addresses another member owns are ignored.
     """
     gone = {span.ring: span.ranges for span in added_ranges(after, before)} if local.allocations else {}
 
@@ -118,9 +121,10 @@ def pools_in_use(
 
 def change_for(pool: Pool, config: ClusterConfig) -> Change:
     """
-    The next change that brings the addresses of an earlier pool into a configuration.
+    Returns the next change that brings the addresses of a lost pool back into a configuration.
 
-    The pool returns as it was if it fits. Otherwise a disabled pool gets the addresses that no pool has.
+    A missing network is created first. The pool is then restored unchanged if it does not conflict. Otherwise
+    a disabled pool receives those of its addresses that no other pool contains.
     """
     if not config.has_network(pool.network):
         return ChangeNetwork(pool.network, exists=True)
@@ -135,7 +139,7 @@ def change_for(pool: Pool, config: ClusterConfig) -> Change:
 
 
 def _pieces(pool: Pool, spans: Sequence[RingRanges]) -> list[PoolRange]:
-    """The parts of a pool's ranges within some addresses."""
+    """Returns the parts of a pool's ranges that lie within `spans`."""
     return [
         PoolRange(
             part.family,

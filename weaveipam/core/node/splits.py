@@ -1,9 +1,9 @@
 """
-Finds out that members have different results of the same decision, and ends this *split*.
+Detects and resolves a *split* (split brain), in which members have different results for one decision.
 
-It happens only if an elector has forgotten a vote, as its disk went back in time. Members compare digests of
-their configurations. The one with the higher number wins, and of two with the same number the one with the
-higher digest. `docs/design/safety.md` has the whole rule.
+A split can only happen if an elector has forgotten a vote because its disk was rolled back. To detect it,
+members compare digests of their configurations. The configuration with the higher decision number wins, and
+if the numbers are equal, the higher digest wins. `docs/design/safety.md` describes the complete procedure.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView
 
 HISTORY_MAX = 32
-"""Earlier configurations whose digests a member keeps in memory, and sends with its configuration."""
+"""How many recent configuration digests a member keeps in memory, and sends with its configuration."""
 SHOWN_S = 3600.0
-"""Seconds for which `check` shows a split."""
+"""Seconds for which `check` reports a split."""
 
 
 class Splits:
-    """Stands between the messages of decisions and `DecisionMember`."""
+    """The filter that checks consensus messages for splits before they reach `DecisionMember`."""
 
     def __init__(self, decisions: DecisionMember, local: LocalState, membership: MembershipView) -> None:
         self._decisions = decisions
@@ -46,18 +46,19 @@ class Splits:
         self._local = local
         self.repair = SplitRepair(decisions, local, membership)
         self._hashed: ClusterConfig | None = None
-        """The configuration of the last digest in `_history`."""
+        """The configuration whose digest was most recently added to `_history`."""
         self._pools = PoolSum()
         self._history: dict[int, int] = {}
-        """The digests of this member's last configurations, by ascending number."""
+        """The digests of this member's recent configurations, by decision number in ascending order."""
         self._compare_at = -math.inf
         self._reported: tuple[int, int] | None = None
+        """The decision number and digest of the losing configuration in the last reported split."""
         self._detail = ""
         self._shown_until = -math.inf
 
     @property
     def digest(self) -> int:
-        """The digest of this member's configuration. It is calculated once for each."""
+        """The digest of this member's configuration. It is computed only once per configuration."""
         config = self._acceptor.state.config
         if config is not self._hashed:
             self._hashed, self._pools = config, self._pools.of(config.pools)
@@ -66,13 +67,13 @@ class Splits:
         return self._history[config.number]
 
     def problems(self, now: float) -> list[Problem]:
-        """The last split, for some time after it."""
+        """Returns the last split as a problem, for `SHOWN_S` seconds after it was detected."""
         return [Problem("decisions-split", self._detail)] if now < self._shown_until else []
 
     # Sending
 
     def stamp(self, message: Message) -> Message:
-        """A message of this member, with the digests that belong to it."""
+        """Adds this member's digests to an outgoing message, if it is a `Prepare` or a `ConfigShare`."""
         if type(message) is not Prepare and type(message) is not ConfigShare:
             return message
         own = DecisionDigest(self._decisions.number, self.digest)
@@ -101,7 +102,7 @@ class Splits:
     # Receiving
 
     def receive(self, header: Header, message: DecisionMessage | ConfigSum, now: float) -> list[Step]:
-        """Handle a message of another member. It gets no promise if it has another configuration."""
+        """Handles a consensus message. A proposer with a conflicting configuration gets no promise."""
         match message:
             case ConfigSum():
                 differs = self._differs(message.number, message.digest)
@@ -117,10 +118,16 @@ class Splits:
         return self._decisions.receive(header, message, now)
 
     def _differs(self, number: int, digest: int) -> bool:
+        """Returns whether a digest conflicts with this member's for the same decision. 0 means unknown."""
         return 0 < number == self._decisions.number and digest not in {0, self.digest}
 
     def _meet(self, header: Header, digest: int, now: float) -> list[Step]:
-        """Send the configuration to a member with a lower digest, or ask one with a higher one for its."""
+        """
+        Reacts to a conflicting digest.
+
+        A member with a lower digest is sent this configuration. A member with a higher digest is sent the
+        `summary`, so that it detects the split and sends its own configuration.
+        """
         if not self._decisions.learns_from(header.sender):
             return []
         if digest > self.digest:
@@ -136,7 +143,9 @@ class Splits:
         theirs = dict(message.history).get(before.number, 0)
         is_split = self._differs(before.number, theirs)
         if config.number > before.number:
-            if not theirs:  # but no decision takes an address out of its pool while it is in use
+            # Without a digest to compare, an address in use that drops out of the pools reveals a split,
+            # because no decision removes such an address.
+            if not theirs:
                 is_split = bool(pools_in_use(self._local, before.pools, config.pools, only_own=True))
             steps = self._decisions.receive(header, message, now)
         elif config.number == before.number and is_split and config_digest(config, self._pools) > digest:
@@ -153,7 +162,7 @@ class Splits:
         return [*steps, *self._report(header, (before.number, digest), _outcome(before, config), now)]
 
     def _report(self, header: Header, loser: tuple[int, int], outcome: str, now: float) -> list[Report]:
-        """Report a split, once for the number and digest of the configuration that is given up."""
+        """Reports a split once per `loser`, which is the number and digest of the abandoned configuration."""
         if loser == self._reported:
             return []
         self._reported, self._shown_until = loser, now + SHOWN_S

@@ -1,9 +1,12 @@
 """
-Takes a member from its start to its first answer to a client.
+Takes a member from its start to the point where it serves clients.
 
-The node asks members for news since its last stop, and whether its store is the newest (`RollbackWitness`).
-It serves once both are answered. If no member answers, a node that was a member before serves alone after
-`sync_wait`. While it serves, this module goes on looking for members that it lost sight of.
+The node first syncs with other members, to learn what has changed since it stopped. It also asks its
+*witnesses*, the members that store its rollback *mark*, whether its store is up to date (see
+`RollbackWitness`). It starts serving once it has both replies. If no member replies, a node that was a member
+before serves alone after `sync_wait`.
+
+While the node is serving, this module keeps trying to reach members that it has lost contact with.
 """
 
 from __future__ import annotations
@@ -39,19 +42,19 @@ from weaveipam.core.retry import Retry
 from weaveipam.core.state.settings import AllocationSettings
 
 SYNC_PEERS = 3
-"""Members that are asked for news at a time."""
+"""The number of members that are sent a `Sync` in each attempt."""
 CALLED = 512
-"""Members that get a small datagram at a time, while none of those that were asked for news answers."""
+"""The number of members that are probed with a small datagram per attempt, while no `Sync` gets a reply."""
 WITNESS_S = 10.0
-"""Seconds to wait for a member that knows this node's last mark, while other members answer."""
+"""Seconds to wait for a witness that knows this node's last mark, while other members are responding."""
 REJOIN_S = 5.0
-"""Seconds between two attempts to reach configured or former members that are not seen."""
+"""Seconds between attempts to reach configured or previously known members that are not seen alive."""
 AUDIT_S = 10.0
-"""Seconds between two checks of some runs in memory. Checking 100,000 runs takes about 70 minutes."""
+"""Seconds between incremental checks for memory corruption. Checking 100,000 runs takes about 70 minutes."""
 
 
 class Startup:
-    """Decides when a node begins to serve. Does nothing before `begin` or `come_back`."""
+    """The component that decides when a node starts serving. Call `begin` or `come_back` to activate it."""
 
     def __init__(
         self,
@@ -69,62 +72,63 @@ class Startup:
         self._anti_entropy = anti_entropy
         self._rng = rng
         self.alone_at = math.inf
-        """When to serve without an answer, in seconds on the monotonic clock."""
+        """When to start serving even without a reply, in seconds on the monotonic clock."""
         self._has_joined = False
-        """Whether this node has joined a cluster and not served since."""
+        """Whether this node has just joined a cluster, and has not started serving yet."""
         self._sync = Retry(settings.inquiry_s, REJOIN_S)
-        """When to ask for news again. The pause grows, as a long answer may be on its way."""
+        """The timer for the next `Sync`. It backs off, because a long reply may still be in transit."""
         self._asked = False
-        """Whether members were asked last time, and none was seen."""
+        """Whether no member was known to be alive at the previous `Sync` attempt."""
         self._uncalled: list[Endpoint] = []
-        """Members to call next. Empty: begin again with all."""
+        """The endpoints to probe next. When the list is empty, it is refilled with all known endpoints."""
         self._synced_at = math.inf
-        """When the first complete answer came."""
+        """When the first complete reply to a `Sync` arrived, or `math.inf` if none has."""
         self._audit_at = 0.0
 
     @property
     def newcomer(self) -> bool:
-        """Whether this node has joined, and has not received everything from a member yet."""
+        """Whether this node has just joined, and has not yet received the full state from a member."""
         return self._has_joined and self._synced_at == math.inf
 
     def begin(self, now: float) -> None:
-        """Schedule the first `Sync`. Call it when this node has joined or formed a cluster."""
+        """Schedules the first `Sync`. Call it when this node has joined or formed a cluster."""
         self._sync.at = now + self._settings.inquiry_s
 
     def come_back(self, now: float, *, others: bool) -> None:
         """
-        Start in a cluster that this node may have belonged to before, and set when it serves alone.
+        Starts syncing with a cluster that this node may have belonged to, and sets when it serves alone.
 
-        Without known others it still listens for a moment: some may have joined since its store was written.
+        Even if no other members are known (`others` is false), the node listens for a moment, because some
+        may have joined since its store was written.
         """
         self._sync.soon(now)
         self.alone_at = now + (self._settings.sync_wait_s if others else self._settings.listen_s)
 
     def ask_for_all(self, member: Endpoint) -> Sequence[Step]:
-        """Send a `Sync` to a member of the cluster that this node has just joined."""
+        """Sends a `Sync` to a member of the cluster that this node has just joined."""
         self._has_joined = True
         return self._anti_entropy.ask(member)
 
     def serve(self, now: float) -> list[Step]:
-        """Answer clients from now on."""
+        """Starts serving clients."""
         self._has_joined = False
         self._gossip.duplicates.serving = True
         return self._manager.serve(now)
 
     @property
     def wake_at(self) -> float:
-        """When to call `wake`, in seconds on the monotonic clock."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         return self._sync.at if self._manager.serving else min(self._sync.at, self._serve_at)
 
     def wake(self, now: float) -> list[Step]:
-        """Ask members for news, and serve if it is time."""
+        """Contacts other members if an attempt is due, and starts serving once that is allowed."""
         steps = [*self._audit(now), *self._join_again(now), *self._serve_if_known(now)]
         if not self._manager.serving and self._serve_at <= now:
             steps += self._serve_alone(now)
         return steps
 
     def _audit(self, now: float) -> list[Step]:
-        """Check some runs and members for damage in memory. It needs no timer, as the node wakes often."""
+        """Checks some runs and members for memory corruption. It needs no timer, as the node wakes often."""
         if now < self._audit_at:
             return []
         self._audit_at = now + AUDIT_S
@@ -138,7 +142,7 @@ class Startup:
         return max(self.alone_at, self._gossip.duplicates.refused_until)
 
     def hear(self, header: Header, message: ReconcileMessage | WitnessMessage, now: float) -> Sequence[Step]:
-        """Handle a message of anti-entropy, or one about the rollback mark of a daemon that starts."""
+        """Handles an anti-entropy message, or a message about a daemon's rollback mark."""
         duplicates = self._gossip.duplicates
         match message:
             case Sync() if (holder := duplicates.holder(header)) is not None:
@@ -151,7 +155,7 @@ class Startup:
             case WitnessRequest():
                 return self._hear_mark(header, message) if duplicates.holder(header) is None else ()
             case WitnessReply() if message.process != duplicates.process:
-                return ()  # an answer to the process before a restart
+                return ()  # a reply to the previous process
             case WitnessReply():
                 duplicates.note_admission(header)
                 response = self._manager.rollback.receive_reply(
@@ -160,7 +164,7 @@ class Startup:
                 return response or self._serve_if_known(now)
 
     def _synced(self, header: Header, now: float) -> Sequence[Step]:
-        """Handle the end of a member's answer to `Sync`. After it, only the rollback mark must be checked."""
+        """Handles the end of a member's reply to `Sync`, after which only the mark remains to be checked."""
         self._gossip.duplicates.note_admission(header)
         if self._synced_at == math.inf:
             self._synced_at = now
@@ -169,6 +173,7 @@ class Startup:
         return self._serve_if_known(now) or self._manager.rollback.ask(WITNESSES_ASKED)
 
     def _hear_mark(self, header: Header, mark: WitnessRequest) -> Sequence[Step]:
+        """Stores a member's mark as its witness, or tells it that a later identity with its name is known."""
         later = self._formation.known.latest_other(header.sender)
         if later is None or later < header.sender:
             return self._manager.rollback.receive_mark(header, mark)
@@ -176,7 +181,7 @@ class Startup:
         return [] if mine else [SendMessage(header.endpoint, WitnessReply(later, 0, mark.process))]
 
     def _serve_if_known(self, now: float) -> list[Step]:
-        """Serve if all witnesses have answered, or some have and the others had enough time."""
+        """Starts serving if all witnesses have replied, or if one member has and the rest timed out."""
         rollback = self._manager.rollback
         if now < self._gossip.duplicates.refused_until:
             return []
@@ -197,11 +202,11 @@ class Startup:
 
     def _join_again(self, now: float) -> list[Step]:
         """
-        Ask members for news before serving, or while this node sees none.
+        Syncs with other members before this node serves, or while it sees no live member.
 
-        A node that sees members only greets the endpoints where it sees none. After restarts on both sides of
-        a partition, neither side knows a member of the other, and a daemon without its store could form a
-        second cluster.
+        A serving node that does see members only greets known endpoints at which it sees none. This is
+        necessary because after restarts on both sides of a network partition, neither side knows a member of
+        the other, and a daemon that has lost its store could form a second cluster.
         """
         if self._sync.at > now:
             return []
@@ -226,7 +231,8 @@ class Startup:
         tells = self._anti_entropy.ask(*self._rng.sample(known, min(len(known), SYNC_PEERS)))
         if heard:
             self._sync.slow_down()
-        elif self._asked:  # most of them may be gone: call all, and ask the next time those that answer
+        elif self._asked:
+            # Most known members may be gone. Probe them all, and sync next time with those that reply.
             self._uncalled = self._uncalled or self._rng.sample(known, len(known))
             tells += [SendMessage(endpoint, PresenceQuery(ANY_QUERY)) for endpoint in self._uncalled[:CALLED]]
             del self._uncalled[:CALLED]

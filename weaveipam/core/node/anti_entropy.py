@@ -49,11 +49,11 @@ class AntiEntropy:
         self._decisions = decisions
         self._manager = manager
         self._rng = rng
-        self._answered = 0
+        self._reply_size = 0
         """The number of statements and fingerprints sent in reply to the current packet."""
         self._merge_counts: dict[RingId, int] = {}
         """The merge count of each ring when this node last started a comparison."""
-        self._turn = 0
+        self._rotation_start = 0
         """The index of the first ring in the next rotation."""
         self._statements: int | None = None
         """The number of statements in all tables, or None if they have not been counted for this packet."""
@@ -97,9 +97,9 @@ class AntiEntropy:
         changed = [ring for ring, count in self._merge_counts.items() if count != before.get(ring)]
         if not changed:
             return sorted(rings.all())
-        first = self._turn if self._turn < len(rings.all()) else 0
-        self._turn = first + RINGS_IN_TURN
-        return sorted({*changed, *islice(rings.all(), first, self._turn)})
+        first = self._rotation_start if self._rotation_start < len(rings.all()) else 0
+        self._rotation_start = first + RINGS_IN_TURN
+        return sorted({*changed, *islice(rings.all(), first, self._rotation_start)})
 
     def ask(self, *partners: Endpoint) -> list[SendMessage]:
         """Sends a `Sync` to each of the members, which requests everything that this node lacks."""
@@ -116,7 +116,7 @@ class AntiEntropy:
 
     def next_packet(self) -> None:
         """Resets the limit on replies. Call it before handling the messages of each packet."""
-        self._answered, self._statements = 0, None
+        self._reply_size, self._statements = 0, None
 
     def receive(
         self,
@@ -134,72 +134,72 @@ class AntiEntropy:
         steps: list[Step]
         match message:
             case TableDigest():
-                if self._enough():
+                if self._is_over_limit():
                     return []
                 rng = self._rng if message.ring is None else None  # rumours also spread the membership table
                 responses = reconcile.answer(message, self._table(message.ring), rng)
-                return [self._tell(header, response) for response in responses]
+                return [self._reply(header, response) for response in responses]
             case Sync():
                 # Send decisions first, because without them the sender may reject the ring statements that
                 # follow.
-                steps = [] if self._answered else [*self._decisions.missing_config(header, message.number)]
-                steps += [self._tell(header, share, stream=True) for share in self._all_beyond(message)]
-                if is_newcomer or self._enough():
+                steps = [] if self._reply_size else [*self._decisions.missing_config(header, message.number)]
+                steps += [self._reply(header, share, stream=True) for share in self._missing_shares(message)]
+                if is_newcomer or self._is_over_limit():
                     return steps
                 return [*steps, SendMessage(header.endpoint, Synced(message.asked), stream=True)]
             case RingShare():
                 learned = self._manager.learn(Ownership(message.ring, message.runs), now)
-                asks = message.asks and not self._enough()
+                asks = message.asks and not self._is_over_limit()
                 lacking = self._manager.local.rings.missing_from(message) if asks else None
                 # Do not publish these statements. The few other members that lack them get them through their
                 # own comparisons.
                 steps = [step for step in learned if not isinstance(step, Publish)]
-                return steps if lacking is None else [*steps, self._tell(header, lacking)]
+                return steps if lacking is None else [*steps, self._reply(header, lacking)]
             case MemberShare():
-                return self._members_shared(header, message, now)
+                return self._receive_members(header, message, now)
 
-    def _members_shared(self, header: Header, message: MemberShare, now: float) -> list[Step]:
+    def _receive_members(self, header: Header, message: MemberShare, now: float) -> list[Step]:
         steps: list[Step] = []
         for rumour in message.rumours:
             steps += self._gossip.receive_rumour(header, rumour, now, bulk=True)
-        lacking = None if self._enough() else self._gossip.member_digest.lacking(message)
-        return steps if lacking is None else [*steps, self._tell(header, lacking)]
+        lacking = None if self._is_over_limit() else self._gossip.member_digest.lacking(message)
+        return steps if lacking is None else [*steps, self._reply(header, lacking)]
 
-    def _all_beyond(self, message: Sync) -> Iterator[reconcile.Share]:
+    def _missing_shares(self, message: Sync) -> Iterator[reconcile.Share]:
         """Yields what the sender of a `Sync` may lack: parts that differ, and tables that it omitted."""
         for outline in message.outlines:
-            if self._enough():
+            if self._is_over_limit():
                 return
             yield from reconcile.shares(outline, self._table(outline.ring))
         named = frozenset(outline.ring for outline in message.outlines)
         for name, table in self._tables():
-            if name not in named and not self._enough():
+            if name not in named and not self._is_over_limit():
                 yield table.share(0, table.places)
 
-    def _tell(
+    def _reply(
         self, header: Header, response: TableDigest | reconcile.Share, *, stream: bool = False
     ) -> SendMessage:
         """Wraps a reply for sending, and counts it towards the limit for the current packet."""
         match response:
             case TableDigest():
-                self._answered += 1 + len(response.lengths)
+                self._reply_size += 1 + len(response.lengths)
             case RingShare():
-                self._answered += 1 + len(response.runs)
+                self._reply_size += 1 + len(response.runs)
             case MemberShare():
-                self._answered += 1 + len(response.rumours)
+                self._reply_size += 1 + len(response.rumours)
         return SendMessage(header.endpoint, response, stream)
 
-    def _enough(self) -> bool:
+    def _is_over_limit(self) -> bool:
         """
         Returns whether the current packet has triggered more replies than a full `Sync` would need.
 
         This caps the traffic that one packet can cause. A truncated reply to a `Sync` does not end with
         `Synced`, and the next fingerprint mismatch starts a new comparison.
         """
-        beyond = self._answered - SPARE
-        if beyond > 0 and self._statements is None:
+        excess = self._reply_size - SPARE
+        if excess > 0 and self._statements is None:
             self._statements = sum(table.count(0, table.places) for _, table in self._tables())
-        return beyond > 2 * (self._statements or 0)
+        return excess > 2 * (self._statements or 0)
 
     def _tables(self) -> list[tuple[reconcile.Name, reconcile.SharedTable]]:
         return [*self._manager.local.rings.tables(), (None, self._gossip.member_digest)]

@@ -60,7 +60,7 @@ RetryableRequest: TypeAlias = Allocate | Change | GetPools
 
 
 @dataclass(slots=True)
-class _Held:
+class _HeldRequest:
     """A request whose response may have to wait for the electors."""
 
     request: RetryableRequest
@@ -111,9 +111,9 @@ class CatchUp:
         self._local = local
         self._membership = membership
         self._attempt = attempt
-        self._held: dict[int, _Held] = {}
+        self._held: dict[int, _HeldRequest] = {}
         """The requests whose response is being held back, by request ID."""
-        self._watched: dict[int, _Held] = {}
+        self._watched: dict[int, _HeldRequest] = {}
         """
         The allocations that are waiting for addresses and the changes waiting for a decision, by request ID.
         """
@@ -133,7 +133,7 @@ class CatchUp:
         )
         if is_allocated or (request.wait_s <= 0 and not isinstance(request, Change)):
             return steps  # the fast path, which most requests take
-        return self._review(request_id, _Held(request, now + request.wait_s), steps)
+        return self._review(request_id, _HeldRequest(request, now + request.wait_s), steps)
 
     def takes(self, reply: Reply) -> bool:
         """Returns whether a delayed `Reply` must wait for the electors. If so, do not send it."""
@@ -147,7 +147,7 @@ class CatchUp:
             is_own = config is self._acceptor.proposed and config is not held.config
             if is_own or isinstance(reply.response, Refusal):
                 return False
-        return self._holds(reply.request_id, held, reply.response)
+        return self._hold_back(reply.request_id, held, reply.response)
 
     def cancel(self, request_id: int) -> None:
         """Forgets a request whose client has disconnected."""
@@ -180,23 +180,23 @@ class CatchUp:
             self.cancel(request_id)
         return steps
 
-    def _unconfirmed(self, held: _Held) -> Refusal:
+    def _unconfirmed(self, held: _HeldRequest) -> Refusal:
         silent = [peer.name for peer in self._acceptor.state.config.electors if peer not in held.accepted]
         detail = _UNCONFIRMED.format(silent=f" (no response from {listed(silent)})" if silent else "")
         return Refusal(Reason.NOT_READY, detail)
 
-    def _review(self, request_id: int, held: _Held, steps: list[Step]) -> list[Step]:
+    def _review(self, request_id: int, held: _HeldRequest, steps: list[Step]) -> list[Step]:
         """Returns the steps of an attempt, without the request's `Reply` if that has to wait."""
         for step in steps:
             if isinstance(step, Reply) and step.request_id == request_id:
-                is_held = self._holds(request_id, held, step.response)
+                is_held = self._hold_back(request_id, held, step.response)
                 return [other for other in steps if other is not step] if is_held else steps
         if not isinstance(held.request, GetPools):
             held.response, held.config = None, self._acceptor.state.config
             self._watched[request_id] = held
         return steps
 
-    def _holds(self, request_id: int, held: _Held, response: Response) -> bool:
+    def _hold_back(self, request_id: int, held: _HeldRequest, response: Response) -> bool:
         """Holds a response back if a missed decision could change it, and returns whether it was held."""
         readiness = self._local.readiness
         if isinstance(held.request, Allocate) and (
@@ -212,7 +212,7 @@ class CatchUp:
         self._held[request_id], self._due_at = held, -math.inf
         return True
 
-    def _is_current(self, held: _Held) -> bool:
+    def _is_current(self, held: _HeldRequest) -> bool:
         """Returns whether this daemon knows every decision that the client may have known when it asked."""
         state = self._acceptor.state
         own = held.accepted.setdefault(state.me, state.accepted_number)
@@ -261,25 +261,25 @@ class CatchUp:
             patient_until = now + self._patience_s() + 2 * round_trip_s
             for held in new:
                 held.question, held.patient_until = self._question, patient_until
-            steps += self._ask()
+            steps += self._query_electors()
         self._due_at = (
-            min(self._repeat_at, *map(self._until, self._held.values())) if self._held else math.inf
+            min(self._repeat_at, *map(self._wait_ends_at, self._held.values())) if self._held else math.inf
         )
         return steps
 
-    def _advance(self, request_id: int, held: _Held, now: float) -> Sequence[Step]:
+    def _advance(self, request_id: int, held: _HeldRequest, now: float) -> Sequence[Step]:
         config = self._acceptor.state.config
         if held.config is not config or (held.needs_vote and self._local.readiness.voting):
             del self._held[request_id]
             request = replace(held.request, wait_s=max(0.0, held.deadline - now))
             return self._review(request_id, held, self._attempt(request_id, request, now))
-        if now < self._until(held) and not self._is_current(held):
+        if now < self._wait_ends_at(held) and not self._is_current(held):
             return []
         if held.decided > config.number:
             held.response = _BEHIND
         return self._end([request_id])
 
-    def _until(self, held: _Held) -> float:
+    def _wait_ends_at(self, held: _HeldRequest) -> float:
         """
         Returns when a request stops waiting for the electors.
 
@@ -297,7 +297,7 @@ class CatchUp:
         is_expected = RULES.is_majority(state.electors, present)
         return max(PATIENCE_S, settings.donor_timeout_s) if is_expected else settings.donor_timeout_s
 
-    def _ask(self) -> list[Step]:
+    def _query_electors(self) -> list[Step]:
         """Queries the electors that are ahead or have not replied. Replies make this member catch up."""
         config, steps = self._acceptor.state.config, list[Step]()
         for elector in (peer for peer in config.electors if peer != self._local.me):

@@ -36,8 +36,8 @@ class DecisionFollower:
 
     def join(self, genesis: ClusterGenesis, now: float) -> list[Step]:
         """Persists a cluster's genesis, starts taking part in its decisions, and sets up the rings."""
-        born = Persist((Born(genesis),), (), Durability.HOST)
-        write = combine(born, *self._begin(genesis, (), now))
+        write_genesis = Persist((Born(genesis),), (), Durability.HOST)
+        write = combine(write_genesis, *self._begin(genesis, (), now))
         recovered, self.recovered = self.recovered, ()
         if recovered:
             return [write, *self._manager.restore(genesis, genesis.pools, recovered, now)]
@@ -45,12 +45,14 @@ class DecisionFollower:
 
     def restore(self, genesis: ClusterGenesis, records: Sequence[Record], now: float) -> list[Step]:
         """Loads the decisions and allocations from stored records."""
-        few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
-        self._begin(genesis, few, now)
+        other_records = [
+            record for record in records if not isinstance(record, Leased)
+        ]  # there may be a million
+        self._begin(genesis, other_records, now)
         state = self._decisions.acceptor.state
         steps = self._manager.restore(genesis, state.pools, records, now)
         self._local.withhold(state.withheld)
-        return [*steps, *self._decisions.acceptor.adoption.restore(state.config, few, now)]
+        return [*steps, *self._decisions.acceptor.adoption.restore(state.config, other_records, now)]
 
     def _begin(self, genesis: ClusterGenesis, records: Sequence[Record], now: float) -> list[Persist]:
         founded = self._decisions.restore(genesis, records, now)

@@ -101,7 +101,7 @@ class FormerMember:
             reports = self._security.change(request.ring, ())
             return (*reports, Reply(request_id, self._security.show(())))
         if not isinstance(request, Join):
-            return (Reply(request_id, self._answer(request)),)
+            return (Reply(request_id, self._respond(request)),)
         return (
             # Set `used`, because an operator wants this member, so it may get addresses immediately.
             Persist((Left(self._left, used=True),), (), Durability.HOST),
@@ -110,7 +110,7 @@ class FormerMember:
             Restart(self._security.ring),
         )
 
-    def _answer(self, request: Request) -> Response:
+    def _respond(self, request: Request) -> Response:
         match request:
             case _ if isinstance(request, GetStatus | Setting):  # the next node rereads the settings
                 return self._status("left", WHAT_HELPS)

@@ -90,12 +90,12 @@ class Joiner:
                     in_use = self._is_name_in_use(header)
                     steps += self._formation.answer(header, message, self.genesis, in_use=in_use)
                 case InquiryReply() if self.genesis is None and message.asker == self._me:
-                    steps += self._hear_reply(header, message, now)
+                    steps += self._receive_reply(header, message, now)
                 case _:
                     pass
         return steps
 
-    def _hear_reply(self, header: Header, reply: InquiryReply, now: float) -> list[Step]:
+    def _receive_reply(self, header: Header, reply: InquiryReply, now: float) -> list[Step]:
         if reply.genesis is None:
             return [*self._formation.receive_reply(header, reply, now), *self.try_to_form(now)]
         if not is_sound(reply.genesis):

@@ -188,7 +188,7 @@ class Node:
         )
         self._common_options = settings.common_options
         self._remote = RemoteRequests(
-            members, self._local, manager.names, manager.name_releases, rng, self._answer_member
+            members, self._local, manager.names, manager.name_releases, rng, self._serve_member
         )
         self._name_pools = NamePools(self._local, manager.waiting, decisions.proposer)
         self._catch_up = CatchUp(decisions.acceptor, self._local, members, process, self._attempt)
@@ -212,11 +212,13 @@ class Node:
     ) -> Node:
         """Creates a node from stored records in any order. Call `wake` immediately afterwards."""
         records = tuple(records)
-        few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
-        machine = next((record.machine for record in few if isinstance(record, Identity)), None)
+        other_records = [
+            record for record in records if not isinstance(record, Leased)
+        ]  # there may be a million
+        machine = next((record.machine for record in other_records if isinstance(record, Identity)), None)
         node = cls(identity, settings, rng, now, gossip, machine)
-        node._formation.restore(few)
-        born = next((record for record in few if isinstance(record, Born)), None)
+        node._formation.restore(other_records)
+        born = next((record for record in other_records if isinstance(record, Born)), None)
         if born is not None:
             node._restored = node._follower.restore(born.genesis, records, now)
             node._joiner.restore(born.genesis, now)
@@ -295,7 +297,7 @@ class Node:
                 self._local.inspections.take(request)
                 steps = [Reply(request_id, Check(request.network.findings))]
             case GetReport():
-                steps = self._answer_member(request_id, request, now)
+                steps = self._serve_member(request_id, request, now)
             case Leave() | Stay():
                 steps = self._manager.leave(request_id, request, now)
             case RemovePeers():
@@ -418,7 +420,7 @@ class Node:
             return [Reply(request_id, self._queries.not_ready(now))]
         return self._remote.ask(request_id, request, now)
 
-    def _answer_member(self, request_id: int, request: QuickRequest, now: float) -> list[Step]:
+    def _serve_member(self, request_id: int, request: QuickRequest, now: float) -> list[Step]:
         """Serves another member's request as if a local client had sent it, with an immediate `Reply`."""
         if isinstance(request, Release):
             return [*self._catch_up.release(request), *self._manager.release_here(request_id, request, now)]

@@ -59,7 +59,7 @@ class Packets:
         self._cluster_id = UNFORMED
         self._unfinished: dict[tuple[Endpoint, int], Iterator[Sequence[Send] | None]] = {}
         """The incremental encoders in progress, by target and number of messages."""
-        self._of_ballots: deque[tuple[Dialect, Message, bytes]] = deque(maxlen=BALLOT_MESSAGES_MAX)
+        self._ballot_cache: deque[tuple[Dialect, Message, bytes]] = deque(maxlen=BALLOT_MESSAGES_MAX)
         """The most recently encoded ballot messages, each with its dialect and its bytes."""
         self.introduce(UNFORMED)
 
@@ -67,7 +67,7 @@ class Packets:
         """Sets the cluster ID in the header of all subsequent packets."""
         self._cluster_id = cluster_id
         header = Header(cluster_id, self._me, self._endpoint, self._wire.own.version)
-        self._heads = {
+        self._headers = {
             dialect.version: dialect.encode_header(header) for dialect in (self._wire.own, self._wire.common)
         }
         self._formed = cluster_id != UNFORMED
@@ -112,7 +112,9 @@ class Packets:
         """
         if any(type(each) is ConfigShare and len(each.config.pools) > AT_ONCE for each in messages):
             if len(self._unfinished) < UNFINISHED_MAX:
-                self._unfinished.setdefault((target, len(messages)), self._slowly(target, messages))
+                self._unfinished.setdefault(
+                    (target, len(messages)), self._encode_incrementally(target, messages)
+                )
             return
         dialect, own = self._versions.dialect(target), self._wire.own
         entries = [self._encode(dialect, message) for message in messages]
@@ -133,11 +135,11 @@ class Packets:
             return dialect.encode_message(message)
         # The cache is not a dict, because hashing would read the whole message, whereas `==` skips the parts
         # that are identical objects.
-        for earlier_dialect, earlier, entry in self._of_ballots:
+        for earlier_dialect, earlier, entry in self._ballot_cache:
             if earlier_dialect is dialect and earlier == message:
                 return entry
         entry = dialect.encode_message(message)
-        self._of_ballots.appendleft((dialect, message, entry))
+        self._ballot_cache.appendleft((dialect, message, entry))
         return entry
 
     @property
@@ -153,7 +155,9 @@ class Packets:
         del self._unfinished[key]
         return sends
 
-    def _slowly(self, target: Endpoint, messages: Sequence[Message]) -> Iterator[Sequence[Send] | None]:
+    def _encode_incrementally(
+        self, target: Endpoint, messages: Sequence[Message]
+    ) -> Iterator[Sequence[Send] | None]:
         """Encodes a large packet incrementally. Yields None after each increment, and finally the packet."""
         dialect, entries = self._versions.dialect(target), []
         for count, message in enumerate(messages, 1):
@@ -194,9 +198,9 @@ class Packets:
 
     def _room(self, dialect: Dialect, entries: list[bytes]) -> int:
         """Returns the bytes left in a datagram with these messages, which is negative if they do not fit."""
-        head = OVERHEAD_BYTES + codec.FRAME_BYTES + len(self._heads[dialect.version])
+        head = OVERHEAD_BYTES + codec.FRAME_BYTES + len(self._headers[dialect.version])
         return DATAGRAM_BYTES_MAX - head - sum(map(len, entries))
 
     def _packet(self, target: Endpoint, dialect: Dialect, entries: Sequence[bytes], channel: Channel) -> Send:
-        content = dialect.join_content([self._heads[dialect.version], *entries])
+        content = dialect.join_content([self._headers[dialect.version], *entries])
         return Send(target, self._security.seal(content, stream=channel is Channel.STREAM), channel)

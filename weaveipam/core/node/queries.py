@@ -92,7 +92,7 @@ class Queries:
         self._joiner = joiner
         self._lister = AllocationLister(manager.local)
         self._routing = Routing(self._me.name, self._host_of)
-        self._meant: frozenset[Peer] = frozenset()
+        self._removal_targets: frozenset[Peer] = frozenset()
         """
         The identities that the last removal request referred to, except those that were already removed.
         """
@@ -122,7 +122,7 @@ class Queries:
             case GetAllocations():
                 return self._lister.answer(query, now)
             case GetLeaveProgress():
-                return self._departure(now)
+                return self._leave_progress(now)
             case GetPools():
                 return PoolList(
                     views.pool_uses(self._local, self._reachable(), self._pools(query.page, query.only))
@@ -130,7 +130,9 @@ class Queries:
             case GetServicePools():
                 labels = tuple(sorted(self._local.node_labels.items()))
                 pools = (self._local.pools[name] for name in sorted(self._local.pools.for_services))
-                return ServicePools(tuple(it for it in pools if it.services or query.with_groups), labels)
+                return ServicePools(
+                    tuple(pool for pool in pools if pool.services or query.with_groups), labels
+                )
             case GetNetworks():
                 return self._networks(query.only)
             case GetConflicts():
@@ -189,7 +191,7 @@ class Queries:
         )
         return RemovalAdvisor(frozenset(silent), state, members, self._on_kubernetes)
 
-    def _departure(self, now: float) -> LeaveProgress:
+    def _leave_progress(self, now: float) -> LeaveProgress:
         departure = self._manager.leaver.departure()
         if departure.state != "leaving" or not self._decisions.must_stay:
             return departure
@@ -217,23 +219,23 @@ class Queries:
         known = identities.union(removed, self._formation.known.all())
         found: set[Peer] = set()
         for name in query.names:
-            its = sorted(peer for peer in known if name in (peer.name, str(peer)))
+            matches = sorted(peer for peer in known if name in (peer.name, str(peer)))
             if name in (self._me.name, str(self._me)):
-                others = set(its) - {self._me}
+                others = set(matches) - {self._me}
                 if not others:
                     detail = f"{name} is this daemon. To take it out of the cluster: weaveipam leave"
                     return Refusal(Reason.INVALID, detail)
                 found |= others
                 continue
-            if not its:
-                meant = did_you_mean(name, sorted({peer.name for peer in identities} - {self._me.name}))
-                detail = f"there is no member {name}.{meant} To list the members: weaveipam members"
+            if not matches:
+                suggestion = did_you_mean(name, sorted({peer.name for peer in identities} - {self._me.name}))
+                detail = f"there is no member {name}.{suggestion} To list the members: weaveipam members"
                 return Refusal(Reason.NOT_FOUND, detail, Cause.UNKNOWN_MEMBER, name)
             member = self._gossip.members.get(name)  # None for `name#incarnation`
-            there = member is not None and member.present and len(its) > 1
-            found.update(its[:-1] if there else its)
-        self._meant = frozenset(found - removed)
-        return tuple(sorted(self._meant))
+            has_new_identity = member is not None and member.present and len(matches) > 1
+            found.update(matches[:-1] if has_new_identity else matches)
+        self._removal_targets = frozenset(found - removed)
+        return tuple(sorted(self._removal_targets))
 
     def _identities(self) -> set[Peer]:
         """Returns all identities that are known to have been members, and may own addresses."""
@@ -272,14 +274,14 @@ class Queries:
         removed = tuple(self._removed(query.names))
         view = replace(self._decisions.view(now), removed=removed)
         view = self._with_advice(view, now, is_removal=bool(query.names))
-        left = [peer for name in query.names for peer in self._left_over(name, removed, view.fenced)]
-        if not left:
+        running = [peer for name in query.names for peer in self._still_running(name, removed, view.fenced)]
+        if not running:
             return view
         detail = (
-            f"{', '.join(map(str, left))} was not removed: it runs, or has stopped just now. "
+            f"{', '.join(map(str, running))} was not removed: it runs, or has stopped just now. "
             "It is removed once it no longer answers"
         )
-        awaited = {*view.awaited, *(peer.name for peer in left)}
+        awaited = {*view.awaited, *(peer.name for peer in running)}
         return replace(
             view, awaited=tuple(sorted(awaited)), detail="; ".join(filter(None, (view.detail, detail)))
         )
@@ -289,15 +291,15 @@ class Queries:
         awaited = set(view.awaited)
         about = {peer for peer in advisor.silent if display_name(peer, self._gossip.members) in awaited}
         needs_survivors = view.detail and not RULES.electors_suffice(
-            state.fenced | self._meant, state.electors
+            state.fenced | self._removal_targets, state.electors
         )
         if is_removal and (about or needs_survivors):
-            about |= self._meant & advisor.silent
+            about |= self._removal_targets & advisor.silent
         stalled = self._decisions.why_stalled(now)
         absent, closed = tuple(sorted(advisor.silent)), state.config.closed
         return replace(view, absent=absent, closed=closed, advice=advisor.advice(about), stalled=stalled)
 
-    def _left_over(self, name: str, removed: Collection[Peer], fenced: Collection[Peer]) -> list[Peer]:
+    def _still_running(self, name: str, removed: Collection[Peer], fenced: Collection[Peer]) -> list[Peer]:
         """
         Returns the current identity of a name if it seems to be running, and only earlier ones were removed.
 
@@ -306,7 +308,7 @@ class Queries:
         """
         earlier = {peer for peer in removed if peer.name == name}
         member = self._gossip.members.get(name)
-        if not earlier or earlier & self._meant or member is None or not member.present:
+        if not earlier or earlier & self._removal_targets or member is None or not member.present:
             return []
         return [] if member.peer in (*removed, *fenced) else [member.peer]
 
@@ -420,21 +422,21 @@ class Queries:
     def _state(self, now: float) -> tuple[str, str]:
         """Returns the daemon's state as shown in its status, and the reason if it is not ready."""
         if not self._cluster_id:
-            refused = f"; {self._security.told}" if self._security.told else ""
+            rejections = f"; {self._security.told}" if self._security.told else ""
             forming = self._formation.may_form
-            return ("forming" if forming else "joining"), self._formation.why() + refused
+            return ("forming" if forming else "joining"), self._formation.why() + rejections
         if self._manager.leaver.leaving:
-            departure = self._departure(now)
+            departure = self._leave_progress(now)
             return departure.state, departure.why
         if self._startup.newcomer:
             return "syncing", "waiting for a member to send what it knows about the cluster"
         if not self._decisions.admitted and self._manager.serving:
             return "syncing", self._decisions.admission.why(self._decisions.acceptor.state, self.advice)
         if not self._manager.serving:
-            return "syncing", self._why_not_alone(now)
+            return "syncing", self._why_not_serving(now)
         return "ready", ""
 
-    def _why_not_alone(self, now: float) -> str:
+    def _why_not_serving(self, now: float) -> str:
         """Explains why a restarted daemon is not serving yet, and when it will start at the latest."""
         if now < self._gossip.duplicates.refused_until:
             return self._gossip.duplicates.why

@@ -138,18 +138,20 @@ class RemoteRequests:
 
     def ask(self, request_id: int, request: AskMembers, now: float) -> list[Step]:
         """Sends a client's request to the members that it specifies, or else to all relevant members."""
-        targets = self._named(request.names) if request.names else self._informed(request.request)
+        targets = (
+            self._members_named(request.names) if request.names else self._relevant_members(request.request)
+        )
         if isinstance(targets, Refusal):
             return [Reply(request_id, targets)]
         if request.request is None:
-            return [Reply(request_id, MemberResponses((), self._all_silent(targets, now)))]
+            return [Reply(request_id, MemberResponses((), self._describe_silent(targets, now)))]
         inquiry = _Inquiry(request_id, request.request, now + request.wait_s, follows=not request.names)
         self._inquiries[request_id] = inquiry
         steps = self._send(inquiry, targets, now)
         if inquiry.follows and _names_in(inquiry.request) is not None:
             inquiry.seek_at = now + REPEAT_S
             if not all(map(self._is_present, inquiry.open.values())):
-                steps += self._seek(inquiry, now)
+                steps += self._seek_names(inquiry, now)
         return [*steps, *self._finish(inquiry, now)]
 
     def _receive(self, sender: Peer, response: RemoteResponse, now: float) -> list[Step]:
@@ -185,28 +187,28 @@ class RemoteRequests:
         steps: list[Step] = []
         for inquiry in list(self._inquiries.values()):
             if inquiry.seek_at <= now < inquiry.deadline:
-                steps += self._seek(inquiry, now)
+                steps += self._seek_names(inquiry, now)
             if inquiry.retry.at <= now < inquiry.deadline:
                 inquiry.retry.again(now)
                 for number, peer in inquiry.open.items():
-                    steps += self._tell(number, peer, inquiry.request)
+                    steps += self._send_request(number, peer, inquiry.request)
             steps += self._finish(inquiry, now)
         return steps
 
     def hear(self, header: Header, message: RemoteMessage, now: float) -> list[Step]:
         """Handles a request or a reply from another member."""
         if isinstance(message, RemoteRequest):
-            return self._answer(header, message, now)
+            return self._serve(header, message, now)
         return self._receive(header.sender, message, now)
 
     def pass_on(self, read: HistoryRead, now: float) -> list[Step]:
         """Delivers the allocation history to the member that requested it, which may be this one."""
-        return self._deliver(_message(read.effect.number, read.history), read.effect.asker, now)
+        return self._deliver(_wrap_reply(read.effect.number, read.history), read.effect.asker, now)
 
     def finish_claims(self, done: ClaimsDone, now: float) -> list[Step]:
         """Delivers the results of a batch of claims to the member that sent it, which may be this one."""
         wanted = done.wanted
-        response = _message(wanted.number, done.results)
+        response = _wrap_reply(wanted.number, done.results)
         if (wanted.sender, wanted.number) in self._claimed:
             self._claimed[wanted.sender, wanted.number] = response
         return self._deliver(response, wanted.asker, now)
@@ -218,11 +220,11 @@ class RemoteRequests:
 
     # Requests from other members
 
-    def _answer(self, header: Header, message: RemoteRequest, now: float) -> list[Step]:
+    def _serve(self, header: Header, message: RemoteRequest, now: float) -> list[Step]:
         """Serves another member's request. A retransmitted release gets the original reply again."""
-        again = self._released.get((header.sender, message.request))
-        if again is not None:
-            return self._reply(header, message, again, now)
+        cached = self._released.get((header.sender, message.request))
+        if cached is not None:
+            return self._reply(header, message, cached, now)
         if message.history is not None:
             return [self._read_history(message.history, message.request, header.endpoint)]
         if message.claims is not None:
@@ -233,8 +235,8 @@ class RemoteRequests:
                 Reason.INVALID.value, f"{self._local.me.name} has an earlier release. Upgrade it."
             )
             return [SendMessage(header.endpoint, RemoteResponse(message.request, refused))]
-        steps, content = self._here(request, now)
-        response = _message(message.request, content)
+        steps, content = self._perform_locally(request, now)
+        response = _wrap_reply(message.request, content)
         if message.release is not None:
             self._released[header.sender, message.request] = response
             if len(self._released) > RELEASES_MAX:
@@ -259,17 +261,17 @@ class RemoteRequests:
 
         def refuse(refusal: Refusal) -> SendMessage:
             return SendMessage(
-                header.endpoint, _message(message.request, Refused(refusal.reason.value, refusal.detail))
+                header.endpoint, _wrap_reply(message.request, Refused(refusal.reason.value, refusal.detail))
             )
 
-        tell = SendMessage(header.endpoint, response)
+        send = SendMessage(header.endpoint, response)
         if message.release is None or response.released is None:
-            return [tell]
-        return self._releases.answer(message.release, response.released, tell, refuse, now)
+            return [send]
+        return self._releases.answer(message.release, response.released, send, refuse, now)
 
     # Helpers
 
-    def _named(self, names: Iterable[str]) -> list[Peer] | Refusal:
+    def _members_named(self, names: Iterable[str]) -> list[Peer] | Refusal:
         """Returns the identities of the members with the given names, or a `Refusal` if a name is unknown."""
         found: list[Peer] = []
         for name in dict.fromkeys(names):
@@ -283,7 +285,7 @@ class RemoteRequests:
             found.append(member.peer)
         return found
 
-    def _informed(self, request: MemberRequest | None) -> list[Peer]:
+    def _relevant_members(self, request: MemberRequest | None) -> list[Peer]:
         """Returns the members to query: this daemon, and the requested addresses' owners or else all."""
         me = self._local.me
         removed = self._local.trust.is_removed
@@ -295,10 +297,10 @@ class RemoteRequests:
         known = {*self._members.identities(), *self._local.rings.owners}
         return [me, *sorted(peer for peer in known if peer != me and not removed(peer))]
 
-    def _seek(self, inquiry: _Inquiry, now: float) -> list[Step]:
+    def _seek_names(self, inquiry: _Inquiry, now: float) -> list[Step]:
         """Asks for a decision that takes unused names from silent owners, and then queries the new owners."""
         steps: list[Step] = []
-        owners = self._informed(inquiry.request)
+        owners = self._relevant_members(inquiry.request)
         if inquiry.awaits_decision and set(owners) != inquiry.owners:
             inquiry.responses, inquiry.open, inquiry.asked = [], {}, set()
             steps += self._send(inquiry, owners, now)
@@ -331,16 +333,16 @@ class RemoteRequests:
                 continue
             inquiry.asked.add(peer)
             if peer == self._local.me and not isinstance(inquiry.request, GetHistory | Claims):
-                done, content = self._here(inquiry.request, now)
+                done, content = self._perform_locally(inquiry.request, now)
                 steps += [*done, *self._add(inquiry, peer, content, now)]
                 continue
             number = self._rng.getrandbits(63)
             inquiry.open[number] = peer
-            steps += self._tell(number, peer, inquiry.request)
+            steps += self._send_request(number, peer, inquiry.request)
         inquiry.retry.start(now)
         return steps
 
-    def _tell(self, number: int, peer: Peer, request: MemberRequest) -> list[Step]:
+    def _send_request(self, number: int, peer: Peer, request: MemberRequest) -> list[Step]:
         """Returns the steps that send a request to one member, or nothing if the member seems unreachable."""
         member = as_identity(peer, self._members)
         if member is None or not member.present:
@@ -385,7 +387,7 @@ class RemoteRequests:
             return []
         if self._inquiries.pop(inquiry.request_id, None) is None:
             return []
-        silent = self._all_silent(inquiry.open.values(), now)
+        silent = self._describe_silent(inquiry.open.values(), now)
         responses = tuple(sorted(inquiry.responses, key=lambda response: response.peer))
         reply = Reply(inquiry.request_id, MemberResponses(responses, silent))
         here = next((response.response for response in responses if response.peer == self._local.me), None)
@@ -393,12 +395,14 @@ class RemoteRequests:
             return self._releases.answer(inquiry.request, here, reply, partial(Reply, reply.request_id), now)
         return [reply]
 
-    def _all_silent(self, peers: Collection[Peer], now: float) -> tuple[SilentMember, ...]:
+    def _describe_silent(self, peers: Collection[Peer], now: float) -> tuple[SilentMember, ...]:
         gone = {peer for peer in peers if not self._is_present(peer)}
         advice = self._local.advise(gone) if gone else ""
-        return tuple(self._silent(peer, advice if peer in gone else "", now) for peer in sorted(peers))
+        return tuple(
+            self._describe_member(peer, advice if peer in gone else "", now) for peer in sorted(peers)
+        )
 
-    def _silent(self, peer: Peer, advice: str, now: float) -> SilentMember:
+    def _describe_member(self, peer: Peer, advice: str, now: float) -> SilentMember:
         member = self._members.get(peer.name)
         since = member.since if member is not None and member.peer == peer else now
         state = self._members.state_of(peer)
@@ -411,7 +415,7 @@ class RemoteRequests:
             advice=advice,
         )
 
-    def _here(self, request: QuickRequest, now: float) -> tuple[list[Step], MemberReply]:
+    def _perform_locally(self, request: QuickRequest, now: float) -> tuple[list[Step], MemberReply]:
         """Performs a request on this daemon, and returns its steps without the `Reply`, and the response."""
         steps = self._answer_here(HERE, request, now)
         response = next(
@@ -433,7 +437,7 @@ def _names_in(request: MemberRequest) -> Place | None:
     return place if place is not None and place[0].family is Family.V6 and NAMES.covers(place[1]) else None
 
 
-def _message(number: int, content: MemberReply) -> RemoteResponse:
+def _wrap_reply(number: int, content: MemberReply) -> RemoteResponse:
     match content:
         case Allocations():
             return RemoteResponse(number, allocations=content)

@@ -42,7 +42,7 @@ class SplitRepair:
         self._membership = membership
         self._lost: list[Pool] = []
         """The abandoned pools with addresses that are in use on this node, but no longer in any pool."""
-        self._asked: Change | None = None
+        self._proposed: Change | None = None
         """The change that was last proposed, if any."""
         self._admitted_by: set[Peer] | None = None
         """The electors that have confirmed this member on their roster, or None if no more are needed."""
@@ -84,15 +84,15 @@ class SplitRepair:
 
     def _ask_for_pool(self, now: float) -> list[Step]:
         proposer, readiness = self._decisions.proposer, self._local.readiness
-        if self._asked in proposer.changes or not (readiness.voting and readiness.admitted):
+        if self._proposed in proposer.changes or not (readiness.voting and readiness.admitted):
             return []
         config = self._decisions.acceptor.state.config
         self._lost = pools_in_use(self._local, self._lost, config.pools)
         if not self._lost:
             return []
         self._lost.append(pool := self._lost.pop(0))  # rotate, so that a rejected pool blocks no other
-        self._asked = change_for(pool, config)
-        return proposer.want(self._asked, now)
+        self._proposed = change_for(pool, config)
+        return proposer.want(self._proposed, now)
 
 
 def pools_in_use(

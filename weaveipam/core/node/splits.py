@@ -106,9 +106,9 @@ class Splits:
         match message:
             case ConfigSum():
                 differs = self._differs(message.number, message.digest)
-                return self._meet(header, message.digest, now) if differs else []
+                return self._handle_conflict(header, message.digest, now) if differs else []
             case Prepare() if self._differs(message.number - 1, message.follows):
-                return self._meet(header, message.follows, now)
+                return self._handle_conflict(header, message.follows, now)
             case ConfigShare() if self._decisions.learns_from(header.sender):
                 return self._receive_config(header, message, now)
             case AdmissionVote():
@@ -121,7 +121,7 @@ class Splits:
         """Returns whether a digest conflicts with this member's for the same decision. 0 means unknown."""
         return 0 < number == self._decisions.number and digest not in {0, self.digest}
 
-    def _meet(self, header: Header, digest: int, now: float) -> list[Step]:
+    def _handle_conflict(self, header: Header, digest: int, now: float) -> list[Step]:
         """
         Reacts to a conflicting digest.
 
@@ -140,12 +140,12 @@ class Splits:
 
     def _receive_config(self, header: Header, message: ConfigShare, now: float) -> list[Step]:
         before, digest, config = self._acceptor.state.config, self.digest, message.config
-        theirs = dict(message.history).get(before.number, 0)
-        is_split = self._differs(before.number, theirs)
+        sender_digest = dict(message.history).get(before.number, 0)
+        is_split = self._differs(before.number, sender_digest)
         if config.number > before.number:
             # Without a digest to compare, an address in use that drops out of the pools reveals a split,
             # because no decision removes such an address.
-            if not theirs:
+            if not sender_digest:
                 is_split = bool(pools_in_use(self._local, before.pools, config.pools, only_own=True))
             steps = self._decisions.receive(header, message, now)
         elif config.number == before.number and is_split and config_digest(config, self._pools) > digest:

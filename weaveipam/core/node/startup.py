@@ -77,9 +77,9 @@ class Startup:
         """Whether this node has just joined a cluster, and has not started serving yet."""
         self._sync = Retry(settings.inquiry_s, REJOIN_S)
         """The timer for the next `Sync`. It backs off, because a long reply may still be in transit."""
-        self._asked = False
+        self._saw_no_member = False
         """Whether no member was known to be alive at the previous `Sync` attempt."""
-        self._uncalled: list[Endpoint] = []
+        self._unprobed: list[Endpoint] = []
         """The endpoints to probe next. When the list is empty, it is refilled with all known endpoints."""
         self._synced_at = math.inf
         """When the first complete reply to a `Sync` arrived, or `math.inf` if none has."""
@@ -122,7 +122,7 @@ class Startup:
 
     def wake(self, now: float) -> list[Step]:
         """Contacts other members if an attempt is due, and starts serving once that is allowed."""
-        steps = [*self._audit(now), *self._join_again(now), *self._serve_if_known(now)]
+        steps = [*self._audit(now), *self._contact_members(now), *self._serve_if_confirmed(now)]
         if not self._manager.serving and self._serve_at <= now:
             steps += self._serve_alone(now)
         return steps
@@ -151,9 +151,9 @@ class Startup:
                 return self._anti_entropy.receive(header, message, now, is_newcomer=self._has_joined)
             case Synced():
                 synced = self._anti_entropy.answers(message) and not self._manager.serving
-                return self._synced(header, now) if synced else ()
+                return self._receive_synced(header, now) if synced else ()
             case WitnessRequest():
-                return self._hear_mark(header, message) if duplicates.holder(header) is None else ()
+                return self._receive_mark(header, message) if duplicates.holder(header) is None else ()
             case WitnessReply() if message.process != duplicates.process:
                 return ()  # a reply to the previous process
             case WitnessReply():
@@ -161,26 +161,26 @@ class Startup:
                 response = self._manager.rollback.receive_reply(
                     header, message, serving=self._manager.serving
                 )
-                return response or self._serve_if_known(now)
+                return response or self._serve_if_confirmed(now)
 
-    def _synced(self, header: Header, now: float) -> Sequence[Step]:
+    def _receive_synced(self, header: Header, now: float) -> Sequence[Step]:
         """Handles the end of a member's reply to `Sync`, after which only the mark remains to be checked."""
         self._gossip.duplicates.note_admission(header)
         if self._synced_at == math.inf:
             self._synced_at = now
             self.alone_at = min(self.alone_at, now + self._settings.sync_wait_s)
             self._sync.doublings, self._sync.at = 0, now + self._settings.inquiry_s
-        return self._serve_if_known(now) or self._manager.rollback.ask(WITNESSES_ASKED)
+        return self._serve_if_confirmed(now) or self._manager.rollback.ask(WITNESSES_ASKED)
 
-    def _hear_mark(self, header: Header, mark: WitnessRequest) -> Sequence[Step]:
+    def _receive_mark(self, header: Header, mark: WitnessRequest) -> Sequence[Step]:
         """Stores a member's mark as its witness, or tells it that a later identity with its name is known."""
         later = self._formation.known.latest_other(header.sender)
         if later is None or later < header.sender:
             return self._manager.rollback.receive_mark(header, mark)
-        mine = later.name == self._gossip.members.me.peer.name
-        return [] if mine else [SendMessage(header.endpoint, WitnessReply(later, 0, mark.process))]
+        is_own_name = later.name == self._gossip.members.me.peer.name
+        return [] if is_own_name else [SendMessage(header.endpoint, WitnessReply(later, 0, mark.process))]
 
-    def _serve_if_known(self, now: float) -> list[Step]:
+    def _serve_if_confirmed(self, now: float) -> list[Step]:
         """Starts serving if all witnesses have replied, or if one member has and the rest timed out."""
         rollback = self._manager.rollback
         if now < self._gossip.duplicates.refused_until:
@@ -200,7 +200,7 @@ class Startup:
             steps.insert(0, Report.warning("serving-alone", detail=detail))
         return steps
 
-    def _join_again(self, now: float) -> list[Step]:
+    def _contact_members(self, now: float) -> list[Step]:
         """
         Syncs with other members before this node serves, or while it sees no live member.
 
@@ -226,15 +226,17 @@ class Startup:
             and now >= self._gossip.duplicates.refused_until
         ):
             return [*self._manager.rollback.ask(WITNESSES_ASKED)]
-        heard = [member.endpoint for member in members.alive()]
-        known = heard or self._formation.endpoints()
-        tells = self._anti_entropy.ask(*self._rng.sample(known, min(len(known), SYNC_PEERS)))
-        if heard:
+        alive = [member.endpoint for member in members.alive()]
+        known = alive or self._formation.endpoints()
+        messages = self._anti_entropy.ask(*self._rng.sample(known, min(len(known), SYNC_PEERS)))
+        if alive:
             self._sync.slow_down()
-        elif self._asked:
+        elif self._saw_no_member:
             # Most known members may be gone. Probe them all, and sync next time with those that reply.
-            self._uncalled = self._uncalled or self._rng.sample(known, len(known))
-            tells += [SendMessage(endpoint, PresenceQuery(ANY_QUERY)) for endpoint in self._uncalled[:CALLED]]
-            del self._uncalled[:CALLED]
-        self._asked = not heard
-        return [*tells]
+            self._unprobed = self._unprobed or self._rng.sample(known, len(known))
+            messages += [
+                SendMessage(endpoint, PresenceQuery(ANY_QUERY)) for endpoint in self._unprobed[:CALLED]
+            ]
+            del self._unprobed[:CALLED]
+        self._saw_no_member = not alive
+        return [*messages]

@@ -134,11 +134,15 @@ class AddressManager:
         self, genesis: ClusterGenesis, pools: Iterable[Pool], records: Sequence[Record], now: float
     ) -> list[Step]:
         """Loads the state from stored records, and schedules the retransmission of unacknowledged grants."""
-        few = [record for record in records if not isinstance(record, Leased)]  # there may be a million
-        self.donor.grants.restore((record for record in few if isinstance(record, PendingGrant)), now)
-        self.leaver.restore(few, now)
-        self.names.recall.restore(few)
-        self.rollback.restore((record for record in few if isinstance(record, RollbackMark)), now)
+        other_records = [
+            record for record in records if not isinstance(record, Leased)
+        ]  # there may be a million
+        self.donor.grants.restore(
+            (record for record in other_records if isinstance(record, PendingGrant)), now
+        )
+        self.leaver.restore(other_records, now)
+        self.names.recall.restore(other_records)
+        self.rollback.restore((record for record in other_records if isinstance(record, RollbackMark)), now)
         return [*self.local.restore(genesis, pools, records, now), *end_stale_waits(self.local, now)]
 
     def serve(self, now: float) -> list[Step]:
@@ -180,8 +184,8 @@ class AddressManager:
 
     def identity_records(self) -> tuple[RecordKey, ...]:
         """Returns the keys of the records to delete when this daemon takes a new identity."""
-        ours = (*self.local.identity_keys(), *self.donor.grants.keys(), *self.rollback.identity_keys())
-        return (*ours, *self.leaver.identity_keys())
+        keys = (*self.local.identity_keys(), *self.donor.grants.keys(), *self.rollback.identity_keys())
+        return (*keys, *self.leaver.identity_keys())
 
     # Reacting to changes
 
@@ -231,13 +235,15 @@ class AddressManager:
         if changes.pools or changes.conditions or changes.freed or known != self._known_blocks:
             return self.waiting
         queries = {client.query for client in self.waiting} if changes.gained else ()
-        helped = {
+        retryable = {
             *ended,
             *(query for query in queries if not query or any(helps(*new, query) for new in changes.gained)),
         }
         confirms = changes.confirmed or changes.gained
         return [
-            client for client in self.waiting if client.query in helped or (confirms and client.unconfirmed)
+            client
+            for client in self.waiting
+            if client.query in retryable or (confirms and client.unconfirmed)
         ]
 
     # Requests from clients
@@ -278,13 +284,13 @@ class AddressManager:
 
         The caller must pass a successful response through `name_releases` before it sends it.
         """
-        handed = None if request.key is None else self.leaver.transferred(request.network, request.key)
-        if handed is not None:
-            return [Reply(request_id, handed)]
+        transferred = None if request.key is None else self.leaver.transferred(request.network, request.key)
+        if transferred is not None:
+            return [Reply(request_id, transferred)]
         if request.key is not None and request.address is not None:
             family, address = request.address
-            held = self.local.allocations.at(RingId(request.network, family), address)
-            if held is None or held.key != request.key:
+            allocation = self.local.allocations.at(RingId(request.network, family), address)
+            if allocation is None or allocation.key != request.key:
                 return [Reply(request_id, Refusal(Reason.NOT_FOUND, "the key no longer has this address"))]
         return self.releases.release(request_id, request, now)
 
@@ -382,8 +388,8 @@ class AddressManager:
         ]
         steps = [step for change in changes for step in change.writes]
         steps += accept_contents(self.local, grant, header.sender.name, changes, now)
-        others = (lent for lent in grant.lent if lent.holder.name != self.local.me.name)
-        steps += self.local.lend(others, now + self.local.settings.unrenewed_loan_s)
+        loans_to_others = (lent for lent in grant.lent if lent.holder.name != self.local.me.name)
+        steps += self.local.lend(loans_to_others, now + self.local.settings.unrenewed_loan_s)
         steps.append(SendMessage(header.endpoint, GrantAck(grant.grant)))
         steps += [step for change in changes for step in self.local.announce(change, now)]
         return [*steps, *self._peer_requests.receive(header.sender, grant, now), *self.leaver.advance(now)]
@@ -411,7 +417,7 @@ class AddressManager:
     def _list_timed(self) -> tuple[tuple[Timed, ...], tuple[Timed, ...]]:
         """Returns the components to wake, in order: one list for before this daemon serves, one for after."""
         local, donor = self.local, self.donor
-        first = (
+        always = (
             self._peer_requests,
             self._searches,
             self.allocator,
@@ -433,7 +439,7 @@ class AddressManager:
             self._gateway_claims,
         )
         last = (self.name_releases, self.leaver)
-        return (*first, *last), (*first, *serving, *last)
+        return (*always, *last), (*always, *serving, *last)
 
     @property
     def wake_at(self) -> float:

@@ -30,7 +30,7 @@ class AllocationLister:
 
     def __init__(self, local: LocalState) -> None:
         self._local = local
-        self._order: dict[str, list[str]] = {}
+        self._sorted_keys: dict[str, list[str]] = {}
         """
         The sorted keys of each network, as of the first page of a listing.
 
@@ -41,15 +41,15 @@ class AllocationLister:
     def answer(self, query: GetAllocations, now: float) -> Allocations | Refusal:
         """Returns one page of matching allocations, or all of them if the query has no limit."""
         if query.pool is not None and query.pool not in self._local.pools:
-            meant = did_you_mean(
+            suggestion = did_you_mean(
                 query.pool, (pool.name for pool in self._local.pools if not is_for_names(pool))
             )
-            return Refusal(Reason.NO_SUCH_POOL, f"there is no pool {query.pool}.{meant} {TO_LIST}")
+            return Refusal(Reason.NO_SUCH_POOL, f"there is no pool {query.pool}.{suggestion} {TO_LIST}")
         found = (held for held in self._candidates(query) if _matches(held, query))
-        page, more = (tuple(found), False) if query.limit is None else _cut(found, query.limit)
+        page, more = (tuple(found), False) if query.limit is None else _take_page(found, query.limit)
         expirations = self._local.allocations.expirations
         left_s = tuple(expirations.left_s(allocation, now) for allocation in page) if expirations else ()
-        return Allocations(page, left_s, more, self._elsewhere(query))
+        return Allocations(page, left_s, more, self._other_holders(query))
 
     def _candidates(self, query: GetAllocations) -> Iterable[Allocation]:
         """Returns the allocations that may match a query, sorted by network and key."""
@@ -58,13 +58,18 @@ class AllocationLister:
             found = allocations.within(*query.place)
         elif query.key is not None:
             networks = allocations.networks() if query.network is None else (query.network,)
-            found = [held for network in networks if (held := allocations.get(network, query.key))]
+            found = [
+                allocation for network in networks if (allocation := allocations.get(network, query.key))
+            ]
             found = found or self._of_pod(query.key, query.network)
         elif query.labels:
             found = allocations.with_labels(query.labels, query.network)
         else:
-            return self._after(query)
-        return sorted((held for held in found if _place(held) > (query.after or ("", ""))), key=_place)
+            return self._allocations_after(query)
+        return sorted(
+            (allocation for allocation in found if _sort_key(allocation) > (query.after or ("", ""))),
+            key=_sort_key,
+        )
 
     def _of_pod(self, name: str, network: str | None) -> list[Allocation]:
         """Returns the allocations of a pod, if `name` has the form `NAMESPACE/POD`."""
@@ -73,13 +78,13 @@ class AllocationLister:
             return []
         return self._local.allocations.with_labels((("pod", pod), ("namespace", namespace)), network)
 
-    def _after(self, query: GetAllocations) -> Iterator[Allocation]:
+    def _allocations_after(self, query: GetAllocations) -> Iterator[Allocation]:
         """Yields all allocations that follow the last allocation of the previous page."""
         allocations = self._local.allocations
-        if query.after is None or not self._order:
-            self._order = allocations.keys()
+        if query.after is None or not self._sorted_keys:
+            self._sorted_keys = allocations.keys()
         first_network, last_key = query.after or ("", "")
-        for network, keys in self._order.items():
+        for network, keys in self._sorted_keys.items():
             if network < first_network or query.network not in {None, network}:
                 continue
             start = bisect_right(keys, last_key) if network == first_network else 0
@@ -87,9 +92,9 @@ class AllocationLister:
                 allocation = allocations.get(network, keys[index])
                 if allocation is not None:
                     yield allocation
-        self._order = {}  # the listing is complete, so free the snapshot
+        self._sorted_keys = {}  # the listing is complete, so free the snapshot
 
-    def _elsewhere(self, query: GetAllocations) -> tuple[Peer, ...]:
+    def _other_holders(self, query: GetAllocations) -> tuple[Peer, ...]:
         """Returns the other members that own or use the addresses in a query."""
         if query.place is None:
             return ()
@@ -107,22 +112,28 @@ def present_entries(allocations: AllocationTable, query: GetHistory) -> tuple[Hi
     else:
         user = query.user or ""
         found = [allocations.get(network, user) for network in allocations.networks()]
-        found += _named(allocations, user)
-    used = {_place(held): held for held in found if held and not held.waits and held.since <= query.end}
+        found += _search_by_name(allocations, user)
+    used = {
+        _sort_key(allocation): allocation
+        for allocation in found
+        if allocation and not allocation.waits and allocation.since <= query.end
+    }
     return tuple(map(HistoryEntry, used.values()))
 
 
-def _named(allocations: AllocationTable, name: str) -> list[Allocation]:
+def _search_by_name(allocations: AllocationTable, name: str) -> list[Allocation]:
     """Returns the allocations of a pod, Service or container, possibly with duplicates. Scans all of them."""
     candidates = allocations.with_labels((), None)
     if name != DOCKER_DYNAMIC:
         values = {name, name.partition("/")[2]}
         # Filter by label values first, because that is much faster than `search_terms`.
-        candidates = [held for held in candidates for _, text in held.labels if text in values]
-    return [held for held in candidates if name in search_terms(held)]
+        candidates = [
+            allocation for allocation in candidates for _, text in allocation.labels if text in values
+        ]
+    return [allocation for allocation in candidates if name in search_terms(allocation)]
 
 
-def _cut(found: Iterable[Allocation], limit: int) -> tuple[tuple[Allocation, ...], bool]:
+def _take_page(found: Iterable[Allocation], limit: int) -> tuple[tuple[Allocation, ...], bool]:
     """Returns the allocations that fit on one page, and whether more follow."""
     page: list[Allocation] = []
     size = 0
@@ -134,7 +145,7 @@ def _cut(found: Iterable[Allocation], limit: int) -> tuple[tuple[Allocation, ...
     return tuple(page), False
 
 
-def _place(allocation: Allocation) -> tuple[str, str]:
+def _sort_key(allocation: Allocation) -> tuple[str, str]:
     return allocation.network, allocation.key
 
 

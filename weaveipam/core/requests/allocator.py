@@ -106,7 +106,7 @@ class Allocator:
         for waiting in chosen:
             if waiting not in self._waiting:
                 continue  # an earlier attempt in this loop has already completed it
-            wanted = _without_identity(waiting.request)
+            wanted = _normalized(waiting.request)
             if wanted in unserved and not waiting.failed and not waiting.unconfirmed:
                 waiting.query = unserved[wanted]  # an equivalent request has just found no address
                 continue
@@ -143,7 +143,7 @@ class Allocator:
         return [*steps, *self.replies.refuse(waiting, refusal)]
 
 
-def _without_identity(request: Allocate) -> Allocate:
+def _normalized(request: Allocate) -> Allocate:
     """Strips the key, labels and times from a request, so that requests for the same addresses are equal."""
     name = sticky_name_of(request)
     return replace(

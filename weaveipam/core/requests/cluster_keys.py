@@ -65,7 +65,7 @@ class ClusterKeys:
             return not_ready
         match self._confirmation.of(allocation):
             case OwnerResponse.CONFIRMED:
-                return self._tell(header, request, allocation, now)
+                return self._reply_with_allocation(header, request, allocation, now)
             case OwnerResponse.LOST:
                 return [*self._allocation_manager.release([allocation], now, Ending.CONFLICT), *not_ready]
             case _:
@@ -88,7 +88,9 @@ class ClusterKeys:
         wanted = any(name and name_address(name) == address for name in names)
         return wanted and self._local.has_received(request.ring, address)
 
-    def _tell(self, header: Header, request: SpaceRequest, allocation: Allocation, now: float) -> list[Step]:
+    def _reply_with_allocation(
+        self, header: Header, request: SpaceRequest, allocation: Allocation, now: float
+    ) -> list[Step]:
         """Replies with the allocation of a cluster-wide key, first making it durable if requested."""
         steps: list[Step] = []
         if request.durable:
@@ -104,19 +106,21 @@ class ClusterKeys:
 
         `number` identifies the request that this daemon sent to `holder`.
         """
-        asking = self._waiting.of_answer(holder, number)
-        replies = join(self._local, self._waiting, asking, allocation)
-        for client in asking:
+        clients = self._waiting.of_answer(holder, number)
+        replies = join(self._local, self._waiting, clients, allocation)
+        for client in clients:
             request = client.request
             has_key = (request.network, request.key) == (allocation.network, allocation.key)
             if request.cluster_wide and has_key:
                 self._waiting.drop(client.request_id)
-                response = _answer(request, allocation, holder, self._local.pools)
+                response = _response_for(request, allocation, holder, self._local.pools)
                 replies.append(Reply(client.request_id, response))
         return replies
 
 
-def _answer(request: Allocate, allocation: Allocation, holder: Peer, pools: Pools) -> Allocated | Refusal:
+def _response_for(
+    request: Allocate, allocation: Allocation, holder: Peer, pools: Pools
+) -> Allocated | Refusal:
     """Returns the response for a cluster-wide key whose allocation is at the member `holder`."""
     if request.durable and not allocation.durable:
         detail = (

@@ -43,7 +43,7 @@ class Comparison:
         self._local = local
         self._membership = membership
         self._config = config
-        self._former = config.former_peers
+        self._former_peers = config.former_peers
         self._now = now
         self._unproven = ReplicaMark(local.me.incarnation)
         """A mark that makes no claim that a quorum has stored the record."""
@@ -104,7 +104,7 @@ class Comparison:
         if skips != 1 or mark.partner is None or len(config.electors) > PAIR:
             return skips == 0
         # In a cluster of two, the record is safe if the other member has survived and passed it on.
-        return is_present(mark.partner, self._membership) and mark.partner not in self._former
+        return is_present(mark.partner, self._membership) and mark.partner not in self._former_peers
 
     def _compare(self, record: NameRecord, kept: Allocation) -> list[Step]:
         """Reconciles the disk with a record and its allocation, `kept`, if they belong to this node."""
@@ -113,9 +113,9 @@ class Comparison:
         is_earlier = local.is_earlier(holder)
         if not is_earlier and not (record.origin == me.name and holder != me):
             return []
-        here = local.allocations.at(record.ring, record.address.start)
-        if here is not None and is_same(here, kept):
-            local.allocations.marks.set(here, local.allocations.marks.of(here) or self._unproven)
+        on_disk = local.allocations.at(record.ring, record.address.start)
+        if on_disk is not None and is_same(on_disk, kept):
+            local.allocations.marks.set(on_disk, local.allocations.marks.of(on_disk) or self._unproven)
             return []
         if local.names.has_ended(record):
             return self._end(record) if is_earlier else []

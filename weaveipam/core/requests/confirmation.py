@@ -57,8 +57,8 @@ class Confirmation:
             # the same addresses at another daemon.
             return OwnerResponse.LOST
         loans = self._local.foreign.loans_of(allocation, self._local.rings)
-        responses = {self._of_owner(loan, owner) for loan, owner in loans}
-        responses |= {self._of_remainder(allocation, address, loans) for address in allocation.addresses}
+        responses = {self._owner_verdict(loan, owner) for loan, owner in loans}
+        responses |= {self._remainder_verdict(allocation, address, loans) for address in allocation.addresses}
         return max(responses)
 
     def ask(self, now: float) -> None:
@@ -80,22 +80,22 @@ class Confirmation:
         )
         return Refusal(Reason.NOT_READY, detail)
 
-    def _of_owner(self, loan: Loan, owner: Peer) -> OwnerResponse:
+    def _owner_verdict(self, loan: Loan, owner: Peer) -> OwnerResponse:
         """Returns the verdict on a foreign range, based on its owner's reply or else its reachability."""
         if self._reclaimer.conflicting_key(loan, owner):
             return OwnerResponse.LOST
         if self._reclaimer.may_use(loan, owner):
             return OwnerResponse.CONFIRMED
         state = self._membership.state_of(owner)
-        gone = state is not None and state > MemberState.SUSPECT
-        if gone and owner.name == self._local.me.name:
+        is_unreachable = state is not None and state > MemberState.SUSPECT
+        if is_unreachable and owner.name == self._local.me.name:
             # The owner is another identity of this daemon. Admission delivers all past decisions, and until
             # then one of them may already have assigned the addresses to another member.
-            known = self._local.readiness.admitted and not self._local.trust.is_excluded(owner)
-            return OwnerResponse.CONFIRMED if known else OwnerResponse.AWAITED
-        return OwnerResponse.UNREACHABLE if gone else OwnerResponse.AWAITED
+            is_up_to_date = self._local.readiness.admitted and not self._local.trust.is_excluded(owner)
+            return OwnerResponse.CONFIRMED if is_up_to_date else OwnerResponse.AWAITED
+        return OwnerResponse.UNREACHABLE if is_unreachable else OwnerResponse.AWAITED
 
-    def _of_remainder(
+    def _remainder_verdict(
         self, allocation: Allocation, assigned: Assigned, loans: Sequence[tuple[Loan, Peer]]
     ) -> OwnerResponse:
         """Returns the verdict on the part of an address or block that no other member is known to own."""

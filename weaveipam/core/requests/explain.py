@@ -49,7 +49,7 @@ def _why_not_exact(
 
     Returns None if it is not known to be in use and has no unreachable owner, so it may simply not be free.
     """
-    addresses, shown = query.within[0], _shown(query, waiting)
+    addresses, shown = query.within[0], _describe_target(query, waiting)
     lent = next(iter(local.loans.meeting(query.ring, addresses)), None)
     if lent is not None:
         return _in_use(shown, f"by key {lent.loan.key} at {lent.holder.name}")
@@ -61,7 +61,7 @@ def _why_not_exact(
         return _in_use(shown, "here" if run is None else f"at {run.owner.name}")
     if run is None or run.owner in reachable:
         return None
-    detail = f"{shown} is owned by {_absent(run.owner, reachable)}"
+    detail = f"{shown} is owned by {_describe_unreachable(run.owner, reachable)}"
     return Refusal(Reason.NOT_OWNER, with_advice(detail, local.advise((run.owner,))))
 
 
@@ -69,7 +69,7 @@ def _in_use(shown: str, where: str) -> Refusal:
     return Refusal(Reason.IN_USE, f"{shown} is in use {where}. Release it there, or request another address.")
 
 
-def _absent(owner: Peer, reachable: Collection[Peer]) -> str:
+def _describe_unreachable(owner: Peer, reachable: Collection[Peer]) -> str:
     """Describes an unreachable owner, which may be an earlier identity of a daemon that is running."""
     if any(peer.name == owner.name for peer in reachable):
         return f"{owner}, an earlier identity of {owner.name}"
@@ -79,59 +79,65 @@ def _absent(owner: Peer, reachable: Collection[Peer]) -> str:
 def _why_exhausted(
     local: LocalState, query: AddressQuery, waiting: WaitingClient, reachable: Collection[Peer]
 ) -> str:
-    most = _in_one_block(query.matching(local.pools))
-    if most < query.size:
+    largest = _largest_block(query.matching(local.pools))
+    if largest < query.size:
         return (
-            f"{_places(query)} {_verb(query, 'has', 'have')} no block of {query.size} addresses: the largest "
-            f"one has {most}. {OVERSIZED}"
+            f"{_subject(query)} {_verb(query, 'has', 'have')} no block of {query.size} addresses: the "
+            f"largest one has {largest}. {OVERSIZED}"
         )
     why = _why_unreachable(local, query, reachable) or _why_withheld(local, query)
     if query.size == 1:
         if not why:
             return _why_full(local, query)
-        return f"{_places(query)} {_verb(query, 'has', 'have')} no free address that can be reached: {why}"
+        return f"{_subject(query)} {_verb(query, 'has', 'have')} no free address that can be reached: {why}"
     free = [
         addresses
         for pool_slice in query.slices
         for addresses in local.pools.spaces[pool_slice].space.free_ranges()
     ]
-    why = why or _why_not_whole(query, waiting)
+    why = why or _why_not_assembled(query, waiting)
     return (
-        f"{_places(query)} {_verb(query, 'has', 'have')} no free block of {query.size} addresses, and this "
-        f"node's largest has {_in_one_block(free)}: {why}"
+        f"{_subject(query)} {_verb(query, 'has', 'have')} no free block of {query.size} addresses, and this "
+        f"node's largest has {_largest_block(free)}: {why}"
     )
 
 
 def _why_full(local: LocalState, query: AddressQuery) -> str:
-    size = _size(local, query)
-    wider = "widen the range in the network configuration."
+    size = _count_matching(local, query)
+    remedy = "widen the range in the network configuration."
     if not query.within:
-        wider = f"add a range to the definition of {'a' if query.slices[1:] else 'the'} pool."
+        remedy = f"add a range to the definition of {'a' if query.slices[1:] else 'the'} pool."
     verb = _verb(query, "is", "are")
     # `check` and the web UI recognize the pool's name, and then report only the full pool.
-    too = "".join(f", so pool {pool} is full too" for pool in _covered_pools(local, query)[:1])
-    return f"{_places(query)} {verb} full ({size} of {size} in use){too}. Release addresses, or {wider}"
+    also_full = "".join(f", so pool {pool} is full too" for pool in _covered_pools(local, query)[:1])
+    return (
+        f"{_subject(query)} {verb} full ({size} of {size} in use){also_full}. Release addresses, or {remedy}"
+    )
 
 
 def _covered_pools(local: LocalState, query: AddressQuery) -> list[str]:
     """Returns the pools whose allocatable addresses are all inside the ranges that a query specifies."""
     if not query.within:
         return []
-    spaces = ((it.pool, local.pools.spaces[it].assignable) for it in query.slices if not it.reserved)
+    spaces = (
+        (pool_slice.pool, local.pools.spaces[pool_slice].assignable)
+        for pool_slice in query.slices
+        if not pool_slice.reserved
+    )
     return [pool for pool, ranges in spaces if ranges and not subtract(ranges, query.within)]
 
 
-def _size(local: LocalState, query: AddressQuery) -> int:
+def _count_matching(local: LocalState, query: AddressQuery) -> int:
     """Returns the number of addresses that match a query, whether or not they are free."""
     return sum(addresses.size for addresses in query.matching(local.pools))
 
 
 def _verb(query: AddressQuery, singular: str, plural: str) -> str:
-    """Returns the form of a verb that agrees with the subject from `_places`."""
+    """Returns the form of a verb that agrees with the subject from `_subject`."""
     return plural if len(query.within or query.slices) > 1 else singular
 
 
-def _places(query: AddressQuery) -> str:
+def _subject(query: AddressQuery) -> str:
     """Describes the ranges that a query specifies, or else its pools, as the subject of a sentence."""
     texts = [range_in_words(query.ring.family, addresses) for addresses in query.within] or [
         pool_slice.pool for pool_slice in query.slices
@@ -160,10 +166,10 @@ def why_closed(local: LocalState, query: AddressQuery, key: str) -> Refusal | No
         return Refusal(Reason.NOT_READY, detail, Cause.HELD, found[0])
     if any(local.can_allocate(query.size, pool_slice) for pool_slice in query.slices):
         return None
-    off = [pool_slice.pool for pool_slice in query.slices if not pools.enabled(pool_slice)]
-    if len(off) == len(query.slices):
-        names = f"pools {listed(off)} are" if off[1:] else f"pool {off[0]} is"
-        detail = f"{names} disabled. To enable {off[0]}: weaveipam pool enable {off[0]}"
+    disabled = [pool_slice.pool for pool_slice in query.slices if not pools.enabled(pool_slice)]
+    if len(disabled) == len(query.slices):
+        names = f"pools {listed(disabled)} are" if disabled[1:] else f"pool {disabled[0]} is"
+        detail = f"{names} disabled. To enable {disabled[0]}: weaveipam pool enable {disabled[0]}"
         return Refusal(Reason.CONFLICT, detail)
     return _why_limited(local, [pool_slice.pool for pool_slice in query.slices if pools.enabled(pool_slice)])
 
@@ -204,21 +210,21 @@ def text_of(allocation: Allocation) -> str:
     return ", ".join(format_range(assigned.family, assigned.range) for assigned in allocation.given)
 
 
-def _shown(query: AddressQuery, waiting: WaitingClient) -> str:
+def _describe_target(query: AddressQuery, waiting: WaitingClient) -> str:
     """Describes the address, block or name that a query asks for."""
     if is_name_address(query.within):
-        return _keeping(waiting.request)
+        return _describe_name(waiting.request)
     return format_range(query.ring.family, query.within[0])
 
 
-def _keeping(request: Allocate) -> str:
+def _describe_name(request: Allocate) -> str:
     """Describes the sticky name or cluster-wide key of a request."""
     return f"key {request.key}" if request.cluster_wide else f"name {sticky_name_of(request)}"
 
 
 def why_unstored(waiting: WaitingClient, electors: str) -> str:
     """Explains that the electors did not store a name in time. `electors` is the rest of the sentence."""
-    return f"{_keeping(waiting.request)} {electors}."
+    return f"{_describe_name(waiting.request)} {electors}."
 
 
 def why_away(
@@ -233,16 +239,16 @@ def why_away(
     where = f"{keeper.name}, which did not respond within {waiting.request.wait_s:g} s"
     if any(peer.name == keeper.name and peer > keeper for peer in reachable):
         where = f"{keeper}, an earlier identity of {keeper.name}"
-    why = f"{_keeping(waiting.request)} {has} at {where}"
+    why = f"{_describe_name(waiting.request)} {has} at {where}"
     return with_advice(why, local.advise((keeper,)))
 
 
 def why_no_names(request: Allocate) -> str:
     """Explains that a network's first name timed out waiting for the decision to create its name pool."""
     return (
-        f"{_keeping(request)} is the first of its kind in network {request.network}, which needs a decision. "
-        f"The members did not make it within {request.wait_s:g} s. Try again, or see which of them are down: "
-        "weaveipam members"
+        f"{_describe_name(request)} is the first of its kind in network {request.network}, which needs a "
+        f"decision. The members did not make it within {request.wait_s:g} s. Try again, or see which of them "
+        "are down: weaveipam members"
     )
 
 
@@ -259,24 +265,24 @@ def why_late(waiting: WaitingClient, search: Search | None, why_not_ready: str) 
         return f"the daemon is not ready: {why_not_ready}"
     searches = [*waiting.failed.values(), *([] if search is None else [search])]
     silent = {peer.name for search in searches for peer in (*search.silent, *search.tries)}
-    by = f": no response from {listed(sorted(silent))}" if silent else ""
+    suffix = f": no response from {listed(sorted(silent))}" if silent else ""
     return (
-        f"no other daemon transferred addresses to this one within {waiting.request.wait_s:g} s{by}. Try "
+        f"no other daemon transferred addresses to this one within {waiting.request.wait_s:g} s{suffix}. Try "
         "again."
     )
 
 
-def _in_one_block(ranges: Iterable[Range]) -> int:
+def _largest_block(ranges: Iterable[Range]) -> int:
     """Returns the size of the largest aligned block in the ranges, or 0 if there are no ranges."""
     return max((largest_block(addresses).size for addresses in ranges), default=0)
 
 
-def _why_not_whole(query: AddressQuery, waiting: WaitingClient) -> str:
+def _why_not_assembled(query: AddressQuery, waiting: WaitingClient) -> str:
     """Explains why no block could be assembled from several owners, and mentions the best candidate."""
-    near = [search.near for search in waiting.failed.values() if search.near is not None]
-    if not near:
+    candidates = [search.near for search in waiting.failed.values() if search.near is not None]
+    if not candidates:
         return "others have none either. Release addresses, or request a smaller block."
-    block, free = max(near, key=lambda found: found[1])
+    block, free = max(candidates, key=lambda found: found[1])
     text = format_range(query.ring.family, block)
     if free == block.size:
         return f"other nodes were quicker to take addresses of {text}. Try again."
@@ -289,28 +295,32 @@ def _why_not_whole(query: AddressQuery, waiting: WaitingClient) -> str:
 def _why_withheld(local: LocalState, query: AddressQuery) -> str:
     """Explains that matching addresses are being removed from their pool. Returns "" if none are."""
     withheld = local.cooldowns.withheld(query.ring)
-    count = sum(both.size for wanted in query.matching(local.pools) for both in meeting(withheld, wanted))
+    count = sum(
+        overlap.size for wanted in query.matching(local.pools) for overlap in meeting(withheld, wanted)
+    )
     if not count:
         return ""
-    return f"{count} of {_size(local, query)} addresses are being removed from their pool. Add a pool."
+    return (
+        f"{count} of {_count_matching(local, query)} addresses are being removed from their pool. Add a pool."
+    )
 
 
 def _why_unreachable(local: LocalState, query: AddressQuery, reachable: Collection[Peer]) -> str:
     """Explains that unreachable daemons own matching addresses, with advice. Returns "" if they own none."""
-    away: Counter[Peer] = Counter()
+    sizes: Counter[Peer] = Counter()
     for addresses in query.matching(local.pools):
         for run in local.rings[query.ring].within(addresses):
             holder = local.current_holder(run)
             if holder not in reachable:
-                away[holder] += run.size
-    if not away:
+                sizes[holder] += run.size
+    if not sizes:
         return ""
-    owners = sorted(away, key=lambda owner: (-away[owner], owner))
-    total = "1 address belongs" if away.total() == 1 else f"{away.total()} addresses belong"
+    owners = sorted(sizes, key=lambda owner: (-sizes[owner], owner))
+    total = "1 address belongs" if sizes.total() == 1 else f"{sizes.total()} addresses belong"
     running = {peer.name for peer in reachable}
-    why = f"{total} to {_absent(owners[0], reachable)}"
+    why = f"{total} to {_describe_unreachable(owners[0], reachable)}"
     if owners[1:]:
-        shares = [f"{owner if owner.name in running else owner.name} ({away[owner]})" for owner in owners]
+        shares = [f"{owner if owner.name in running else owner.name} ({sizes[owner]})" for owner in owners]
         why = f"{total} to unreachable members: {listed(shares)}"
     if any(owner.name not in running for owner in owners):
         why += (

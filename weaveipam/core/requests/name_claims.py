@@ -128,7 +128,7 @@ class NameClaims:
         """
         self._wanted: dict[Place, float] = {}
         """The names that clients are waiting for, each with the time of its next check."""
-        self._sought: dict[Place, float] = {}
+        self._lookups: dict[Place, float] = {}
         """The wanted names that clients only look up, each with the time at which the lookup expires."""
         self._in_use: set[Place] = set()
         """The wanted names that the electors know to be in use."""
@@ -146,9 +146,9 @@ class NameClaims:
         """The keys of `_under_way` that belong to allocations without a name."""
         self.replication = Replication(local, membership)
         self._nameless_records = NamelessRecords(local, self.replication, self._begin)
-        self.recall = Recall(local, membership, rng, self._state, self._ask)
+        self.recall = Recall(local, membership, rng, self._state, self._send_request)
         self.stale_records = StaleRecords(
-            local, membership, rng, self.replication, self._ask, self._check, is_disk_current
+            local, membership, rng, self.replication, self._send_request, self._check, is_disk_current
         )
         self._unchecked: list[Place] = []
         """The records that this elector has yet to present to their owners in the current round."""
@@ -195,14 +195,14 @@ class NameClaims:
             return None
         self._stored.pop(place, None)
         self._end(place)
-        self._unwant(place)
+        self._drop_wanted(place)
         detail = (
             f"the cluster has {self._local.settings.names_max:,} sticky names and cluster-wide keys, which "
             f"is the limit, and {name} would be a new one. Release those that you no longer need."
         )
         return Refusal(Reason.CONFLICT, detail)
 
-    def _unwant(self, place: Place) -> None:
+    def _drop_wanted(self, place: Place) -> None:
         del self._wanted[place]
         self._in_use.discard(place)
         self._beyond_limit.discard(place)
@@ -270,7 +270,7 @@ class NameClaims:
         has_majority = RULES.is_majority(electors, [peer for peer in electors if self._is_present(peer)])
         if not (self._state.config.by_majority and has_majority) or place in self._in_use:
             return False
-        self._sought[place] = now + self._local.settings.donor_timeout_s
+        self._lookups[place] = now + self._local.settings.donor_timeout_s
         self.want(place, now)
         return True
 
@@ -352,7 +352,7 @@ class NameClaims:
     def receive(self, header: Header, message: NameMessage, now: float) -> list[Step]:
         """Handles a request to store, end, look up or check records, or counts an elector's reply."""
         if isinstance(message, NameReply):
-            return self._count(header.sender, message, now)
+            return self._count_reply(header.sender, message, now)
         if message.number != self._state.config.number:
             return [SendMessage(header.endpoint, Decided(self._state.config.number))]
         if self._local.trust.is_excluded(header.sender):
@@ -360,7 +360,7 @@ class NameClaims:
         if all(entry.action is NameAction.CHECK for entry in message.entries):
             self._check(entry.record for entry in message.entries)
             return []
-        writes, reply = self._answer(message)
+        writes, reply = self._apply_request(message)
         return [*writes, *(() if reply is None else (SendMessage(header.endpoint, reply),))]
 
     def _check(self, records: Iterable[NameRecord]) -> None:
@@ -369,7 +369,7 @@ class NameClaims:
             if not self._nameless_records.is_sent(record.place) and self._local.rings.owns(*record.place):
                 self._local.allocations.mark_changed(record.place)
 
-    def _answer(self, request: NameRequest) -> tuple[list[Step], NameReply | None]:
+    def _apply_request(self, request: NameRequest) -> tuple[list[Step], NameReply | None]:
         """Applies a request as an elector or standby. The reply is None if it may not store records now."""
         if not self._local.readiness.voting or not self._state.stores_names():
             return [], None
@@ -379,7 +379,7 @@ class NameClaims:
         page = None if request.query is None else self._local.names.page(request.query, size)
         return [*writes], replace(reply, is_full=is_full, keeps_durable=True, page=page)
 
-    def _count(self, elector: Peer, reply: NameReply, now: float) -> list[Step]:
+    def _count_reply(self, elector: Peer, reply: NameReply, now: float) -> list[Step]:
         """Counts a reply towards the entries that it acknowledges, and passes it on to the record fetches."""
         losses = self._local.lost_names
         new = (had for had in reply.lost if had.name and had.name_place in self._wanted)
@@ -400,14 +400,14 @@ class NameClaims:
                 under_way.has_room |= not reply.is_full
                 if number in in_use:
                     under_way.in_use.add(elector)
-            self._follow_answers(under_way, now)
+            self._advance_entry(under_way, now)
         return [
             *reports,
             *self.recall.hear(elector, reply, now),
             *self.stale_records.hear(elector, reply, now),
         ]
 
-    def _follow_answers(self, under_way: _UnderWay, now: float) -> None:
+    def _advance_entry(self, under_way: _UnderWay, now: float) -> None:
         """Acts on an entry once a quorum has replied, and retires it once all reachable receivers have."""
         electors, entry = self._state.electors, under_way.entry
         if not RULES.is_name_stored(electors, under_way.answered):
@@ -495,7 +495,7 @@ class NameClaims:
         if self.replication.needs_resync(now):
             self._store_all()
             self.stale_records.look()
-        steps = self._show_records(now)
+        steps = self._present_records(now)
         due, self._released = self._released, []
         for place in due:
             self._local.allocations.changed_names.pop(place, None)
@@ -523,22 +523,22 @@ class NameClaims:
         reconcile = self._reconcile if is_name_place(place) else self._nameless_records.reconcile
         return reconcile(place, now)
 
-    def _show_records(self, now: float) -> list[Step]:
+    def _present_records(self, now: float) -> list[Step]:
         """As an elector, periodically sends some records to their owners, which end the outdated ones."""
-        names, is_due = self._local.names, self._check_at <= now
+        store, is_due = self._local.names, self._check_at <= now
         if is_due or self._check_at == math.inf:
-            self._check_at = now + CHECK_PAUSE * self._local.settings.member_check_s if names else math.inf
+            self._check_at = now + CHECK_PAUSE * self._local.settings.member_check_s if store else math.inf
         if not is_due:
             return []
-        if names.needs_list:
+        if store.needs_list:
             self._ask_for_decision(())
         if not self._unchecked:
-            records = names.snapshot().names
-            some = records if len(records) <= ROUND_MAX else self._rng.sample(records, ROUND_MAX)
-            self._unchecked = sorted(record.place for record in some)
+            records = store.snapshot().names
+            sample = records if len(records) <= ROUND_MAX else self._rng.sample(records, ROUND_MAX)
+            self._unchecked = sorted(record.place for record in sample)
             self._rng.shuffle(self._unchecked)  # spreads the work across electors and restarts
         by_owner: dict[Peer | None, list[NameEntry]] = {}
-        for record in filter(None, map(names.get, self._unchecked[-CHECKS_MAX:])):
+        for record in filter(None, map(store.get, self._unchecked[-CHECKS_MAX:])):
             entry = NameEntry(0, NameAction.CHECK, replace(record, kept=None, number=0))
             by_owner.setdefault(self._holder(record.place), []).append(entry)
         del self._unchecked[-CHECKS_MAX:]
@@ -551,12 +551,12 @@ class NameClaims:
 
     def _check_wanted(self, now: float) -> None:
         """Drops the wanted names that no client waits for, and looks up those that other members hold."""
-        self._sought = {place: until for place, until in self._sought.items() if now < until}
-        wanted = {*self._sought, *(name_place(client.request) for client in self._waiting)}
+        self._lookups = {place: until for place, until in self._lookups.items() if now < until}
+        wanted = {*self._lookups, *(name_place(client.request) for client in self._waiting)}
         for place in [place for place, at in self._wanted.items() if at <= now]:
             self._wanted[place] = now + self._local.settings.donor_timeout_s
             if place not in wanted:
-                self._unwant(place)
+                self._drop_wanted(place)
             elif self._state.freezes_names:
                 self._ask_for_decision(())
             elif place in self._ending:
@@ -616,7 +616,7 @@ class NameClaims:
         repeats = self._repeat.at <= now
         if repeats:
             for under_way in list(self._under_way.values()):
-                self._follow_answers(under_way, now)  # an elector may have become unreachable
+                self._advance_entry(under_way, now)  # an elector may have become unreachable
         due = [under_way for under_way in self._under_way.values() if repeats or now < under_way.sent_at]
         for under_way in due:
             under_way.sent_at = min(under_way.sent_at, now)
@@ -635,18 +635,18 @@ class NameClaims:
         ]
         for holder in sorted(self.replication.all_holders):
             if entries := tuple(entry for entry, silent in missing if holder in silent):
-                steps += self._ask(holder, NameRequest(self._state.config.number, entries), now)
+                steps += self._send_request(holder, NameRequest(self._state.config.number, entries), now)
         if not self._under_way:
             self._repeat.stop()
         return steps
 
-    def _ask(self, elector: Peer, request: NameRequest, now: float) -> list[Step]:
+    def _send_request(self, elector: Peer, request: NameRequest, now: float) -> list[Step]:
         """Sends a request to a member, or handles it synchronously if that member is this daemon."""
         if elector != self._local.me:
             member = as_identity(elector, self._membership)
             return [] if member is None else [SendMessage(member.endpoint, request)]
-        writes, reply = self._answer(request)
-        return writes if reply is None else [*writes, *self._count(elector, reply, now)]
+        writes, reply = self._apply_request(request)
+        return writes if reply is None else [*writes, *self._count_reply(elector, reply, now)]
 
     def _is_used(self, place: Place) -> bool:
         return self._local.allocations.at(place[0], place[1].start) is not None

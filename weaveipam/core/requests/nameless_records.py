@@ -90,8 +90,8 @@ class NamelessRecords:
         # The allocation that was offered a slot can be released before its record is sent. It then passes the
         # slot on here, although it was never in `_sent`.
         if self._beyond_limit and len(self._sent) < self._local.settings.names_max:
-            waiting = next(iter(self._beyond_limit))
-            del self._beyond_limit[waiting]
-            self._local.allocations.mark_changed(waiting)
+            next_place = next(iter(self._beyond_limit))
+            del self._beyond_limit[next_place]
+            self._local.allocations.mark_changed(next_place)
         self._replication.is_limited = bool(self._beyond_limit)
         return sent

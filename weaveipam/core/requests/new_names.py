@@ -70,11 +70,11 @@ class NewNames:
             return self._replies.wait_for_name_pool(waiting)
         reused = (None,) * len(queries) if kept is None else reusable(kept, queries)
         missing = [query for query, address in zip(queries, reused, strict=True) if address is None]
-        own = name_query(name, request.network, self._local.pools) if kept is None else None
-        allowed = self._allowed(request, missing, own)
+        own_query = name_query(name, request.network, self._local.pools) if kept is None else None
+        allowed = self._allowed(request, missing, own_query)
         if not isinstance(allowed, tuple):
             return self._replies.wait(waiting) if allowed is None else self._replies.refuse(waiting, allowed)
-        place = None if own is None else name_place(request)
+        place = None if own_query is None else name_place(request)
         if place is not None and (refusal := self._names.refusal(place, name)):
             return self._replies.refuse(waiting, refusal)
         if place is not None and self._local.has_received(*place) and not self._names.may_use(place, now):
@@ -83,8 +83,10 @@ class NewNames:
         if taken is None:
             return steps
         new = iter(self._supply.assigned(taken))
-        for_name = next(new) if kept is None else kept.addresses[-1]
-        allocation = allocation_for(request, (*(address or next(new) for address in reused), for_name), name)
+        name_assignment = next(new) if kept is None else kept.addresses[-1]
+        allocation = allocation_for(
+            request, (*(address or next(new) for address in reused), name_assignment), name
+        )
         return [*steps, *self._store(waiting, taken, allocation, now, kept)]
 
     def _allowed(

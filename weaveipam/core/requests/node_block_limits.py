@@ -62,10 +62,10 @@ class NodeBlockLimits:
         limited: list[AddressQuery] = []
         for query in queries:
             is_owned = restoring and query.exact and self._local.rings.owns(query.ring, query.within[0])
-            left = query if is_owned else self._limit(query)
-            if left is None or isinstance(left, Refusal):
-                return left
-            limited.append(left)
+            restricted = query if is_owned else self._limit(query)
+            if restricted is None or isinstance(restricted, Refusal):
+                return restricted
+            limited.append(restricted)
         return tuple(limited)
 
     def _limit(self, query: AddressQuery) -> AddressQuery | Refusal | None:
@@ -79,20 +79,22 @@ class NodeBlockLimits:
         # A request for a specific address may get the gateway address, because that is how the gateway itself
         # is allocated.
         usable = [
-            self._claims.blocks[_open_slice(pool_slice)] if query.exact else subnet.usable
+            self._claims.blocks[_unreserved_slice(pool_slice)] if query.exact else subnet.usable
             for pool_slice, subnet in subnets.items()
         ]
         others = [pool_slice for pool_slice in query.slices if pool_slice not in divided]
         for pool_slice in others:
             usable += self._local.pools.spaces[pool_slice].assignable
         usable.sort()
-        within = tuple(both for addresses in query.within or usable for both in meeting(usable, addresses))
-        left = query.of(lambda pool_slice: pool_slice in subnets or pool_slice in others)
-        if within and left.slices:
-            return replace(left, within=within)
-        if any(self._claims.is_taking(_open_slice(pool_slice)) for pool_slice in divided):
+        within = tuple(
+            overlap for addresses in query.within or usable for overlap in meeting(usable, addresses)
+        )
+        restricted = query.of(lambda pool_slice: pool_slice in subnets or pool_slice in others)
+        if within and restricted.slices:
+            return replace(restricted, within=within)
+        if any(self._claims.is_taking(_unreserved_slice(pool_slice)) for pool_slice in divided):
             return None
-        return self._why_none(query, divided[0])
+        return self._why_unusable(query, divided[0])
 
     def why_waiting(self) -> str:
         """Explains that this node cannot claim its block until it knows its `podCIDR`, or returns ""."""
@@ -130,14 +132,14 @@ class NodeBlockLimits:
 
     def _subnet(self, pool_slice: PoolSlice) -> PodSubnet | None:
         """Returns this node's pod subnet in a pool, or None if the node has no block in that pool."""
-        block = self._claims.blocks.get(_open_slice(pool_slice))
+        block = self._claims.blocks.get(_unreserved_slice(pool_slice))
         for node_block in self._local.pools[pool_slice.pool].per_node:
             if block is not None and node_block.family is pool_slice.ring.family:
                 return pod_subnet(block, node_block)
         return None
 
-    def _why_none(self, query: AddressQuery, pool_slice: PoolSlice) -> Refusal:
-        family, block = pool_slice.ring.family, self._claims.blocks.get(_open_slice(pool_slice))
+    def _why_unusable(self, query: AddressQuery, pool_slice: PoolSlice) -> Refusal:
+        family, block = pool_slice.ring.family, self._claims.blocks.get(_unreserved_slice(pool_slice))
         if block is not None:
             wanted = ", ".join(format_range(family, addresses) for addresses in query.within)
             detail = (
@@ -145,7 +147,7 @@ class NodeBlockLimits:
                 f"{pool_slice.pool}, or is set aside there. Ask the node that has its block."
             )
             return Refusal(Reason.INVALID, detail, Cause.UNUSABLE_ADDRESS, wanted)
-        if not self._claims.serves(_open_slice(pool_slice)):
+        if not self._claims.serves(_unreserved_slice(pool_slice)):
             selector = self._local.pools[pool_slice.pool].node_selector
             detail = (
                 f"pool {pool_slice.pool} has blocks only for nodes with {selector}. Use another pool here."
@@ -193,6 +195,6 @@ class NodeBlockLimits:
         return Refusal(Reason.EXHAUSTED, detail)
 
 
-def _open_slice(pool_slice: PoolSlice) -> PoolSlice:
+def _unreserved_slice(pool_slice: PoolSlice) -> PoolSlice:
     """Returns the unreserved slice of the same pool and ring, from which nodes claim their blocks."""
     return pool_slice._replace(reserved=False)

@@ -35,7 +35,7 @@ WHYS_SHOWN = 3
 """The most pools whose mismatch an error message explains. The remaining pools are only counted."""
 _UNKNOWN = "the request does not contain its label"
 
-_parsed = lru_cache(4096)(parse_selector)
+_parse_cached = lru_cache(4096)(parse_selector)
 
 
 class Labels(NamedTuple):
@@ -84,7 +84,7 @@ def _requested_service_pool(network: str, want: Want, pools: Pools) -> str:
     if named := [name for name in want.pools if pools[name].services]:
         return min(named)
     for_services = [pool for pool in _overlapping(network, want, pools) if pool.services]
-    return for_services[0].name if for_services and not _outside(for_services, want) else ""
+    return for_services[0].name if for_services and not _addresses_outside(for_services, want) else ""
 
 
 def _choose(
@@ -97,11 +97,11 @@ def _choose(
         return named
     chosen: tuple[str, ...] | Refusal
     if want.selector and not want.pools:
-        chosen = _labelled(request.network, want.selector, pools, for_pod=is_new_pod)
-    elif node_labels is None or _names_addresses(want):
+        chosen = _pools_with_labels(request.network, want.selector, pools, for_pod=is_new_pod)
+    elif node_labels is None or _is_single_address(want):
         chosen = pools.names(request.network)
     else:
-        chosen = _selecting(request, want, pools, node_labels)
+        chosen = _selecting_pools(request, want, pools, node_labels)
     if want.pools:
         others = () if isinstance(chosen, Refusal) else chosen
         return (*named, *(name for name in others if name not in named))
@@ -123,11 +123,11 @@ def _without_restricted(
         why = _why_unselected(pool, known) if pool.restricted else ""
         if not why:
             allowed.append(name)
-        elif name in want.pools or not want.within or _names_addresses_of(pool, want):
+        elif name in want.pools or not want.within or _is_inside_pool(pool, want):
             denials.append(f"pool {name} is restricted, and {why}")
             if _UNKNOWN in why:  # do not fall back to a later pool just because the API server is slow
                 return Refusal(Reason.NOT_READY, f"{denials[-1]}. The pod waits until its labels are known.")
-    if denials and not any(not want.within or _names_addresses_of(pools[name], want) for name in allowed):
+    if denials and not any(not want.within or _is_inside_pool(pools[name], want) for name in allowed):
         return Refusal(Reason.INVALID, f"{denials[0]}. Use another pool, or ask its administrator.")
     return tuple(allowed)
 
@@ -181,20 +181,22 @@ def in_no_pool(text: str, network: str) -> str:
     return f"{text} is in no pool of network {network}. {TO_LIST}"
 
 
-def _names_addresses(want: Want) -> bool:
+def _is_single_address(want: Want) -> bool:
     """Returns whether a want is for one specific address, which then determines the pool."""
     return len(want.within) == 1 and want.within[0].size == 1
 
 
-def _names_addresses_of(pool: Pool, want: Want) -> bool:
+def _is_inside_pool(pool: Pool, want: Want) -> bool:
     """
     Returns whether a want is for ranges inside a pool, as in whereabouts configurations.
 
     A range that extends beyond the pool does not count as a request for that pool.
     """
-    wholes = union(part.range for part in pool.ranges if part.family is want.family)
-    shared = {addresses: both for addresses in want.within if (both := meeting(wholes, addresses))}
-    return bool(shared) and all(both == (addresses,) for addresses, both in shared.items())
+    pool_ranges = union(part.range for part in pool.ranges if part.family is want.family)
+    overlaps = {
+        addresses: overlap for addresses in want.within if (overlap := meeting(pool_ranges, addresses))
+    }
+    return bool(overlaps) and all(overlap == (addresses,) for addresses, overlap in overlaps.items())
 
 
 def _meant_by_ranges(request: PoolChoice, want: Want, pools: Pools) -> frozenset[str]:
@@ -207,12 +209,12 @@ def _meant_by_ranges(request: PoolChoice, want: Want, pools: Pools) -> frozenset
     machines.
     """
     manual = [pool for pool in _overlapping(request.network, want, pools) if pool.manual]
-    is_covered = not _outside(manual, want)
+    is_covered = not _addresses_outside(manual, want)
 
     def is_meant(pool: Pool) -> bool:
         if pool.services and request.subject.name:
             return False
-        if _names_addresses_of(pool, want):
+        if _is_inside_pool(pool, want):
             return True
         if not want.ranged or pool.services or pool.label(MANAGED_BY_LABEL):
             return False
@@ -228,15 +230,15 @@ def _overlapping(network: str, want: Want, pools: Pools) -> tuple[Pool, ...]:
     return pools.overlapping([RingRanges(RingId(network, want.family), want.within)])
 
 
-def _outside(some: Iterable[Pool], want: Want) -> tuple[Range, ...]:
+def _addresses_outside(pools: Iterable[Pool], want: Want) -> tuple[Range, ...]:
     """Returns the addresses in the ranges of a want that are in none of the given pools."""
-    theirs = (part.range for pool in some for part in pool.ranges if part.family is want.family)
-    return subtract(union(want.within), theirs)
+    covered = (part.range for pool in pools for part in pool.ranges if part.family is want.family)
+    return subtract(union(want.within), covered)
 
 
-def _labelled(network: str, text: str, pools: Pools, *, for_pod: bool) -> tuple[str, ...] | Refusal:
+def _pools_with_labels(network: str, text: str, pools: Pools, *, for_pod: bool) -> tuple[str, ...] | Refusal:
     try:
-        selector = _parsed(text)
+        selector = _parse_cached(text)
     except ValueError as error:
         return Refusal(Reason.INVALID, f"selector: {error}")
     names = (name for name in pools.names(network) if not (for_pod and pools[name].services))
@@ -247,7 +249,7 @@ def _labelled(network: str, text: str, pools: Pools, *, for_pod: bool) -> tuple[
     return Refusal(Reason.NO_SUCH_POOL, detail)
 
 
-def _selecting(
+def _selecting_pools(
     request: PoolChoice, want: Want, pools: Pools, node_labels: Mapping[str, str]
 ) -> tuple[str, ...] | Refusal:
     """Returns the pools whose selectors match the request, followed by the pools without selectors."""
@@ -271,10 +273,10 @@ def _selecting(
     # Explain pools with selectors first, because a manual pool is rarely meant for a request that does not
     # name it.
     nearest = sorted((name for name in reasons if name in related), key=lambda name: pools[name].manual)
-    whys = [f"{name} {reasons[name]}" for name in nearest[:WHYS_SHOWN]]
+    explanations = [f"{name} {reasons[name]}" for name in nearest[:WHYS_SHOWN]]
     more = f" and {len(nearest) - WHYS_SHOWN} other pools do not either" if len(nearest) > WHYS_SHOWN else ""
     detail = (
-        f"no pool of network {request.network} serves this request: {', '.join(whys)}{more}. "
+        f"no pool of network {request.network} serves this request: {', '.join(explanations)}{more}. "
         "Name a pool in the request, or create one without selectors."
     )
     return Refusal(Reason.NO_SUCH_POOL, detail)
@@ -345,7 +347,7 @@ def _why_unselected(pool: Pool, known: Iterable[Labels]) -> str:
 def _why_not_selected(text: str, labels: Labels) -> str:
     """Explains why the selector `text` does not match the labels. Returns "" if it matches."""
     try:
-        selector = _parsed(text)
+        selector = _parse_cached(text)
     except ValueError:  # possibly the syntax of a later release
         return "this daemon cannot read that selector"
     if not all(

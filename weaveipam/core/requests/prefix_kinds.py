@@ -55,8 +55,8 @@ def fitting(want: Want, network: str, names: Sequence[str], pools: Pools) -> tup
         return tuple(names)
     if want.kind and want.kind not in list(PrefixKind):
         return Refusal(Reason.INVALID, f"there is no kind {want.kind}. Use one of {', '.join(PrefixKind)}.")
-    block, exact = _is_block(want, names, pools), _exact(want)
-    allowed = _allowed(want.kind, block=block, exact=exact is not None)
+    block, exact = _is_block(want, names, pools), _exact_address(want)
+    allowed = _allowed_kinds(want.kind, block=block, exact=exact is not None)
     if not (block or want.kind or want.pools or want.selector or exact is not None):
         allowed = tuple(kind for kind in allowed if kind != PrefixKind.LOOPBACK)
     if exact is not None and not block:
@@ -67,7 +67,7 @@ def fitting(want: Want, network: str, names: Sequence[str], pools: Pools) -> tup
     if fits and want.kind:
         # A block should be smaller than its pool, so a pool that the block would fill entirely comes last.
         return tuple(
-            sorted(fits, key=lambda name: (_is_whole(want, pools[name]), allowed.index(pools[name].kind)))
+            sorted(fits, key=lambda name: (_fills_pool(want, pools[name]), allowed.index(pools[name].kind)))
         )
     if fits:
         return tuple(fits)
@@ -75,7 +75,7 @@ def fitting(want: Want, network: str, names: Sequence[str], pools: Pools) -> tup
         address = Prefix("", PrefixKind(want.kind), *exact)
         if problem := address_problem(prefixes(list(pools), network), address):
             return Refusal(Reason.INVALID, problem)
-    return Refusal(Reason.INVALID, _why(want, block, allowed, names, pools, network))
+    return Refusal(Reason.INVALID, _why_no_kind_fits(want, block, allowed, names, pools, network))
 
 
 def _is_block(want: Want, names: Sequence[str], pools: Pools) -> bool:
@@ -85,7 +85,7 @@ def _is_block(want: Want, names: Sequence[str], pools: Pools) -> bool:
     return want.prefix_length is not None and want.prefix_length < family.bits
 
 
-def _is_whole(want: Want, pool: Pool) -> bool:
+def _fills_pool(want: Want, pool: Pool) -> bool:
     """Returns whether the requested block is at least as large as the largest range of a pool."""
     length = want.prefix_length
     return length is not None and all(
@@ -93,14 +93,14 @@ def _is_whole(want: Want, pool: Pool) -> bool:
     )
 
 
-def _exact(want: Want) -> tuple[Family, Range] | None:
+def _exact_address(want: Want) -> tuple[Family, Range] | None:
     """Returns the specific address that a want asks for, or None if it does not ask for one."""
     if want.family is None or len(want.within) != 1 or want.within[0].size != 1:
         return None
     return want.family, want.within[0]
 
 
-def _allowed(kind: str, *, block: bool, exact: bool) -> tuple[str, ...]:
+def _allowed_kinds(kind: str, *, block: bool, exact: bool) -> tuple[str, ...]:
     if not kind:
         return ANY_BLOCK if block else ANY_ADDRESS
     if block:
@@ -108,7 +108,7 @@ def _allowed(kind: str, *, block: bool, exact: bool) -> tuple[str, ...]:
     return (ADDRESS_PARENTS if exact else ADDRESS_SOURCES)[PrefixKind(kind)]
 
 
-def _why(
+def _why_no_kind_fits(
     want: Want, block: bool, allowed: Sequence[str], names: Sequence[str], pools: Pools, network: str
 ) -> str:
     """Explains that none of the candidate pools has a suitable kind, and suggests pools that do."""
@@ -121,8 +121,8 @@ def _why(
     kinds = " or ".join(f"kind {kind}" if kind else "no kind" for kind in allowed)
     others = [name for name in pools.names(network) if pools[name].kind in allowed]
     use = f"Use pool {listed(others)}." if others else "Create such a pool, or ask for another kind."
-    return f"{_shown(names, pools)} cannot serve {wanted}: only pools of {kinds} can. {use}"
+    return f"{_describe_pools(names, pools)} cannot serve {wanted}: only pools of {kinds} can. {use}"
 
 
-def _shown(names: Sequence[str], pools: Pools) -> str:
+def _describe_pools(names: Sequence[str], pools: Pools) -> str:
     return listed([f"{name} ({pools[name].kind or 'no kind'})" for name in names])

@@ -36,25 +36,25 @@ def cache_key(request: PoolChoice, pools: Pools, node_labels: Mapping[str, str] 
     """Returns a key that only requests with the same queries share. It omits irrelevant names and labels."""
     network = request.network
     has_names = cached(pools, ("preallocations", network), lambda: _has_preallocations(pools, network))
-    labels = cached(pools, ("labels", network), lambda: _labels(pools, network))
+    labels = cached(pools, ("labels", network), lambda: _selector_keys(pools, network))
     node = None if node_labels is None else frozenset(node_labels.items())
     subject = bool(request.subject.name), _label_values(request.subject, labels)
     return request._replace(name=request.name if has_names else "", subject=NOBODY), subject, node
 
 
-def _selective(pools: Pools, network: str) -> list[str]:
+def _selective_pools(pools: Pools, network: str) -> list[str]:
     """Returns a network's pools that have preallocations, or selectors for pods or namespaces."""
     return [name for name in pools.selective if pools.serves(network, name)]
 
 
 def _has_preallocations(pools: Pools, network: str) -> bool:
-    return any(pools[name].preallocations for name in _selective(pools, network))
+    return any(pools[name].preallocations for name in _selective_pools(pools, network))
 
 
-def _labels(pools: Pools, network: str) -> frozenset[str]:
+def _selector_keys(pools: Pools, network: str) -> frozenset[str]:
     """Returns the keys of the namespace and pod labels by which a network's pools select."""
     found: set[str] = set()
-    for name in _selective(pools, network):
+    for name in _selective_pools(pools, network):
         for text in (pools[name].namespace_selector, pools[name].pod_selector):
             try:
                 found.update(requirement.key for requirement in parse_selector(text).requirements if text)

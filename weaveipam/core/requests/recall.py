@@ -98,12 +98,12 @@ class Recall:
 
     def why_waiting(self) -> str:
         """Returns the error message for a request that is still waiting for the electors' records."""
-        answered = () if self._fetch is None else (*self._fetch.responses, *self._fetch.unable)
-        silent = [display_name(peer, self._membership) for peer in sorted(self._state.electors - {*answered})]
-        waits = f"{listed(silent)} did not answer" if self._fetch and silent else "it is not admitted yet"
+        replied = () if self._fetch is None else (*self._fetch.responses, *self._fetch.unable)
+        silent = [display_name(peer, self._membership) for peer in sorted(self._state.electors - {*replied})]
+        obstacle = f"{listed(silent)} did not answer" if self._fetch and silent else "it is not admitted yet"
         return (
             f"{self._local.me.name} has a new identity, and its disk may be out of date. It serves durable "
-            f"keys once a majority of the electors has confirmed them, but {waits}. Run weaveipam check."
+            f"keys once a majority of the electors has confirmed them, but {obstacle}. Run weaveipam check."
         )
 
     def why_unreleased(self, request: Release, is_lost: Callable[[Allocation], bool]) -> str | None:
@@ -182,7 +182,7 @@ class Recall:
         steps: list[Step] = []
         for elector in self._fetch.awaited:
             steps += self._ask_for_page(elector, now)
-        return [*steps, *self._go_on(now)]
+        return [*steps, *self._advance(now)]
 
     def _resend_ends(self) -> None:
         """Queues the tombstones for an earlier identity, which the previous process may not have sent."""
@@ -205,10 +205,10 @@ class Recall:
             self._places.update(record.place for record in records)
         if elector == self._local.me:
             self._retry.soon(now)  # lets clients be served between pages
-            return self._go_on(now)
-        return [*self._ask_for_page(elector, now), *self._go_on(now)]
+            return self._advance(now)
+        return [*self._ask_for_page(elector, now), *self._advance(now)]
 
-    def _go_on(self, now: float) -> list[Step]:
+    def _advance(self, now: float) -> list[Step]:
         """
         Once a quorum has replied, starts the second phase, or applies the result of the second phase.
 
@@ -218,9 +218,9 @@ class Recall:
         if fetch is None:
             return []
         if not RULES.is_majority(electors, fetch.responses):
-            may_answer = any(is_present(peer, self._membership) for peer in fetch.awaited)
+            may_reply = any(is_present(peer, self._membership) for peer in fetch.awaited)
             has_replied = RULES.is_majority(electors, {*fetch.responses, *fetch.unable})
-            return self._conclude(None, now) if has_replied and not may_answer else []
+            return self._conclude(None, now) if has_replied and not may_reply else []
         if self._places is None:
             return self._conclude([*chain(*fetch.responses.values())], now)
         self._fetch = RecordFetch(self._spans(self._places), electors, self._rng, is_brief=False)

@@ -110,6 +110,6 @@ def ranges_after(
     """Returns the parts of the sorted ranges that come after the address in `place`."""
     ring, address = place
     index = bisect_right(ranges, (ring, address.start), key=lambda each: (each[0], each[1].start))
-    of_ring, last = ranges[max(0, index - 1)]
-    is_cut = index > 0 and of_ring == ring and address.stop < last.stop
-    return [*([(ring, Range(address.stop, last.stop))] if is_cut else ()), *ranges[index:]]
+    last_ring, last = ranges[max(0, index - 1)]
+    is_split = index > 0 and last_ring == ring and address.stop < last.stop
+    return [*([(ring, Range(address.stop, last.stop))] if is_split else ()), *ranges[index:]]

@@ -50,13 +50,13 @@ class Releases:
         existing = None
         if request.key is not None:
             existing = self._local.allocations.get(request.network, request.key)
-            others = (
+            detached = (
                 None
                 if existing is None
                 else shared_allocations.detach(self._local.allocations, existing, [request.key])
             )
-            if others is not None:
-                return [*steps, others, Reply(request_id, Released(()))]
+            if detached is not None:
+                return [*steps, detached, Reply(request_id, Released(()))]
         elif request.address is not None:
             family, address = request.address
             ring = RingId(request.network, family)
@@ -126,12 +126,12 @@ class Releases:
 
     def wake(self, now: float) -> list[Step]:
         """Releases expired allocations, and idle sticky names whose addresses another node now owns."""
-        over = self._allocation_manager.take_expired(now)
+        expired = self._allocation_manager.take_expired(now)
         lost = self._local.foreign.waiting()
-        if not over and not lost:
+        if not expired and not lost:
             return []
-        steps = self._allocation_manager.release((*over, *lost), now, Ending.EXPIRED)
-        for allocation in over:
+        steps = self._allocation_manager.release((*expired, *lost), now, Ending.EXPIRED)
+        for allocation in expired:
             key, network, text = allocation.key, allocation.network, text_of(allocation)
             steps.append(Report.info("lease-expired", key=key, network=network, addresses=text))
         return steps

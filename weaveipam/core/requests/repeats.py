@@ -49,7 +49,7 @@ class Repeats:
         """Responds to a request with its existing allocation, rejects it, or leaves it waiting."""
         request, pools = waiting.request, self._local.pools
         if (response := self._confirmation.of(existing)) is not OwnerResponse.CONFIRMED:
-            return self._doubt(waiting, existing, response, now)
+            return self._handle_unconfirmed(waiting, existing, response, now)
         waiting.unconfirmed = False
         if existing.key == shared_allocations.key_for(request):
             queries = resolve(repeated(request, existing), pools)
@@ -57,9 +57,9 @@ class Repeats:
             queries = resolve(request, pools, self._local.node_labels)
         if isinstance(queries, Refusal):
             return self._replies.refuse(waiting, queries)
-        return self._give_again(waiting, existing, queries, now)
+        return self._reuse(waiting, existing, queries, now)
 
-    def _doubt(
+    def _handle_unconfirmed(
         self, waiting: WaitingClient, existing: Allocation, response: OwnerResponse, now: float
     ) -> list[Step]:
         """
@@ -69,15 +69,15 @@ class Repeats:
         However, an allocation that is durable, has a TTL or is shared is assumed to be in use. Unless its
         address is known to be lost, it is kept and the request is rejected instead.
         """
-        stays = existing.durable or existing.ttl_s is not None or existing.shared
-        awaited = response is OwnerResponse.AWAITED or (stays and response is OwnerResponse.UNREACHABLE)
+        must_keep = existing.durable or existing.ttl_s is not None or existing.shared
+        awaited = response is OwnerResponse.AWAITED or (must_keep and response is OwnerResponse.UNREACHABLE)
         if awaited and not waiting.late:
             # Ask only once, although every reply about any address causes a retry.
             if not waiting.unconfirmed:
                 self._confirmation.ask(now)
             waiting.unconfirmed = True
             return self._replies.wait(waiting)
-        if stays and response is not OwnerResponse.LOST:
+        if must_keep and response is not OwnerResponse.LOST:
             return self._replies.refuse(waiting, self._confirmation.why_not(existing))
         if shared_allocations.has_others(self._local.allocations, existing, waiting.request):
             detail = (
@@ -90,7 +90,7 @@ class Repeats:
             *self._attempt(waiting, now),
         ]
 
-    def _give_again(
+    def _reuse(
         self, waiting: WaitingClient, existing: Allocation, queries: tuple[AddressQuery, ...], now: float
     ) -> list[Step]:
         """Responds with the addresses that the key has or that are kept for its name, if they fit."""
@@ -130,8 +130,8 @@ class Repeats:
                 boot=request.boot,
                 labels=request.labels,
             )
-        elif (unused := why_unused(self._local, existing)) is not None:
-            return self._replies.refuse(waiting, unused)
+        elif (refusal := why_unused(self._local, existing)) is not None:
+            return self._replies.refuse(waiting, refusal)
         elif is_reserved(existing) and not self._names.may_answer(existing.name_place, now):
             return self._replies.wait_for_electors(waiting)
         else:

@@ -155,11 +155,11 @@ class Replication:
         if self._check_at == math.inf or self._check_at <= now:
             self._choose_standby()
             self._skipped &= self.holders
-            back = {member for member in self._skipped if is_present(member, self._membership)}
-            self._skipped -= back
+            returned = {member for member in self._skipped if is_present(member, self._membership)}
+            self._skipped -= returned
             is_watching = self._skipped or self._needs_standby
             self._check_at = now + self._local.settings.inquiry_s if is_watching else math.inf
-            return bool(back)
+            return bool(returned)
         return False
 
     def _choose_standby(self) -> None:

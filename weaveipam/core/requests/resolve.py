@@ -76,10 +76,10 @@ class AddressQuery:
         if not self.within:
             return [addresses for space in spaces for addresses in space.assignable]
         return [
-            both
+            overlap
             for space in spaces
             for addresses in self.within
-            for both in space.assignable_within(addresses)
+            for overlap in space.assignable_within(addresses)
         ]
 
     def suits(self, assigned: Assigned) -> bool:
@@ -104,24 +104,24 @@ def resolve(
         node_labels: This node's labels, or None to ignore the pools' selectors because the key already has
             addresses.
     """
-    wrong = why_malformed(request)
-    if wrong:
-        return Refusal(Reason.INVALID, wrong)
-    return _cached(request.choice, pools, node_labels)
+    problem = why_malformed(request)
+    if problem:
+        return Refusal(Reason.INVALID, problem)
+    return _resolve_cached(request.choice, pools, node_labels)
 
 
-def _cached(
+def _resolve_cached(
     request: PoolChoice, pools: Pools, node_labels: Mapping[str, str] | None
 ) -> tuple[AddressQuery, ...] | Refusal:
     if not pools.names(request.network):
-        return Refusal(Reason.NO_SUCH_POOL, _no_pools(request.network))
-    compute = partial(_resolved, request, pools, node_labels)
+        return Refusal(Reason.NO_SUCH_POOL, _why_no_pools(request.network))
+    compute = partial(_resolve_uncached, request, pools, node_labels)
     if any(addresses.size == 1 for want in request.wants for addresses in want.within):
         return compute()  # requests for a specific address rarely repeat
     return cached(pools, cache_key(request, pools, node_labels), compute)
 
 
-def _resolved(
+def _resolve_uncached(
     request: PoolChoice, pools: Pools, node_labels: Mapping[str, str] | None
 ) -> tuple[AddressQuery, ...] | Refusal:
     """Resolves a well-formed request without the cache, in time linear in the network's number of pools."""
@@ -136,19 +136,21 @@ def _resolved(
         families = choice.families()
         if not families:
             family = int(want.family or Family.V4)
-            return Refusal(Reason.INVALID, f"no IPv{family} addresses in {_pools(names)}. {TO_LIST}")
+            return Refusal(Reason.INVALID, f"no IPv{family} addresses in {_describe_pools(names)}. {TO_LIST}")
         for family in families:
             query = choice.query(family)
             if isinstance(query, Refusal):
                 return query
             queries.append(query)
     if request.other_families:
-        queries += _others(request, {query.ring.family for query in queries}, pools, node_labels)
+        queries += _other_family_queries(
+            request, {query.ring.family for query in queries}, pools, node_labels
+        )
         queries.sort(key=lambda query: query.ring.family)
     return tuple(queries)
 
 
-def _others(
+def _other_family_queries(
     request: PoolChoice, named: Collection[Family], pools: Pools, node_labels: Mapping[str, str] | None
 ) -> list[AddressQuery]:
     """
@@ -157,21 +159,23 @@ def _others(
     The queries use `other_pools`, or else the pools that the request specifies. If there are none, they use
     the pools that would serve a request without wants.
     """
-    where = request.other_pools
-    if where is None:
-        where = next((want.pools for want in request.wants if want.pools), ())
+    pool_names = request.other_pools
+    if pool_names is None:
+        pool_names = next((want.pools for want in request.wants if want.pools), ())
     local_first = any(want.local_first for want in request.wants)
-    families = (family for family in _families_of(where, pools) if family not in named)
-    wants = tuple(Want(family, where, local_first=local_first) for family in families)
-    if where and not wants:
+    families = (family for family in _families_of(pool_names, pools) if family not in named)
+    wants = tuple(Want(family, pool_names, local_first=local_first) for family in families)
+    if pool_names and not wants:
         return []
-    queries = _cached(request._replace(wants=wants, other_families=False), pools, node_labels)
+    queries = _resolve_cached(request._replace(wants=wants, other_families=False), pools, node_labels)
     if isinstance(queries, Refusal):
         return []
-    return [query for query in queries if query.ring.family not in named and not _is_futile(query, pools)]
+    return [
+        query for query in queries if query.ring.family not in named and not _is_fully_reserved(query, pools)
+    ]
 
 
-def _is_futile(query: AddressQuery | Refusal, pools: Pools) -> bool:
+def _is_fully_reserved(query: AddressQuery | Refusal, pools: Pools) -> bool:
     """Returns whether a query asks for any address in a family that all of its pools have fully reserved."""
     if isinstance(query, Refusal) or query.within:
         return False
@@ -217,30 +221,30 @@ def repeated(request: Allocate, existing: Allocation) -> Allocate:
     A want keeps its own pools if it explicitly asks for something else, so that the conflict is detected.
     """
     if request.other_families:
-        request = _as_given(request, existing)
+        request = _with_existing_families(request, existing)
     if len(request.wants) != len(existing.given):
         return request
     wants: list[Want] = []
     for want, assigned in zip(request.wants, existing.given, strict=True):
-        again = replace(want, family=want.family or assigned.family)
-        will_do = not want.within or any(within.covers(assigned.range) for within in want.within)
+        narrowed = replace(want, family=want.family or assigned.family)
+        is_within = not want.within or any(within.covers(assigned.range) for within in want.within)
         may_change = want.fallback or not (want.pools or want.selector)
-        if will_do and may_change and again.family is assigned.family:
-            again = replace(again, pools=(assigned.pool,), fallback=False)
-        wants.append(again)
+        if is_within and may_change and narrowed.family is assigned.family:
+            narrowed = replace(narrowed, pools=(assigned.pool,), fallback=False)
+        wants.append(narrowed)
     return replace(request, wants=tuple(wants))
 
 
-def _as_given(request: Allocate, existing: Allocation) -> Allocate:
+def _with_existing_families(request: Allocate, existing: Allocation) -> Allocate:
     """Replaces `other_families` in a request with explicit wants for the families that its key has."""
-    left = list(request.wants)
+    unmatched = list(request.wants)
     wants: list[Want] = []
     for assigned in existing.given:
-        wanted = next((want for want in left if want.family in {None, assigned.family}), None)
+        wanted = next((want for want in unmatched if want.family in {None, assigned.family}), None)
         if wanted is not None:
-            left.remove(wanted)
+            unmatched.remove(wanted)
         wants.append(wanted or Want(assigned.family))
-    return replace(request, wants=(*wants, *left), other_families=False)
+    return replace(request, wants=(*wants, *unmatched), other_families=False)
 
 
 def satisfies(existing: Allocation, queries: Sequence[AddressQuery]) -> bool:
@@ -264,9 +268,9 @@ def _default_families(names: Sequence[str], pools: Pools) -> tuple[Family, ...]:
     is dual-stack, while an IPv6 pool that is created later for another purpose does not affect existing
     clients. See `state.families`.
     """
-    carriers = [name for name in names if pools.has_family(name, Family.V4)]
-    carriers = [*carriers, *(name for name in names if name in pools.serving_all)] if carriers else [*names]
-    return _families_of(carriers, pools)
+    sources = [name for name in names if pools.has_family(name, Family.V4)]
+    sources = [*sources, *(name for name in names if name in pools.serving_all)] if sources else [*names]
+    return _families_of(sources, pools)
 
 
 @dataclass(frozen=True, slots=True)
@@ -284,18 +288,19 @@ class _Choice:
     def families(self) -> tuple[Family, ...]:
         """Returns the families that need a query. Only a request without any wants can have several."""
         if not self.request.wants:
-            return self._served(_default_families(self.names, self.pools))
+            return self._without_reserved(_default_families(self.names, self.pools))
         families = _families_of(self.names, self.pools)
         if self.want.family is not None:
             return (self.want.family,) if self.want.family in families else ()
-        return () if self.want.within else self._served(families)[:1]
+        return () if self.want.within else self._without_reserved(families)[:1]
 
-    def _served(self, families: tuple[Family, ...]) -> tuple[Family, ...]:
+    def _without_reserved(self, families: tuple[Family, ...]) -> tuple[Family, ...]:
         """Omits fully reserved families, unless none would remain. This lets an operator retire a family."""
         if not families[1:]:
             return families
         return (
-            tuple(family for family in families if not _is_futile(self.query(family), self.pools)) or families
+            tuple(family for family in families if not _is_fully_reserved(self.query(family), self.pools))
+            or families
         )
 
     def query(self, family: Family) -> AddressQuery | Refusal:
@@ -326,8 +331,8 @@ class _Choice:
             slices = [pools.slice_for(name, ring, within) for name in self.names]
         slices = [pool_slice for pool_slice in slices if self._has_any(pool_slice, within)]
         if not slices:
-            return self._why_none(ring, within)
-        later = self._later(slices)
+            return self._why_no_address(ring, within)
+        later = self._fallback_slices(slices)
         if want.ranged and not want.pools:  # the order of the ranges overrides the order of pool names
             slices.sort(key=lambda pool_slice: (pool_slice in later, self._first_range(pool_slice)))
         return AddressQuery(ring, tuple(slices), tuple(within), size, want.ranged, later)
@@ -337,7 +342,7 @@ class _Choice:
         found = map(self.pools.spaces[pool_slice].assignable_within, self.want.within)
         return next((index for index, addresses in enumerate(found) if addresses), 0)
 
-    def _later(self, slices: Sequence[PoolSlice]) -> frozenset[PoolSlice]:
+    def _fallback_slices(self, slices: Sequence[PoolSlice]) -> frozenset[PoolSlice]:
         """Returns the fallback slices: all specified pools but the first, or else the non-preferred pools."""
         if self.want.pools:
             return frozenset(slices[1:])
@@ -362,14 +367,14 @@ class _Choice:
             detail = "an index stands for one address. Leave out the range and the prefix length."
             return Refusal(Reason.INVALID, detail)
         name = next(name for name in self.names if self.pools.has_family(name, ring.family))
-        left = index
+        offset = index
         for addresses in ranges_of(self.pools[name], ring.family):
-            if 0 <= left < addresses.size:
-                return (Range(addresses.start + left, addresses.start + left + 1),)
-            left -= addresses.size
+            if 0 <= offset < addresses.size:
+                return (Range(addresses.start + offset, addresses.start + offset + 1),)
+            offset -= addresses.size
         detail = (
             f"pool {name} has no address {index}: its IPv{int(ring.family)} addresses are "
-            f"0 to {index - left - 1}"
+            f"0 to {index - offset - 1}"
         )
         return Refusal(Reason.INVALID, detail)
 
@@ -382,18 +387,19 @@ class _Choice:
                         return (Range(preallocation.address, preallocation.address + 1),)
         return ()
 
-    def _why_none(self, ring: RingId, within: Sequence[Range]) -> Refusal:
+    def _why_no_address(self, ring: RingId, within: Sequence[Range]) -> Refusal:
         """Explains why no candidate pool has an address in `within`, or in the family if that is empty."""
         if not within:
             detail = (
-                f"every IPv{int(ring.family)} address in {_pools(self.names)} is reserved. Name another pool."
+                f"every IPv{int(ring.family)} address in {_describe_pools(self.names)} is reserved. "
+                "Name another pool."
             )
             return Refusal(Reason.INVALID, detail)
         text = format_range(ring.family, within[0])
-        met = [both for addresses in within for both in meeting(self.pools.whole(ring), addresses)]
-        if not met:
+        overlaps = [overlap for addresses in within for overlap in meeting(self.pools.whole(ring), addresses)]
+        if not overlaps:
             return Refusal(Reason.NOT_FOUND, in_no_pool(text, ring.network))
-        found = self.pools.range_at(ring, met[0].start)
+        found = self.pools.range_at(ring, overlaps[0].start)
         pool = self.names[0] if found is None else found[0]
         if pool in self.names:
             detail = (
@@ -409,17 +415,17 @@ class _Choice:
         detail = (
             f"{text} is in pool {pool}, which {why}. Name the pool in the request."
             if why
-            else f"{text} is in pool {pool}, not in {_pools(self.names)}. Name that pool."
+            else f"{text} is in pool {pool}, not in {_describe_pools(self.names)}. Name that pool."
         )
         return Refusal(Reason.INVALID, detail, Cause.UNUSABLE_ADDRESS, text)
 
 
-def _no_pools(network: str) -> str:
+def _why_no_pools(network: str) -> str:
     create = f"weaveipam pool create NAME --range CIDR --network {network}"
     return f"network {network} has no pools. To create one: {create}"
 
 
-def _pools(names: Sequence[str]) -> str:
+def _describe_pools(names: Sequence[str]) -> str:
     return f"pool{'s' if names[1:] else ''} {listed(names)}"
 
 

@@ -30,7 +30,7 @@ class Routing:
         self._name = name
         self._host_of = host_of
         """Returns the host in a member's endpoint, given the member's name, or None if it is unknown."""
-        self._kept: dict[GetRouting, tuple[object, RoutingView]] = {}
+        self._cache: dict[GetRouting, tuple[object, RoutingView]] = {}
         """The last response to each query, together with the state from which it was computed."""
 
     def answer(
@@ -57,26 +57,26 @@ class Routing:
         rings, loans = map(local.rings.__getitem__, _RINGS), map(local.loans.of, _RINGS)
         # Comparing this tuple is cheap, because unchanged parts are identical objects.
         basis = (state, moves, known, local.pools.revision, *rings, *loans, borrowed)
-        before, view = self._kept.get(query, (None, None))
+        before, view = self._cache.get(query, (None, None))
         if view is not None and basis == before:
             return view
         unknown = RoutingView(self._name, state, False, (), (), ())
         fresh = self._view(query, local, borrowed, state) if known else unknown
-        if view is None and len(self._kept) >= KEPT_MAX:
-            self._kept.clear()
+        if view is None and len(self._cache) >= KEPT_MAX:
+            self._cache.clear()
         view = view if view == fresh else fresh
-        self._kept[query] = basis, view
+        self._cache[query] = basis, view
         return view
 
     def _view(
         self, query: GetRouting, local: LocalState, borrowed: Sequence[Loan], state: str
     ) -> RoutingView:
-        pools, unrouted = _chosen(query, tuple(local.pools))
+        pools, unrouted = _select_pools(query, tuple(local.pools))
         owned: _Spaces = {self._name: []}
         lent: _Spaces = {}
         for ring in _RINGS:
             whole = union(addresses for pool in pools for addresses in ranges_of(pool, ring.family))
-            _note_owners(local, ring, whole, owned)
+            _collect_owners(local, ring, whole, owned)
             for lent_out in local.loans.of(ring):
                 for piece in meeting(whole, lent_out.loan.range):
                     lent.setdefault(lent_out.holder.name, []).append((ring.family, piece))
@@ -92,16 +92,18 @@ class Routing:
         return RoutingView(self._name, state, True, pools, unrouted, members, missing=missing)
 
 
-def _chosen(query: GetRouting, pools: Sequence[Pool]) -> tuple[tuple[Pool, ...], tuple[tuple[str, str], ...]]:
+def _select_pools(
+    query: GetRouting, pools: Sequence[Pool]
+) -> tuple[tuple[Pool, ...], tuple[tuple[str, str], ...]]:
     """Returns the pools to route, and the name and reason for each requested pool that cannot be routed."""
-    whys = {pool.name: _why_unrouted(pool) for pool in pools}
-    named = {*(query.pools or whys)} - {ALL}
+    reasons = {pool.name: _why_unrouted(pool) for pool in pools}
+    named = {*(query.pools or reasons)} - {ALL}
     wanted = named.union(pool.name for pool in pools if ALL in query.pools and _has_gateway(pool))
-    routed = tuple(pool for pool in pools if not whys[pool.name] and pool.name in wanted)
+    routed = tuple(pool for pool in pools if not reasons[pool.name] and pool.name in wanted)
     for name in named:
-        if name not in whys:
-            whys[name] = f"there is no pool {name}.{did_you_mean(name, whys)} {TO_LIST}"
-    return routed, tuple((name, whys[name]) for name in sorted(named) if query.pools and whys[name])
+        if name not in reasons:
+            reasons[name] = f"there is no pool {name}.{did_you_mean(name, reasons)} {TO_LIST}"
+    return routed, tuple((name, reasons[name]) for name in sorted(named) if query.pools and reasons[name])
 
 
 def _has_gateway(pool: Pool) -> bool:
@@ -120,7 +122,7 @@ def _why_unrouted(pool: Pool) -> str:
     return ""
 
 
-def _note_owners(local: LocalState, ring: RingId, whole: Sequence[Range], owned: _Spaces) -> None:
+def _collect_owners(local: LocalState, ring: RingId, whole: Sequence[Range], owned: _Spaces) -> None:
     """Adds each part of `whole` to `owned` under its owner's name, merging adjacent runs."""
     for addresses in whole:
         start, stop, name = addresses.start, addresses.start, ""

@@ -67,10 +67,10 @@ def detach(allocations: AllocationTable, allocation: Allocation, gone: Collectio
     Changes nothing and returns None if no container would remain, or if none would be removed.
     """
     before = allocations.containers.get((allocation.network, allocation.key), ())
-    left = tuple(key for key in before if key not in gone)
-    if not left or left == before:
+    remaining = tuple(key for key in before if key not in gone)
+    if not remaining or remaining == before:
         return None
-    allocations.share(allocation, left)
+    allocations.share(allocation, remaining)
     return Persist((allocations.record_of(allocation),), (), Durability.HOST)
 
 
@@ -94,8 +94,8 @@ def collected(allocations: AllocationTable, request: Collect) -> tuple[tuple[All
         users = allocations.containers.get((allocation.network, allocation.key), (allocation.key,))
         gone = [user for user in users if user.startswith(request.prefix) and user not in keep]
         if len(gone) < len(users):
-            left = detach(allocations, allocation, gone)
-            steps += [] if left is None else [left]
+            write = detach(allocations, allocation, gone)
+            steps += [] if write is None else [write]
         elif not allocation.waits:
             unused.append(allocation)
     return tuple(unused), steps
@@ -142,5 +142,5 @@ def users_elsewhere(local: LocalState, allocation: Allocation) -> tuple[Peer, ..
 def why_elsewhere(allocation: Allocation, users: Iterable[Peer]) -> str:
     """Returns the error message for a name whose addresses are in use by containers on other nodes."""
     where = ", ".join(user.name for user in users)
-    has = text_of(allocation)
-    return f"name {allocation.name} has {has}, which containers at {where} use. Delete these first."
+    addresses = text_of(allocation)
+    return f"name {allocation.name} has {addresses}, which containers at {where} use. Delete these first."

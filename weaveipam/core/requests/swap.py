@@ -19,12 +19,12 @@ from weaveipam.core.state.sticky_names import is_reserved
 
 def reusable(kept: Allocation, queries: Sequence[AddressQuery]) -> tuple[Assigned | None, ...]:
     """Returns, for each query, a kept address that satisfies it, or None. No address is used twice."""
-    left = list(kept.given)
+    unused = list(kept.given)
     found: list[Assigned | None] = []
     for query in queries:
-        suitable = next((assigned for assigned in left if query.suits(assigned)), None)
+        suitable = next((assigned for assigned in unused if query.suits(assigned)), None)
         if suitable is not None:
-            left.remove(suitable)
+            unused.remove(suitable)
         found.append(suitable)
     return tuple(found)
 

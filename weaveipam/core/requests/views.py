@@ -26,7 +26,7 @@ def pool_uses(
     local: LocalState, reachable: Collection[Peer], names: Iterable[str] | None = None
 ) -> tuple[PoolUse, ...]:
     """Returns the usage of all pools, or of those in `names`, sorted by name. Linear in their ring runs."""
-    foreign, pools = _foreign(local), local.pools
+    foreign, pools = _count_foreign(local), local.pools
     wanted = pools if names is None else (pools[name] for name in sorted(names) if name in pools)
     return tuple(_pool_use(local, pool, reachable, foreign) for pool in wanted)
 
@@ -40,7 +40,7 @@ def pool_counts(
     Automatic name pools are omitted. So are pools in which this daemon owns nothing, unless `all_pools` is
     set.
     """
-    foreign = _foreign(local)
+    foreign = _count_foreign(local)
     counts: dict[tuple[str, Family], PoolCount] = {}
     for pool_slice in local.pools.spaces if names is None else chain(*map(local.pools.slices_of, names)):
         pool_space = local.pools.spaces[pool_slice]
@@ -150,18 +150,20 @@ def _pool_use(
         owned=owned,
         used=used,
         cooling=cooling,
-        unreachable=sum(_unreachable(local, pool_slice, reachable) for pool_slice in slices),
+        unreachable=sum(_count_unreachable(local, pool_slice, reachable) for pool_slice in slices),
         withheld=owned - used - cooling - sum(free.values()),
         reserved=sum(free[pool_slice] for pool_slice in slices if pool_slice.reserved),
         parent=local.pools.parent(pool.name),
         blocks=_blocks(local, pool),
         spare=sum(
-            _spare(local, pool_slice) for pool_slice in slices if pool.per_node and not pool_slice.reserved
+            _count_spare(local, pool_slice)
+            for pool_slice in slices
+            if pool.per_node and not pool_slice.reserved
         ),
     )
 
 
-def _unreachable(local: LocalState, pool_slice: PoolSlice, reachable: Collection[Peer]) -> int:
+def _count_unreachable(local: LocalState, pool_slice: PoolSlice, reachable: Collection[Peer]) -> int:
     """Returns the number of addresses in a pool slice that unreachable members hold."""
     return sum(
         run.size
@@ -185,7 +187,7 @@ def _blocks(local: LocalState, pool: Pool) -> tuple[MemberBlock, ...]:
     return tuple(sorted(found, key=lambda block: (block.family, block.range)))
 
 
-def _spare(local: LocalState, pool_slice: PoolSlice) -> int:
+def _count_spare(local: LocalState, pool_slice: PoolSlice) -> int:
     """Counts the free addresses of a `per_node` pool outside the usable part of this node's block."""
     pool, space = local.pools[pool_slice.pool], local.pools.spaces[pool_slice].space
     subnets = (
@@ -197,10 +199,10 @@ def _spare(local: LocalState, pool_slice: PoolSlice) -> int:
     return space.free_count - sum(space.free_within(subnet.usable) for subnet in subnets)
 
 
-def _foreign(local: LocalState) -> dict[PoolSlice, int]:
+def _count_foreign(local: LocalState) -> dict[PoolSlice, int]:
     """Returns, for each pool slice, the number of addresses that are allocated here but owned by others."""
     found: dict[PoolSlice, int] = {}
     for loan, _ in local.foreign.loans(local.rings):
-        for pool_slice, both in local.pools.areas_in(loan.ring, loan.range):
-            found[pool_slice] = found.get(pool_slice, 0) + both.size
+        for pool_slice, overlap in local.pools.areas_in(loan.ring, loan.range):
+            found[pool_slice] = found.get(pool_slice, 0) + overlap.size
     return found

@@ -90,7 +90,8 @@ class SplitRepair:
         self._lost = pools_in_use(self._local, self._lost, config.pools)
         if not self._lost:
             return []
-        self._lost.append(pool := self._lost.pop(0))  # rotate, so that a rejected pool blocks no other
+        pool = self._lost.pop(0)
+        self._lost.append(pool)  # rotate, so that a rejected pool blocks no other
         self._proposed = change_for(pool, config)
         return proposer.want(self._proposed, now)
 

@@ -131,7 +131,8 @@ class Allocator:
 
     def _end_wait(self, waiting: WaitingClient, now: float) -> list[Step]:
         """Tries an expired request one last time with local addresses, and rejects it if that fails."""
-        waiting.late, search = True, self.shortage.search_for(waiting)
+        search = self.shortage.search_for(waiting)
+        waiting.late = True
         steps = self.retry([waiting], now)
         if waiting not in self._waiting:
             return steps

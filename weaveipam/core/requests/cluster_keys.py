@@ -97,7 +97,8 @@ class ClusterKeys:
             if not self._names.may_make_durable(allocation, now):
                 return refuse(header, request, RefusalReason.NOT_READY)
             allocation, persist = self._allocation_manager.renew(allocation, now, durable=True, ttl_s=None)
-            steps += [] if persist is None else [persist]
+            if persist is not None:
+                steps.append(persist)
         return [*steps, *refuse(header, request, RefusalReason.TAKEN, allocation)]
 
     def hear_holder(self, holder: Peer, number: int, allocation: Allocation) -> list[Step]:

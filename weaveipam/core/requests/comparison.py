@@ -119,11 +119,8 @@ class Comparison:
             return []
         if local.names.has_ended(record):
             return self._end(record) if is_earlier else []
-        kept = (
-            kept
-            if kept.name
-            else kept._replace(key=self._key_for(kept, record.origin, is_earlier=is_earlier))
-        )
+        if not kept.name:
+            kept = kept._replace(key=self._key_for(kept, record.origin, is_earlier=is_earlier))
         older, others = rivals_of(local, kept, local.foreign.includes)
         if others:
             has_newer = any(

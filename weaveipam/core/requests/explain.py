@@ -263,7 +263,9 @@ def why_late(waiting: WaitingClient, search: Search | None, why_not_ready: str) 
     """
     if why_not_ready:
         return f"the daemon is not ready: {why_not_ready}"
-    searches = [*waiting.failed.values(), *([] if search is None else [search])]
+    searches = [*waiting.failed.values()]
+    if search is not None:
+        searches.append(search)
     silent = {peer.name for search in searches for peer in (*search.silent, *search.tries)}
     suffix = f": no response from {listed(sorted(silent))}" if silent else ""
     return (

@@ -361,7 +361,9 @@ class NameClaims:
             self._check(entry.record for entry in message.entries)
             return []
         writes, reply = self._apply_request(message)
-        return [*writes, *(() if reply is None else (SendMessage(header.endpoint, reply),))]
+        if reply is None:
+            return writes
+        return [*writes, SendMessage(header.endpoint, reply)]
 
     def _check(self, records: Iterable[NameRecord]) -> None:
         """Queues an elector's records for reconciliation, which ends those that are no longer in use."""

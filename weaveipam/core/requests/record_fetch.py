@@ -111,5 +111,6 @@ def ranges_after(
     ring, address = place
     index = bisect_right(ranges, (ring, address.start), key=lambda each: (each[0], each[1].start))
     last_ring, last = ranges[max(0, index - 1)]
-    is_split = index > 0 and last_ring == ring and address.stop < last.stop
-    return [*([(ring, Range(address.stop, last.stop))] if is_split else ()), *ranges[index:]]
+    if index > 0 and last_ring == ring and address.stop < last.stop:
+        return [(ring, Range(address.stop, last.stop)), *ranges[index:]]
+    return ranges[index:]

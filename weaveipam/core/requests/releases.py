@@ -50,13 +50,10 @@ class Releases:
         existing = None
         if request.key is not None:
             existing = self._local.allocations.get(request.network, request.key)
-            detached = (
-                None
-                if existing is None
-                else shared_allocations.detach(self._local.allocations, existing, [request.key])
-            )
-            if detached is not None:
-                return [*steps, detached, Reply(request_id, Released(()))]
+            if existing is not None:
+                detached = shared_allocations.detach(self._local.allocations, existing, [request.key])
+                if detached is not None:  # other containers still share the allocation
+                    return [*steps, detached, Reply(request_id, Released(()))]
         elif request.address is not None:
             family, address = request.address
             ring = RingId(request.network, family)

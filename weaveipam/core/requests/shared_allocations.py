@@ -95,7 +95,8 @@ def collected(allocations: AllocationTable, request: Collect) -> tuple[tuple[All
         gone = [user for user in users if user.startswith(request.prefix) and user not in keep]
         if len(gone) < len(users):
             write = detach(allocations, allocation, gone)
-            steps += [] if write is None else [write]
+            if write is not None:
+                steps.append(write)
         elif not allocation.waits:
             unused.append(allocation)
     return tuple(unused), steps

@@ -283,7 +283,7 @@ class CatchUp:
         """
         Returns when a request stops waiting for the electors.
 
-        An unconfirmed change waits at least until its deadline. A rejection does so only if waiting is
+        An unconfirmed change waits at least until its deadline. Any other request does so only if waiting is
         certain to help.
         """
         if held.is_success:

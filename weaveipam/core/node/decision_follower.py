@@ -45,9 +45,8 @@ class DecisionFollower:
 
     def restore(self, genesis: ClusterGenesis, records: Sequence[Record], now: float) -> list[Step]:
         """Loads the decisions and allocations from stored records."""
-        other_records = [
-            record for record in records if not isinstance(record, Leased)
-        ]  # there may be a million
+        # Filter out the allocations once, because there may be a million of them.
+        other_records = [record for record in records if not isinstance(record, Leased)]
         self._begin(genesis, other_records, now)
         state = self._decisions.acceptor.state
         steps = self._manager.restore(genesis, state.pools, records, now)

@@ -80,7 +80,7 @@ class FormerMember:
         """When `wake` is next due: immediately at first, and never after that."""
         return math.inf if self._is_reported else -math.inf
 
-    def wake(self, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - as of a node
+    def wake(self, now: float) -> tuple[Effect, ...]:  # noqa: ARG002 - same signature as `Node`
         """Logs once why the daemon is idle."""
         if self._is_reported:
             return ()

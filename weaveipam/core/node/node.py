@@ -212,9 +212,8 @@ class Node:
     ) -> Node:
         """Creates a node from stored records in any order. Call `wake` immediately afterwards."""
         records = tuple(records)
-        other_records = [
-            record for record in records if not isinstance(record, Leased)
-        ]  # there may be a million
+        # Filter out the allocations once, because there may be a million of them.
+        other_records = [record for record in records if not isinstance(record, Leased)]
         machine = next((record.machine for record in other_records if isinstance(record, Identity)), None)
         node = cls(identity, settings, rng, now, gossip, machine)
         node._formation.restore(other_records)

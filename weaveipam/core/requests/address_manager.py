@@ -134,9 +134,8 @@ class AddressManager:
         self, genesis: ClusterGenesis, pools: Iterable[Pool], records: Sequence[Record], now: float
     ) -> list[Step]:
         """Loads the state from stored records, and schedules the retransmission of unacknowledged grants."""
-        other_records = [
-            record for record in records if not isinstance(record, Leased)
-        ]  # there may be a million
+        # Filter out the allocations once, because there may be a million of them.
+        other_records = [record for record in records if not isinstance(record, Leased)]
         self.donor.grants.restore(
             (record for record in other_records if isinstance(record, PendingGrant)), now
         )

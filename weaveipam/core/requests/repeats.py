@@ -65,7 +65,7 @@ class Repeats:
         """
         Handles a repeated request whose addresses another daemon owns and has not confirmed.
 
-        The owner has until the request's deadline to reply, and otherwise the key gets other addresses.
+        A reachable owner has until the request's deadline to reply. Otherwise the key gets other addresses.
         However, an allocation that is durable, has a TTL or is shared is assumed to be in use. Unless its
         address is known to be lost, it is kept and the request is rejected instead.
         """

@@ -218,7 +218,8 @@ def repeated(request: Allocate, existing: Allocation) -> Allocate:
     """
     Narrows a repeated request to the family and pool of each address that its key already has.
 
-    A want keeps its own pools if it explicitly asks for something else, so that the conflict is detected.
+    A want keeps its own choice of pools if it specifies pools or a selector without `fallback`, or if it asks
+    for a range or family that the existing address does not match.
     """
     if request.other_families:
         request = _with_existing_families(request, existing)

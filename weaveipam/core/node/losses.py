@@ -86,7 +86,7 @@ class LossWatch:
     def _shared_cause(
         self, before: ClusterConfig, after: ClusterConfig, known: Container[Peer], outdated: set[Peer]
     ) -> str:
-        """Why the records of every removed member may have no replica; empty if nothing suggests that."""
+        """Explains why any removed member's records may lack a replica, or returns "" without evidence."""
         if not before.by_majority:
             return "removed before the cluster began to replicate"
         if 2 * len(outdated.intersection(before.electors)) >= len(before.electors):

@@ -69,7 +69,7 @@ SEEK_S = 0.05
 RELEASES_MAX = 1024
 """How many replies to releases, and to batches of claims, are cached in case of a retransmission."""
 HERE = -1
-"""The id of requests that this daemon answers for other members, or as one of them. Clients have others."""
+"""The request ID under which this daemon serves its own share of a forwarded request. No client has it."""
 _PADDING = GetAllocations(key="-", limit=1)
 """COMPAT(0.2.0, running): it crashes if it knows no field of a request, so newer requests have this too."""
 

@@ -84,7 +84,7 @@ class Splits:
         return replace(message, history=tuple(map(DecisionDigest._make, self._history.items())))
 
     def summary(self, header: Header) -> list[SendMessage]:
-        """The `ConfigSum` for a member; empty if its release does not know this message."""
+        """Returns the `ConfigSum` for a member, or nothing if its release does not know this message."""
         if header.speaks < ConfigSum.SINCE:
             return []
         state = self._acceptor.state
@@ -93,7 +93,7 @@ class Splits:
         ]
 
     def compare(self, header: Header, now: float) -> list[SendMessage]:
-        """The `summary` to send with the ack to a ping: now and then, and always after a split."""
+        """Returns the `summary` to send with the ack to a ping: periodically, and always after a split."""
         if self._shown_until <= now < self._compare_at or not (tells := self.summary(header)):
             return []
         self._compare_at = now + self._local.settings.member_check_s / 2

@@ -23,7 +23,7 @@ from weaveipam.core.protocol.requests.conflicts import (
     Resolution,
     ResolveConflict,
 )
-from weaveipam.core.protocol.requests.membership import RemovePeers
+from weaveipam.core.protocol.requests.membership import Leave, RemovePeers
 from weaveipam.core.protocol.values import Loan, RingId
 
 V4 = RingId("default", Family.V4)
@@ -162,6 +162,30 @@ def test_a_returning_daemon_that_is_not_admitted_loses_no_address(three: Cluster
 
     assert [owner(three, name, address) for name in "abc"] == ["c"] * 3
     assert conflicts(three, "c") == Conflicts((), (), ())
+
+
+def test_a_loan_follows_its_address_when_the_owner_leaves(three: Cluster) -> None:
+    """The user's daemon is down and cannot tell the new owner, but its pod may still be running."""
+    address = next(run.start + 8 for run in three.ring("a", V4).runs if run.owner.name == "b")
+    lent = Lent(Loan(V4, Range(address, address + 1), "web"), three.hosts["c"].peer)
+    three.crash("c")
+    three.crash("b")
+    three.hosts["b"].disk[lent.record_key] = codec.encode_record(lent)
+    three.start("b")
+    three.run(SETTLED_S)
+    assert [found.holder.key for found in conflicts(three, "b").lent] == ["web"]
+
+    three.ask("b", Leave(), 10.0)
+    three.run(SETTLED_S)
+    three.crash("a")
+    three.start("a")
+    three.run(2 * SETTLED_S)
+
+    assert owner(three, "a", address) == "a"
+    wanted = Want(Family.V4, within=(Range(address, address + 1),))
+    refused = three.answer("a", Allocate("mine", wants=(wanted,)))
+    assert isinstance(refused, Refusal)
+    assert refused.reason is Reason.IN_USE
 
 
 def test_a_removal_gives_an_address_to_its_user(three: Cluster) -> None:

@@ -94,6 +94,7 @@ class Donor:
             tuple(RingRuns(other.ring, other.won) for other in others),
             contents.allocations,
             contents.cooling,
+            contents.loans,
         )
         self.grants.add(record, request, now)
         ranges = ranges_in_words(

@@ -25,7 +25,7 @@ from weaveipam.core.protocol.effects import Durability, Persist, Report, Step
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.transfer import Grant
 from weaveipam.core.protocol.name_pools import ranges_in_words
-from weaveipam.core.protocol.records import Departing, Leased, Record
+from weaveipam.core.protocol.records import Departing, Leased, Lent, Record
 from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, RingId
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.replicas import renamed_key
@@ -43,6 +43,8 @@ class TransferredContents:
     cooling: tuple[CoolingRange, ...]
     persist: Persist
     """The write that must be in the same commit as the grant's record."""
+    loans: tuple[Lent, ...] = ()
+    """The loans to other members than the receiver. A user that is down cannot renew its loan there."""
 
 
 def take_contents(
@@ -51,6 +53,7 @@ def take_contents(
     """Reassigns ranges to `receiver`, and removes their allocations and cooldowns from the local state."""
     allocations: dict[tuple[str, str], Allocation] = {}
     cooling: list[CoolingRange] = []
+    loans: list[Lent] = []
     for ring, ranges in parts.items():
         for addresses in ranges:
             for allocation in local.allocations.within(ring, addresses):
@@ -61,12 +64,16 @@ def take_contents(
             for lent in local.loans.meeting(ring, addresses):
                 if lent.holder == receiver and addresses.covers(lent.loan.range):
                     local.loans.release(receiver, lent.request)  # the new owner will never report its end
+                elif lent.holder != receiver and (part := lent.loan.range.meet(addresses)):
+                    loans.append(replace(lent, loan=replace(lent.loan, range=part)))
             local.pools.lose(ring, addresses)
-    moves_name = any(lease.name for lease in allocations.values())
+    moves_name = any(allocation.name for allocation in allocations.values())
     changes = [_restate(local, ring, ranges, receiver, marked=moves_name) for ring, ranges in parts.items()]
-    dropped = tuple(key for lease in allocations.values() for key in local.drop_allocation(lease))
+    dropped = tuple(key for allocation in allocations.values() for key in local.drop_allocation(allocation))
     persist = combine(*(change.persist for change in changes), Persist((), dropped, Durability.HOST))
-    return TransferredContents(tuple(changes), tuple(allocations.values()), tuple(cooling), persist)
+    return TransferredContents(
+        tuple(changes), tuple(allocations.values()), tuple(cooling), persist, tuple(loans)
+    )
 
 
 def note_departing(local: LocalState, peer: Peer, attempt: int) -> list[Step]:

@@ -1,15 +1,17 @@
 """
-Checks that a daemon with a free address allocates it at once, whatever the network does.
+Checks that a daemon with a free address allocates it immediately, whatever the network does.
 
-Invalid requests are the exception.
+There are two exceptions. An invalid request is rejected. A durable request may wait on a daemon that has
+replaced an earlier identity, because only the electors know whether the key already has an address.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
+from ring.ring import Peer
 from simulations.checkers.base import CLIENTS_OWN, Questions
-from simulations.simulator.facts import Fact, Given, Refused
+from simulations.simulator.facts import Asked, Fact, Given, Owns, Refused
 
 
 class Local:
@@ -19,21 +21,26 @@ class Local:
 
     def __init__(self) -> None:
         self._questions = Questions()
+        self._first_identities: dict[str, Peer] = {}
+        """The first identity that was seen on each machine."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
+        """Implements `Checker.hear`."""
+        if isinstance(fact, Asked | Owns):
+            self._first_identities.setdefault(fact.machine, fact.life)
         asked = self._questions.hear(fact)
+        if asked is None or (asked.durable and asked.life != self._first_identities[asked.machine]):
+            return
         match fact:
-            case Given() if asked is not None and fact.free_before and not fact.immediate:
+            case Given() if fact.free_before and not fact.immediate:
                 yield (
                     f"{asked.machine} had {fact.free_before} free addresses, "
                     f"and yet {asked.key} had to wait {fact.when - asked.when:.3f} s for others"
                 )
-            case Refused() if asked is not None and asked.give and fact.free_before:
-                if fact.reason not in CLIENTS_OWN:
-                    yield (
-                        f"{asked.machine} had {fact.free_before} free addresses, and refused {asked.key}: "
-                        f"{fact.reason}, {fact.detail}"
-                    )
+            case Refused() if asked.give and fact.free_before and fact.reason not in CLIENTS_OWN:
+                yield (
+                    f"{asked.machine} had {fact.free_before} free addresses, and refused {asked.key}: "
+                    f"{fact.reason}, {fact.detail}"
+                )
             case _:
                 pass

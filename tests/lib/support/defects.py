@@ -42,6 +42,7 @@ from weaveipam.core.requests.comparison import Comparison
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.nameless_records import NamelessRecords
 from weaveipam.core.requests.pool_choice import _meant_by_ranges, _without_restricted
+from weaveipam.core.requests.recall import Recall
 from weaveipam.core.requests.replication import Replication
 from weaveipam.core.requests.stale_records import StaleRecords
 from weaveipam.core.state.allocation_manager import AllocationManager
@@ -199,6 +200,18 @@ DEFECTS = (
         ),
         caught_by="local",
         seed=1,
+    ),
+    defect(
+        "pods-wait-for-electors",
+        "A daemon that has replaced an earlier identity keeps pods waiting for the electors.",
+        Mutation(
+            Recall.holds_back,
+            "request.durable and is_plain and self._is_pending()",
+            "is_plain and self._is_done and not request.durable",
+        ),
+        caught_by="local",
+        seed=1,
+        scenario="restored-snapshot",
     ),
     defect(
         "late-answer-for-later-client",

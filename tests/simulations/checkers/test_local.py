@@ -6,8 +6,10 @@ from collections.abc import Callable
 
 import pytest
 
+from ring.ring import Peer
 from simulations.checkers.base import CLIENTS_OWN, Checker
 from simulations.checkers.local import Local
+from simulations.simulator.facts import Asked, Given, Owns
 
 Tell = Callable[[Checker, str], list[str]]
 
@@ -48,3 +50,22 @@ def test_waiting_for_need_is_fine(tell: Tell, story: str) -> None:
 def test_a_wrong_request_may_be_refused(tell: Tell, reason: str) -> None:
     """A wrong request may be refused although addresses are free."""
     assert tell(Local(), f"ask 1 n1 a; refused 1 {reason} free=9") == []
+
+
+@pytest.mark.parametrize(
+    ("incarnation", "durable", "is_found"), [(1, True, True), (2, False, True), (2, True, False)]
+)
+def test_only_a_durable_request_at_a_later_identity_may_wait(
+    incarnation: int, durable: bool, is_found: bool
+) -> None:
+    """A pod never waits for the electors, and neither does any request at a machine's first identity."""
+    checker = Local()
+    facts = (
+        Owns(0.0, "n1", Peer("n1", 1), {}),
+        Asked(1.0, 1, "n1", Peer("n1", incarnation), "a", give=True, durable=durable),
+        Given(2.0, 1, (), immediate=False, free_before=1),
+    )
+
+    violations = [text for fact in facts for text in checker.hear(fact)]
+
+    assert is_found == bool(violations)
